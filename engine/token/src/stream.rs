@@ -90,13 +90,9 @@ impl TokenStream {
     /// # Errors
     /// Like [`TokenStream::update`], with which the caller repeats the part. Only that one requests a health check.
     pub fn update_blocking(&self, kind: &UseKind, offset: u64, part: &[u8]) -> Output {
-        let workers = &self.token.workers;
-        #[cfg(feature = "test-hooks")]
-        if workers.model_workers.as_ref().is_some_and(|model| model.is_slow()) {
-            return Err(TokenError::Busy(1));
-        }
-        workers.calls.fetch_add(1, Ordering::Relaxed);
-        workers
+        self.token.workers.begin_blocking_call()?;
+        self.token
+            .workers
             .caller_sessions
             .with(|inner, _| with_state(inner, self.number, |state| state.update(inner, kind, offset, part)))
     }

@@ -248,7 +248,12 @@ impl Token {
             false => Work::Write,
         };
         let (sender, receiver) = oneshot::channel();
+        let permit = match slow && self.workers.state.concurrent_writes {
+            true => Some(self.workers.slow_generations.clone().acquire_owned().await),
+            false => None,
+        };
         let task = self.with_session(kind, move |inner, session| {
+            let _permit = permit;
             inner.generate_key(session, &transfer, algorithm, &attributes, |key| _ = sender.send(key))
         });
         let new_key = async {
@@ -405,7 +410,7 @@ impl Token {
     /// and before that up to [`TokenTimeouts::use_key`] for a free session.
     ///
     /// # Errors
-    /// Like [`Token::operate`], or all sessions are in use.
+    /// Like [`Token::operate`], or all sessions are in use. With `concurrent_writes`, the workers always have all.
     pub fn operate_blocking(
         &self,
         key: &UsedKey,
@@ -413,17 +418,7 @@ impl Token {
         mechanism: &Mechanism,
         data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>> {
-        if self.workers.state.concurrent_writes {
-            // The workers have all sessions.
-            let output = self.operate(key.clone(), kind, mechanism, data);
-            return futures::executor::block_on(tokio::task::unconstrained(output));
-        }
-        self.workers.calls.fetch_add(1, Ordering::Relaxed);
-        #[cfg(feature = "test-hooks")]
-        if self.workers.model_workers.as_ref().is_some_and(|model| model.is_slow()) {
-            // Virtual time cannot be waited for on this thread.
-            return Err(TokenError::Busy(self.workers.queue.waiting()));
-        }
+        self.workers.begin_blocking_call()?;
         let result = self.workers.caller_sessions.with(|inner, worker| {
             worker.with(inner, |session| inner.operate(session, key, kind, mechanism, data))
         });

@@ -12,7 +12,7 @@ use keyraft_core::limits;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -29,6 +29,8 @@ pub(super) struct WorkerPool {
     pub generating: AtomicUsize,
     /// Keeps slow signatures from taking all threads, and from filling the queue ahead of imports.
     pub slow_signatures: Arc<Semaphore>,
+    /// The same for slow generations, if operations have no sessions of their own.
+    pub slow_generations: Arc<Semaphore>,
     /// The number of tasks and operations since it was opened.
     pub calls: AtomicU64,
     /// Closed when the last thread has closed its session.
@@ -79,6 +81,7 @@ impl WorkerPool {
             owner_kept_alive: Arc::new(Mutex::new(Clock.now())),
             generating: AtomicUsize::new(0),
             slow_signatures: Arc::new(Semaphore::new(limits::TOKEN_SLOW_SIGNATURES_MAX.min(threads / 2))),
+            slow_generations: Arc::new(Semaphore::new(threads / 2)),
             calls: AtomicU64::new(0),
             alive,
             threads: Mutex::default(),
@@ -110,6 +113,19 @@ impl WorkerPool {
             })?);
         }
         Ok(workers)
+    }
+
+    /// Counts a call on the caller's thread, or refuses it if only a task can make it.
+    pub fn begin_blocking_call(&self) -> Result<()> {
+        let needs_task = self.state.concurrent_writes;
+        // Virtual time cannot be waited for on a thread.
+        #[cfg(feature = "test-hooks")]
+        let needs_task = needs_task || self.model_workers.as_ref().is_some_and(|model| model.is_slow());
+        if needs_task {
+            return Err(TokenError::Busy(self.queue.waiting()));
+        }
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        Ok(())
     }
 
     /// The number of tasks that run at once.

@@ -3,7 +3,7 @@
 use crate::bench::{Bench, G1, case, group, key_attributes, name, record, sign};
 use cryptoki_sys::CKM_ECDSA;
 use keyraft_core::domain::{Curve, EnvelopeContent, Generation, KeyAlgorithm, Mechanism, ObjectId, UseKind};
-use keyraft_token::{KeySource, Token, UsedKey};
+use keyraft_token::{KeySource, Token, TokenError, UsedKey};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -148,5 +148,23 @@ case!(failed_and_repeated_concurrent_imports_leave_one_copy, |bench: Bench| asyn
     device.set_rules("");
     assert_eq!(device.stored().await, [1, 2, 3]);
     let (key, ecdsa) = (UsedKey::Replicated(ObjectId(1)), Mechanism::plain(CKM_ECDSA));
-    device.token.operate_blocking(&key, &UseKind::Sign, &ecdsa, &[7; 32]).expect("a signature");
+    let on_this_thread = device.token.operate_blocking(&key, &UseKind::Sign, &ecdsa, &[7; 32]);
+    assert!(matches!(on_this_thread, Err(TokenError::Busy(_))));
+    device.sign(1).await;
+});
+
+case!(slow_generations_leave_sessions_for_uses, |bench: Bench| async move {
+    let (device, rsa) = (Device::open(bench, "Emulated", true).await, KeyAlgorithm::Rsa { bits: 2048 });
+    device.import([1]).await;
+    device.sign(1).await;
+    device.set_rules("C_GenerateKeyPair hang");
+    let attributes = key_attributes(rsa);
+    let generations = (0..8).map(|_| device.token.generate_and_wrap(G1, rsa, &attributes));
+    tokio::select! {
+        biased;
+        _ = futures::future::join_all(generations) => panic!("the generations hang"),
+        signed = timeout(WHILE * 100, device.sign(1)) => signed.expect("a session is free"),
+    }
+    device.set_rules("");
+    device.take_calls().await;
 });
