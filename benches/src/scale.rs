@@ -35,6 +35,7 @@ const CREATORS: usize = 25;
 const SIGNING_INTERVAL: Duration = Duration::from_secs(20);
 /// Leaves most of the processor time to the rotation.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(30);
+const AT_REST: &str = "at rest";
 const MEASURED: [&str; 3] = ["`keyraft status`", "a refresh of the dashboard", "C_Login"];
 
 /// A time for each of [`MEASURED`].
@@ -75,7 +76,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
         &rows,
     );
     let mut rows = Vec::new();
-    for (when, samples) in [("at rest", &resting), ("during a rotation", &rotating)] {
+    for (when, samples) in [(AT_REST, &resting), ("during a rotation", &rotating)] {
         rows.extend((0..MEASURED.len()).map(|at| compare(at, when, samples, &alone)));
     }
     table::print(
@@ -103,7 +104,10 @@ fn compare(at: usize, when: &str, [usual, large]: &[Vec<Sample>; 2], alone: &[Sa
         measured: table::millis(time(large, 0.5)),
         other_side: format!("usual size: {}", table::millis(time(usual, 0.5))),
         goal: "at most twice the time",
-        checks: vec![(ratio(usual), Limit::AtMost(2.0))],
+        checks: vec![(
+            if when == AT_REST { ratio(usual).max(ratio(alone)) } else { ratio(usual) },
+            Limit::AtMost(2.0),
+        )],
     }
     .record();
     vec![what, cell(usual), cell(large), format!("{:.2}", ratio(usual)), format!("{:.2}", ratio(alone))]

@@ -1,13 +1,13 @@
 //! A group whose tokens take 5 ms for every call, like HSMs behind a network, compared with such a token alone.
 
+use crate::application::Application;
 use crate::embedded_token::{GENERATION, key_name, open_with_key};
 use crate::goals::{Goal, Limit};
 use crate::members::{Group, P256, STEP_LIMIT, TempDirectory, built_file, count_keys, write_private};
-use crate::slot::{PIN, log_in, own_module};
+use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use crate::{Options, bulk, load};
-use cryptoki::mechanism::{Mechanism as ModuleMechanism, MechanismType};
-use cryptoki::object::Attribute;
+use cryptoki::mechanism::MechanismType;
 use futures::future::try_join_all;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Mechanism, UseKind};
@@ -29,11 +29,13 @@ const UNCHECKED_CREATE_CALLS: f64 = 5.0;
 const IMPORT_CALLS: f64 = 2.0;
 const OPERATIONS: [&str; 4] = ["sign", "generate, wrap and test", "import", "health check"];
 
-/// A library reads its configuration from the environment, so each runs in a process of its own.
+/// A library reads its configuration from the environment, so the token alone runs in a process of its own.
 #[derive(Serialize, Deserialize)]
-enum Task {
-    Module { time: Duration },
-    TokenAlone { time: Duration, shim: PathBuf, rules: PathBuf, is_concurrent: bool },
+struct Task {
+    time: Duration,
+    shim: PathBuf,
+    rules: PathBuf,
+    is_concurrent: bool,
 }
 
 /// Prints the tables.
@@ -78,7 +80,7 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
             ("KEYRAFT_SHIM_RULES", rules.clone()),
         ])
     };
-    let task = Task::TokenAlone { time, shim: shim.clone(), rules: rules.clone(), is_concurrent };
+    let task = Task { time, shim: shim.clone(), rules: rules.clone(), is_concurrent };
     let (alone, calls) = run_task(&task, &environment("alone")?).await?;
 
     let mut group = Group::empty(options, &shim.display().to_string())?;
@@ -95,8 +97,7 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
     try_join_all((0..3).map(|index| group.wait_in_sync(index))).await?;
     group.set_pin(0, PIN).await?;
     set_rules(&rules, &slow_rule(is_concurrent))?;
-    let (creates, _) =
-        run_task(&Task::Module { time }, &[("KEYRAFT_CONFIG", group.client_config()?)]).await?;
+    let creates = Application::start(&group.client_config()?)?.create(CALLERS, time)?.rate();
 
     set_rules(&rules, "* serve 0")?;
     bulk::create_keys(&group, keys).await?;
@@ -136,7 +137,7 @@ fn set_rules(path: &Path, rules: &str) -> Result<(), CommandError> {
     std::fs::rename(new, path).map_err(|e| CommandError::io("writing the shim's rules", &e))
 }
 
-/// Returns the keys per second, and for a token alone the calls of the [`OPERATIONS`].
+/// Returns the keys per second, and the calls of the [`OPERATIONS`].
 async fn run_task(task: &Task, environment: &[(&str, PathBuf)]) -> Result<(f64, Vec<f64>), CommandError> {
     let mut command = tokio::process::Command::new(keyraft_node::process::own_path()?);
     command.env(TASK, serde_json::to_string(task).map_err(CommandError::unexpected)?);
@@ -148,23 +149,20 @@ async fn run_task(task: &Task, environment: &[(&str, PathBuf)]) -> Result<(f64, 
 
 /// The measuring process.
 pub async fn measure(task: &str) -> Result<(), CommandError> {
-    let result = match serde_json::from_str(task).map_err(CommandError::unexpected)? {
-        Task::Module { time } => (create_through_module(time).map_err(CommandError::unexpected)?, Vec::new()),
-        Task::TokenAlone { time, shim, rules, is_concurrent } => {
-            let mut settings = TokenSettings::default();
-            settings.concurrent_writes = is_concurrent;
-            set_rules(&rules, "* record")?;
-            let record = || std::fs::read_to_string(rules.with_extension("calls")).unwrap_or_default();
-            let (source, count) = (ModuleSource::Library { path: shim }, || record().lines().count() as f64);
-            let (calls, token) = measure_operations(source, settings, 100, count).await?;
-            set_rules(&rules, &slow_rule(is_concurrent))?;
-            let create = async || {
-                let key = token.generate_and_wrap(GENERATION, P256, &[].into()).await;
-                key.map(drop).map_err(CommandError::unexpected)
-            };
-            (load::for_time(time, vec![create; CALLERS]).await?.rate(), calls)
-        }
+    let Task { time, shim, rules, is_concurrent } =
+        serde_json::from_str(task).map_err(CommandError::unexpected)?;
+    let mut settings = TokenSettings::default();
+    settings.concurrent_writes = is_concurrent;
+    set_rules(&rules, "* record")?;
+    let record = || std::fs::read_to_string(rules.with_extension("calls")).unwrap_or_default();
+    let (source, count) = (ModuleSource::Library { path: shim }, || record().lines().count() as f64);
+    let (calls, token) = measure_operations(source, settings, 100, count).await?;
+    set_rules(&rules, &slow_rule(is_concurrent))?;
+    let create = async || {
+        let key = token.generate_and_wrap(GENERATION, P256, &[].into()).await;
+        key.map(drop).map_err(CommandError::unexpected)
     };
+    let result = (load::for_time(time, vec![create; CALLERS]).await?.rate(), calls);
     println!("{}", serde_json::json!(result));
     Ok(())
 }
@@ -194,25 +192,4 @@ async fn measure_operations(
         costs.push((counter() - before) / rounds as f64);
     }
     Ok((costs, token))
-}
-
-fn create_through_module(time: Duration) -> Result<f64, cryptoki::error::Error> {
-    let (module, slot, _login) = log_in(&own_module())?;
-    let start = Clock.now();
-    let caller = || {
-        let curve = Attribute::EcParams(vec![0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07]);
-        let public = [Attribute::Token(true), curve];
-        let private = [Attribute::Token(true), Attribute::Sensitive(true), Attribute::Sign(true)];
-        let (session, mut keys) = (module.open_rw_session(slot)?, 0.0);
-        while Clock.now() < start + time {
-            session.generate_key_pair(&ModuleMechanism::EccKeyPairGen, &public, &private)?;
-            keys += 1.0;
-        }
-        Ok(keys)
-    };
-    let keys: Result<f64, cryptoki::error::Error> = std::thread::scope(|scope| {
-        let running = [(); CALLERS].map(|()| scope.spawn(caller));
-        running.into_iter().map(|thread| thread.join().expect("a caller does not panic")).sum()
-    });
-    Ok(keys? / (Clock.now() - start).as_secs_f64())
 }
