@@ -253,6 +253,11 @@ impl Balancer {
         preference(one) == preference(other)
     }
 
+    /// False for a member that is only used if no other one is healthy.
+    pub(crate) fn has_weight(&self, member: usize) -> bool {
+        self.weights.get(member) != Some(&0)
+    }
+
     /// The estimated response time of a call's member, seconds. Before its first answer, the longest among the
     /// members like it, or 0.
     pub fn response_time(&self, call: &Call) -> f64 {

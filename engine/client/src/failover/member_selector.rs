@@ -170,7 +170,9 @@ impl MemberSelector {
     /// See [`PrimarySearch::count_change`].
     pub fn count_change(&self, answered_by: usize) -> Option<usize> {
         let (now, State { health, balancer, primary, .. }) = (Clock.now(), &mut *self.state.lock());
-        primary.count_change(self.members(), |other| can_replace(health, balancer, answered_by, other, now))
+        primary.count_change(self.members(), |other| {
+            balancer.has_weight(other) && can_replace(health, balancer, answered_by, other, now)
+        })
     }
 
     pub fn record_primary(&self, member: usize, is_primary: bool) {
