@@ -12,7 +12,7 @@ use keyraft_core::domain::{Mechanism, MemberId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CallerKind, FailureKind, KeyRef, Request, RetryAdvice, SecretBytes,
-    SlotAnswer, SlotCall, SlotReply, SlotRequest, StreamAction, StreamId, StreamStep,
+    SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamId, StreamStep,
 };
 use std::sync::Arc;
 
@@ -112,7 +112,8 @@ impl Objects {
             self.streams.lock().get(*id, &stream_use(call, key, kind, mechanism), self.cx.clock.now())?;
         let output = stream.update_blocking(kind, *offset, &part.0).ok()?;
         self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, caller).ok()?;
-        Some(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Output(SecretBytes(output))))))
+        self.operation_log.record_caller(call);
+        Some(Answer::Slot(Box::new(self.slot_reply(index, SlotAnswer::Output(SecretBytes(output))))))
     }
 
     async fn begin_stream(
