@@ -35,7 +35,7 @@ impl ModelToken {
     }
 
     /// The keys whose last copy a process has destroyed since the last call. Objects that were removed with
-    /// their session are not included.
+    /// their session are not included, nor those whose creation was reported as failed to the same process.
     pub fn take_destroyed(&self) -> Vec<ObjectId> {
         std::mem::take(&mut self.state.lock().objects.destroyed)
     }

@@ -94,10 +94,20 @@ pub(super) struct Objects {
     pub destroyed: Vec<ObjectId>,
     /// How many one-time transport keys it has generated.
     one_time_keys: usize,
+    /// Handles that no caller has got, because their creation was reported as failed.
+    unreported: BTreeSet<Handle>,
     next: u64,
 }
 
 impl Objects {
+    /// Makes a change, and reports a failure. A key that it creates is unchecked, so its member is right to destroy it.
+    pub fn lie<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, CK_RV>) -> Result<T, CK_RV> {
+        let newest = self.table.keys().next_back().copied();
+        work(self)?;
+        self.unreported.extend(self.table.keys().filter(|handle| Some(**handle) > newest));
+        Err(cryptoki_sys::CKR_FUNCTION_FAILED)
+    }
+
     /// The CKA_ID of all objects.
     pub fn ids(&self) -> impl Iterator<Item = &[u8]> {
         self.table.values().map(|object| object.bytes(A::ID))
@@ -336,7 +346,9 @@ impl Objects {
     /// C_DestroyObject.
     pub fn destroy(&mut self, object: Handle) -> Result<(), CK_RV> {
         let destroyed = self.table.remove(&object).ok_or(CKR_OBJECT_HANDLE_INVALID)?;
-        self.record_destroyed(destroyed.bytes(A::ID));
+        if !self.unreported.remove(&object) {
+            self.record_destroyed(destroyed.bytes(A::ID));
+        }
         Ok(())
     }
 

@@ -10,8 +10,8 @@ use cryptoki_sys::{
     CKM_AES_CBC_PAD, CKM_AES_ECB, CKM_AES_GCM, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP,
     CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP, CKM_SHA_1_HMAC,
     CKM_SHA256_HMAC, CKM_SHA384_HMAC, CKM_SHA512_HMAC, CKR_CRYPTOKI_NOT_INITIALIZED, CKR_DEVICE_ERROR,
-    CKR_DEVICE_REMOVED, CKR_FUNCTION_FAILED, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID,
-    CKR_PIN_INCORRECT, CKR_USER_ALREADY_LOGGED_IN, CKR_USER_NOT_LOGGED_IN,
+    CKR_DEVICE_REMOVED, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID, CKR_PIN_INCORRECT,
+    CKR_USER_ALREADY_LOGGED_IN, CKR_USER_NOT_LOGGED_IN,
 };
 use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
 use keyraft_core::limits::SECRET_MAX_BYTES;
@@ -158,11 +158,10 @@ impl ModelSession {
             if state.objects.login != Some(true) {
                 return Err(CKR_USER_NOT_LOGGED_IN);
             }
-            let result = work(&mut state.objects)?;
             if effect == Effect::Write && state.fault == Some(TokenFault::Lies) {
-                return Err(CKR_FUNCTION_FAILED);
+                return state.objects.lie(work);
             }
-            Ok(result)
+            work(&mut state.objects)
         })
     }
 
