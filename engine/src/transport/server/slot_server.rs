@@ -2,6 +2,7 @@
 //! on this thread if it can do so immediately. Other calls are passed to the async runtime.
 
 use super::{CONNECTIONS, Peer, Server};
+use crate::timer;
 use crate::transport::ConnectionId;
 use crate::transport::keepalive::Keepalive;
 use crate::transport::reply::{self, encode};
@@ -66,7 +67,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
     }
     let removed = async {
         while server.removal(&peer).is_none() {
-            tokio::time::sleep(limits::PING_EVERY).await;
+            timer::next_tick(limits::PING_EVERY).await;
         }
     };
     tokio::select! {
