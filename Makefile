@@ -155,12 +155,13 @@ soak: deps-rest soak-upgrade
 	cargo run --release --package keyraft-benches -- --only large
 
 # One build, because each selection of packages compiles its own set of dependencies.
+MEASURED := --package keyraft-node --package keyraft-pkcs11 --package keyraft-shim --package keyraft-benches
 bench-programs: deps-build
-	cargo build --release --package keyraft-node --package keyraft-pkcs11 --package keyraft-shim --package keyraft-benches
+	cargo build --release $(MEASURED)
 
 bench: deps-bench bench-addresses
-# Built alone, so that its test hooks do not get into the measured programs.
-	cargo build --release --package keyraft-jepsen-lite
+# Only this program is built, so that its test hooks do not get into the measured ones.
+	cargo build --release $(MEASURED) --package keyraft-jepsen-lite --bin jepsen-lite
 	$(TARGET)/release/keyraft-bench
 
 # Only the code that forms the groups and calls the module is a test build.
