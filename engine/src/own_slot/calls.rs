@@ -89,7 +89,7 @@ impl OwnSlot {
                 return Err(not_on_own_slot("the PINs belong to the group: change them"));
             }
             SlotRequest::InitToken { .. } => {
-                return Err(not_on_own_slot("C_InitToken deletes every key of the group: call it"));
+                return Err(not_on_own_slot("C_InitToken deletes every key of a partition: call it"));
             }
             _ => self.serving.check_may_use_keys()?,
         }

@@ -302,7 +302,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Flag,
         OPTIONAL,
         "true",
-        "Whether operations use session copies of stored keys (the default), which takes twice the space.",
+        "Whether operations use session copies of stored keys (the default). A used key then takes twice the space.",
     ),
     key(
         "token",
@@ -351,7 +351,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         millis(TokenSettings::HEALTH_INTERVAL_MS),
         OPTIONAL,
         "1000",
-        "The time between health checks, by default 1000. Each encrypts and signs once.",
+        "The time between health checks, by default 1000. Each takes 5 calls to the token.",
     ),
     key(
         "token.dialect",

@@ -86,7 +86,7 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "allow_init_token",
-        meaning: "Lets the security officer call C_InitToken, which deletes every key of the group.",
+        meaning: "Lets the security officer call C_InitToken, which deletes every key of the partition.",
         values: "true or false",
         parse: |text| text.parse().ok().map(GroupOption::AllowInitToken),
         value: |options| OptionValue::Flag(options.allow_init_token),
