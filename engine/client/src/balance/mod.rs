@@ -183,9 +183,7 @@ impl Balancer {
         for (member, health_state) in health.health_states(now).enumerate() {
             let cluster = self.clusters.of_member(member);
             let usable = match health_state {
-                HealthState::Healthy(_) if !self.has_weight(member) => {
-                    Usable::Healthy { reserve: true }
-                }
+                HealthState::Healthy(_) if !self.has_weight(member) => Usable::Healthy { reserve: true },
                 HealthState::Healthy(share) => {
                     Usable::Healthy { reserve: share < 1.0 && chance(rng()) >= share }
                 }

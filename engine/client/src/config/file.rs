@@ -41,10 +41,10 @@ pub(super) struct GroupTable {
     /// that of the host configuration, or 20000.
     #[serde(default, deserialize_with = "keyraft_core::duration::millis")]
     pub timeout_ms: Option<u64>,
-    /// Which member gets a call. Frequent changes go to the primary instead. `"least-busy"` (the default): by response time and waiting calls.
-    /// `"round-robin"`: each in turn. `"fewest-sessions"`: the one with the fewest open calls of this
-    /// application. `"response-time"`: in inverse proportion to response times. `"source-affinity"`: one member
-    /// for each process, selected by weight.
+    /// Which member gets a call. Frequent changes go to the primary instead. `"least-busy"` (the default):
+    /// by response time and waiting calls. `"round-robin"`: each in turn. `"fewest-sessions"`: the one with the
+    /// fewest open calls of this application. `"response-time"`: in inverse proportion to response times.
+    /// `"source-affinity"`: one member for each process, selected by weight.
     pub ranking: Option<String>,
     /// Weights from 0 to 1000, by default 1: `{ "/run/keyraft/a.sock" = 40, "b.example.net:7400" = 20 }`. A
     /// member with weight 0 is used only when no other one of its cluster is healthy.
