@@ -18,7 +18,7 @@ fn config(group: &Group, index: usize) -> String {
     std::fs::read_to_string(group.members[index].dir.join("keyraft.toml")).expect("is there")
 }
 
-fn address(group: &Group, index: usize) -> String {
+pub fn address(group: &Group, index: usize) -> String {
     let config = config(group, index);
     config.split("listen = \"").nth(1).and_then(|rest| rest.split('"').next()).expect("listens").into()
 }

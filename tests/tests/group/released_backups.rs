@@ -69,8 +69,9 @@ async fn start_and_check_keys(group: &mut Group) {
 }
 
 /// Signs with the recorded folder, in which only the member's address is replaced.
-async fn check_client_folder(group: &Group) {
-    let (config, address) = (group.path("web/client.toml"), group.status(0).await.members.remove(0).address);
+fn check_client_folder(group: &Group) {
+    // The status has the recorded address until the member has announced its new one.
+    let (config, address) = (group.path("web/client.toml"), super::moves::address(group, 0));
     let members = format!("members = [{address:?}]");
     let text = std::fs::read_to_string(&config).expect("is recorded");
     let lines: Vec<_> =
@@ -94,7 +95,7 @@ async fn backups_and_client_folders_of_all_releases_work() {
         let mut group = Group::prepare(&[Embedded]);
         tar(&group, "--extract", &archive, &[]);
         start_and_check_keys(&mut group).await;
-        check_client_folder(&group).await;
+        check_client_folder(&group);
         let lines = "key delete kept
             backup verify keys.backup --recovery-key recovery.key
             backup restore keys.backup --recovery-key recovery.key --key kept";
