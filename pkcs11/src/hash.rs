@@ -91,11 +91,10 @@ hashes! {
 /// Length of the checksum after a saved state.
 const CHECK_BYTES: usize = 32;
 
-/// A checksum that distinguishes a saved state from other bytes. The crates may change the format of their
-/// state, so it is only valid for this version.
+/// A checksum that distinguishes a saved state from other bytes. The prefix names the release that introduced the
+/// format. That format is the hash crates', and a test notices if they change it.
 fn checksum(state: &[u8]) -> [u8; CHECK_BYTES] {
-    let begin =
-        sha2::Sha256::new_with_prefix(concat!("keyraft digest state ", env!("CARGO_PKG_VERSION"), "\0"));
+    let begin = sha2::Sha256::new_with_prefix("keyraft digest state 0.1.0\0");
     begin.chain_update(state).finalize().into()
 }
 
@@ -109,7 +108,7 @@ impl Hasher {
         saved
     }
 
-    /// Continues a saved digest. None if it was not saved by this version of the module.
+    /// Continues a saved digest. None if it was not saved by this module.
     pub fn restore(saved: &[u8]) -> Option<Self> {
         let (state, sum) = saved.split_at_checked(saved.len().checked_sub(CHECK_BYTES)?)?;
         let (mechanism, state_alone) = state.split_first_chunk()?;
@@ -215,6 +214,17 @@ impl HashAndSign {
 mod tests {
     use super::*;
     use keyraft_client::domain::SupportedMechanism;
+
+    #[test]
+    fn saved_states_keep_the_format_of_the_first_release() {
+        let mut states = Hash::Sha256.begin();
+        for hash in &Hash::ALL[..10] {
+            let mut hasher = hash.begin();
+            hasher.update(&[7; 200]);
+            states.update(&hasher.save());
+        }
+        assert_eq!(states.finish()[..8], [75, 203, 147, 232, 133, 173, 146, 124]);
+    }
 
     #[test]
     fn every_hash_has_its_own_mechanism_and_length() {
