@@ -97,6 +97,23 @@ fn passing_seed(options: &str) -> serde_json::Value {
     serde_json::from_slice(&results).expect("is JSON")
 }
 
+/// In these seeds all members move. They fail if the last one is found long after the others have a quorum.
+#[test]
+fn members_that_have_all_moved_find_each_other_soon() {
+    for seed in [1521, 1743, 1999] {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let line =
+            format!("run --rung sim --nemesis all --time 5 --seed {seed} --out {}", dir.path().display());
+        let output = jepsen_lite(&line.split(' ').collect::<Vec<_>>());
+        assert!(output.status.success(), "{}", output_text(&output));
+        let history = std::fs::read_to_string(dir.path().join("history.jsonl")).expect("there is a history");
+        assert!(
+            history.lines().any(|event| event.contains(":move") && event.contains(":all")),
+            "seed {seed}"
+        );
+    }
+}
+
 #[test]
 fn distributed_group_behind_a_moving_address_passes_every_checker() {
     let results = passing_seed(

@@ -1,12 +1,14 @@
 //! Introduces this process to the other members: they learn its address, and it learns theirs and whether it is a
 //! copy. This needs no primary.
 
-use super::{Processes, machine_address};
+use super::{Found, Processes, machine_address};
 use crate::blocking::spawn_blocking;
 use crate::context::{internal, rejection_failure};
 use crate::timer::next_tick;
 use crate::transport::NoContact;
-use futures::future::join_all;
+use futures::future::{FusedFuture, join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use keyraft_core::domain::{FeatureLevel, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -14,13 +16,16 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, MemberAnswer, ProcessRequest, ProcessVerdict, Request, Response,
 };
 use keyraft_state::Rejection;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use tracing::error;
 
+/// A member, and an address at which it may be.
+type Target = (MemberId, String);
 /// Addresses at which other members call members.
-type HeardAddresses = Vec<(MemberId, String)>;
+type HeardAddresses = Vec<Target>;
 
 impl Processes {
     fn update_machine_address(&self) {
@@ -60,26 +65,23 @@ impl Processes {
         }
     }
 
-    /// One round. Members that have reached this process are left out while it has a primary, which tells it all
+    /// Whom to call. Members that have reached this process are left out while it has a primary, which tells it all
     /// addresses. A copy keeps calling, also the original, so that their `status` shows it.
-    async fn introduce_to_all(&self, heard: &[(MemberId, String)]) -> HeardAddresses {
+    fn targets(&self, heard: &BTreeMap<MemberId, HeardAddresses>) -> BTreeSet<Target> {
         let original_at = self.discovery.own.read().original_at().map(String::from);
         let calls_all = original_at.is_some() || !self.cx.has_primary_contact();
         let mut members = self.known_members();
         members
             .retain(|id| *id != self.cx.me && (calls_all || !self.discovery.own.read().is_reached_by(*id)));
-        let hints = self.discovery.hints.lock().await.clone();
-        let mut targets: BTreeSet<(MemberId, String)> =
-            original_at.map(|at| (self.cx.me, at)).into_iter().collect();
+        let hints = self.discovery.saved_hints();
+        let mut targets: BTreeSet<Target> = original_at.map(|at| (self.cx.me, at)).into_iter().collect();
         for member in members {
             let listed = self.discovery.directory.listed(member).map(|(address, _)| address);
             let known = [self.address_of(member), listed, hints.get(&member).cloned()];
             targets.extend(known.into_iter().flatten().map(|address| (member, address)));
-            targets.extend(heard.iter().filter(|(id, _)| *id == member).cloned());
+            targets.extend(heard.values().flatten().filter(|(id, _)| *id == member).cloned());
         }
-        let introduce =
-            |(member, address): (MemberId, String)| async move { self.introduce(member, &address).await };
-        join_all(targets.into_iter().map(introduce)).await.into_iter().flatten().flatten().collect()
+        targets
     }
 
     /// Introduces this process to a member at one address.
@@ -87,7 +89,17 @@ impl Processes {
         let own = self.discovery.own.read().describe();
         let is_known = || self.address_of(member).as_deref() == Some(address);
         let request = Request::Process(ProcessRequest::Introduce(own.clone()));
-        let answer = self.cx.links.call_at(member, address, request, limits::INTRODUCTION_TIMEOUT).await;
+        let call = self.cx.links.call_at(member, address, request, limits::INTRODUCTION_TIMEOUT);
+        // If both have moved, each waits for silence at the other's old address. They do so at the same time.
+        let check = async {
+            if own.is_copy || is_known() {
+                return None;
+            }
+            let Found::Process(process) = self.identify(member, address).await else { return None };
+            self.check_process(member, &process, Some(address)).await;
+            Some(process)
+        };
+        let (answer, checked) = tokio::join!(call, check);
         let mut report = match answer {
             Ok(Response::Member(MemberAnswer::Process(report))) => *report,
             other => {
@@ -100,7 +112,7 @@ impl Processes {
         if own.is_copy {
             return Ok(Vec::new());
         }
-        if !is_known() {
+        if !is_known() && checked.as_ref() != Some(&report.process) {
             self.check_process(member, &report.process, Some(address)).await;
         }
         // A process that this one does not accept has no say.
@@ -112,7 +124,7 @@ impl Processes {
                 self.discovery.reached.send_replace(());
             }
         }
-        report.addresses.truncate(limits::MEMBERS_MAX);
+        report.addresses.truncate(2 * limits::MEMBERS_MAX);
         Ok(report.addresses)
     }
 
@@ -173,13 +185,37 @@ impl Processes {
     /// `listed` is this member's address in the member list at its start.
     pub async fn introduce_process(self: Arc<Self>, listed: Option<String>) {
         self.update_machine_address();
-        let ((), mut heard) = tokio::join!(self.check_own_addresses(listed), self.introduce_to_all(&[]));
-        self.discovery.own.write().note_round_ended();
-        self.discovery.reached.send_replace(());
+        let this = &*self;
+        let introduce = |target: Target| async move { (this.introduce(target.0, &target.1).await, target) };
+        let mut heard = BTreeMap::new();
+        let mut called = self.targets(&heard);
+        let mut first_round = Some(called.clone());
+        // Old addresses are often silent, so no call waits for another.
+        let mut calls: FuturesUnordered<_> = called.iter().cloned().map(introduce).collect();
+        let mut own_check = pin!(self.check_own_addresses(listed).fuse());
+        let mut tick = pin!(next_tick(limits::INTRODUCTION_INTERVAL));
         loop {
-            next_tick(limits::INTRODUCTION_INTERVAL).await;
-            self.update_machine_address();
-            heard = self.introduce_to_all(&heard).await;
+            tokio::select! {
+                biased;
+                () = &mut own_check => {}
+                Some((answer, target)) = calls.next() => {
+                    called.remove(&target);
+                    if let Some(open) = &mut first_round {
+                        open.remove(&target);
+                    }
+                    heard.extend(answer.map(|addresses| (target.0, addresses)));
+                }
+                () = &mut tick => {
+                    tick.set(next_tick(limits::INTRODUCTION_INTERVAL));
+                    self.update_machine_address();
+                    let targets = self.targets(&heard).into_iter();
+                    calls.extend(targets.filter(|target| called.insert(target.clone())).map(introduce));
+                }
+            }
+            if first_round.take_if(|open| open.is_empty() && own_check.is_terminated()).is_some() {
+                self.discovery.own.write().note_round_ended();
+                self.discovery.reached.send_replace(());
+            }
         }
     }
 }

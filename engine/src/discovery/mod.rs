@@ -90,6 +90,11 @@ impl Discovery {
         atomic_file::write(&self.copy_file(), &original_at, ADDRESS_FILE_MAX_BYTES)
     }
 
+    /// The addresses from `member set-address`. Empty while they are being stored, so that nobody waits for the disk.
+    fn saved_hints(&self) -> BTreeMap<MemberId, String> {
+        self.hints.try_lock().map(|hints| hints.clone()).unwrap_or_default()
+    }
+
     /// Stores the addresses from `member set-address`. Blocks.
     pub fn save_hints(&self, hints: &BTreeMap<MemberId, String>) -> Result<(), AtomicFileError> {
         atomic_file::write(&self.dir.join(ADDRESSES_FILE), hints, ADDRESS_FILE_MAX_BYTES)

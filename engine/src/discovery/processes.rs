@@ -37,7 +37,8 @@ impl Processes {
         };
         let process = self.discovery.own.read().describe();
         let members = self.known_members().into_iter();
-        let addresses = members.filter_map(|member| Some((member, self.address_of(member)?))).collect();
+        let known = members.filter_map(|member| Some((member, self.address_of(member)?)));
+        let addresses = known.chain(self.discovery.saved_hints()).collect();
         let copies = self.discovery.directory.processes.lock().copies(self.cx.clock.now());
         MemberAnswer::Process(Box::new(ProcessReport { process, verdict, addresses, copies }))
     }
