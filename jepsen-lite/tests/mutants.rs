@@ -49,7 +49,7 @@ const MUTANT_TESTS: &[MutantTest] = &[
         "no elections by isolated members",
     ),
     mutant_test(Mutant::SkipReadBarrier, ("fence", "delay", "10"), 4, "in-sync guarantee"),
-    mutant_test(Mutant::ApplyTwice, ("serve", "kill,loss", "10"), 6, "no duplicate keys"),
+    mutant_test(Mutant::ApplyTwice, ("serve", "kill,loss", "10"), 6, "linearizable"),
     mutant_test(Mutant::ReuseAnId, ("serve", "kill", "10"), 6, "linearizable"),
     mutant_test(Mutant::ReuseAReservedBlock, ("serve", "kill", "10"), 6, "linearizable"),
     mutant_test(Mutant::FinalizeBeforeAllHaveKey, ("serve", "token-slow", "8"), 8, "in-sync guarantee"),
