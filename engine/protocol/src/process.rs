@@ -52,7 +52,7 @@ pub struct ProcessReport {
     pub process: MemberProcess,
     /// Its verdict on the sender of Introduce. A copy has none.
     pub verdict: Option<ProcessVerdict>,
-    /// The addresses at which it calls the members.
+    /// The addresses at which it calls the members, then those from `member set-address`: up to two for each member.
     pub addresses: Vec<(MemberId, String)>,
     /// The copies that have called it recently, with their addresses.
     pub copies: Vec<(MemberId, String)>,

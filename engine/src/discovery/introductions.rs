@@ -208,6 +208,8 @@ impl Processes {
                 () = &mut tick => {
                     tick.set(next_tick(limits::INTRODUCTION_INTERVAL));
                     self.update_machine_address();
+                    let members = self.known_members();
+                    heard.retain(|member, _| members.contains(member));
                     let targets = self.targets(&heard).into_iter();
                     calls.extend(targets.filter(|target| called.insert(target.clone())).map(introduce));
                 }

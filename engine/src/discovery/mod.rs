@@ -46,10 +46,11 @@ pub struct Discovery {
     pub has_checked_own_address: watch::Sender<bool>,
     /// The other members' addresses and processes.
     pub directory: MemberDirectory,
-    /// The addresses from `member set-address`.
+    /// The addresses from `member set-address`. Locked while they are being stored.
     pub hints: tokio::sync::Mutex<BTreeMap<MemberId, String>>,
     /// Where this process listens.
     pub listen: SocketAddr,
+    saved_hints: RwLock<BTreeMap<MemberId, String>>,
     check_locks: Mutex<BTreeMap<MemberId, Arc<tokio::sync::Mutex<()>>>>,
     dir: PathBuf,
 }
@@ -62,14 +63,16 @@ impl Discovery {
         seeds: SeedAddresses,
     ) -> Result<Self, AtomicFileError> {
         let original_at = atomic_file::read(&dir.join(COPY_FILE), ADDRESS_FILE_MAX_BYTES)?;
-        let hints = atomic_file::read(&dir.join(ADDRESSES_FILE), ADDRESS_FILE_MAX_BYTES)?;
+        let hints: BTreeMap<_, _> =
+            atomic_file::read(&dir.join(ADDRESSES_FILE), ADDRESS_FILE_MAX_BYTES)?.unwrap_or_default();
         Ok(Self {
             own: RwLock::new(OwnProcess::new(id, advertise, original_at)),
             reached: watch::Sender::new(()),
             has_checked_own_address: watch::Sender::new(false),
             directory: MemberDirectory::new(seeds),
-            hints: tokio::sync::Mutex::new(hints.unwrap_or_default()),
+            hints: tokio::sync::Mutex::new(hints.clone()),
             listen,
+            saved_hints: RwLock::new(hints),
             check_locks: Mutex::default(),
             dir: dir.into(),
         })
@@ -90,14 +93,16 @@ impl Discovery {
         atomic_file::write(&self.copy_file(), &original_at, ADDRESS_FILE_MAX_BYTES)
     }
 
-    /// The addresses from `member set-address`. Empty while they are being stored, so that nobody waits for the disk.
+    /// The stored addresses from `member set-address`. Unlike `hints`, this never waits for the disk.
     fn saved_hints(&self) -> BTreeMap<MemberId, String> {
-        self.hints.try_lock().map(|hints| hints.clone()).unwrap_or_default()
+        self.saved_hints.read().clone()
     }
 
     /// Stores the addresses from `member set-address`. Blocks.
     pub fn save_hints(&self, hints: &BTreeMap<MemberId, String>) -> Result<(), AtomicFileError> {
-        atomic_file::write(&self.dir.join(ADDRESSES_FILE), hints, ADDRESS_FILE_MAX_BYTES)
+        atomic_file::write(&self.dir.join(ADDRESSES_FILE), hints, ADDRESS_FILE_MAX_BYTES)?;
+        self.saved_hints.write().clone_from(hints);
+        Ok(())
     }
 }
 
