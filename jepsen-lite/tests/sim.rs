@@ -15,10 +15,10 @@ fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-fn history((seed, nemesis): (&str, &str), dir: &Path) -> Vec<u8> {
+fn history((seed, nemesis): (&str, &str), time: &str, dir: &Path) -> Vec<u8> {
     let out = dir.display().to_string();
     let arguments =
-        ["run", "--rung", "sim", "--workload", "mix", "--nemesis", nemesis, "--time", TIME, "--seed", seed];
+        ["run", "--rung", "sim", "--workload", "mix", "--nemesis", nemesis, "--time", time, "--seed", seed];
     let output = jepsen_lite(&[&arguments[..], &["--out", &out]].concat());
     assert_eq!(output.status.code(), Some(0), "seed {seed}: {}", output_text(&output));
     std::fs::read(dir.join("history.jsonl")).expect("there is a history")
@@ -37,7 +37,7 @@ fn same_seed_gives_an_identical_history() {
         ("44", "membership,clock,power,snapshot"),
         ("45", "ceremony,new-token,kill"),
     ] {
-        let of = |name: &str| history(run, &dir.path().join(run.0).join(name));
+        let of = |name: &str| history(run, TIME, &dir.path().join(run.0).join(name));
         let first = of("first");
         assert!(first == of("second"), "two histories of seed {} differ", run.0);
         assert!(seen.insert(first), "two seeds have one history");
@@ -100,13 +100,9 @@ fn passing_seed(options: &str) -> serde_json::Value {
 /// In these seeds all members move. They fail if the last one is found long after the others have a quorum.
 #[test]
 fn members_that_have_all_moved_find_each_other_soon() {
-    for seed in [1521, 1743, 1999] {
+    for seed in ["1521", "1743", "1999"] {
         let dir = tempfile::tempdir().expect("creates a directory");
-        let line =
-            format!("run --rung sim --nemesis all --time 5 --seed {seed} --out {}", dir.path().display());
-        let output = jepsen_lite(&line.split(' ').collect::<Vec<_>>());
-        assert!(output.status.success(), "{}", output_text(&output));
-        let history = std::fs::read_to_string(dir.path().join("history.jsonl")).expect("there is a history");
+        let history = String::from_utf8(history((seed, "all"), "5", dir.path())).expect("is text");
         assert!(
             history.lines().any(|event| event.contains(":move") && event.contains(":all")),
             "seed {seed}"

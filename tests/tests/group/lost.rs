@@ -136,9 +136,7 @@ async fn check_reports_what_would_prevent_a_start() {
     check_finds(Exit::CheckFailed, "changes in this member's own slot").await;
     fs::remove_file(data.join("direct")).expect("is removed");
 
-    let configuration = fs::read_to_string(group.members[0].dir.join("keyraft.toml")).expect("reads");
-    let address = configuration.split("listen = \"").nth(1).and_then(|rest| rest.split('"').next());
-    let listener = std::net::TcpListener::bind(address.expect("listens")).expect("is free");
+    let listener = std::net::TcpListener::bind(super::moves::address(&group, 0)).expect("is free");
     check_finds(Exit::CheckFailed, "member.listen").await;
     drop(listener);
 
