@@ -4,8 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 0.1.0
-commit=519d49efb1a651bd48040e332942ade64767a009
+# 0.2.0
+commit=42b3cc891850aa16ba83d185eb8fd6f9011505fb
 git cat-file -e "$commit^{commit}" || { echo "commit $commit is missing: run 'git fetch --unshallow'" >&2; exit 1; }
 
 source=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commit")
