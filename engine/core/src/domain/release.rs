@@ -26,6 +26,8 @@ impl FeatureLevel {
     pub const SIXTH: Self = Self(6);
     /// Adds locked groups.
     pub const LOCKED_GROUPS: Self = Self(7);
+    /// Adds the digest of the history, and what else docs/UPGRADING.md lists for level 8.
+    pub const EIGHTH: Self = Self(8);
 }
 
 impl Default for FeatureLevel {
@@ -94,7 +96,7 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::LOCKED_GROUPS,
+        newest_level: FeatureLevel::EIGHTH,
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
