@@ -86,7 +86,10 @@ async fn build_porcupine(dir: &Path) -> Result<Porcupine, String> {
 
 /// Returns the output, or the error in one line.
 async fn run_go(dir: &Path, arguments: &[&str]) -> Result<String, String> {
-    let output = run_to_end(Command::new("go").args(arguments).current_dir(dir)).await;
+    let mut go = Command::new("go");
+    // Its caches would be in the home directory, and those of modules read-only.
+    go.env("GOCACHE", dir.join(".cache")).env("GOPATH", dir.join(".go")).env("GOFLAGS", "-modcacherw");
+    let output = run_to_end(go.args(arguments).current_dir(dir)).await;
     let output = output.map_err(|e| format!("{} (apt-get install golang-go)", e.message))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

@@ -161,7 +161,7 @@ pub async fn run_measurement(
     let text = serde_json::to_string(task).map_err(CommandError::unexpected)?;
     let mut command = tokio::process::Command::new(program);
     command.env(TASK, text).env("KEYRAFT_CONFIG", &config).kill_on_drop(true).stdin(Stdio::null());
-    command.env("KEYRAFT_DEBUG", "1");
+    command.env("KEYRAFT_DEBUG", "1").env("XDG_CACHE_HOME", config.with_extension("cache"));
     let running = async { command.output().await.map_err(|e| CommandError::io("measuring shares", &e)) };
     let (output, ()) = futures::future::try_join(running, concurrent()).await?;
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -569,15 +569,20 @@ mod tests {
 
     #[test]
     fn invalid_configuration_returns_its_exit_code() {
-        let cli =
-            Cli::try_parse_from(["keyraft", "status", "--config", "/nonexistent/k.toml"]).expect("parses");
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let config = dir.path().join("k.toml").display().to_string();
+        let cli = Cli::try_parse_from(["keyraft", "status", "--config", &config]).expect("parses");
         assert_eq!(dispatch(&cli).expect_err("is refused").exit, Exit::Config);
     }
 
     #[test]
     fn missing_socket_returns_the_unreachable_exit_code() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let [socket, config] = ["k.sock", "k.toml"].map(|name| dir.path().join(name).display().to_string());
         for line in ["status", "check", "recover", "key list", "coverage"] {
-            let arguments = ["keyraft", "--socket", "/nonexistent/k.sock"].into_iter().chain(line.split(' '));
+            // The default configuration could be that of a member on this machine.
+            let arguments =
+                ["keyraft", "--socket", &socket, "--config", &config].into_iter().chain(line.split(' '));
             let cli = Cli::try_parse_from(arguments).expect("parses");
             assert_eq!(dispatch(&cli).expect_err(line).exit, Exit::Unreachable);
         }

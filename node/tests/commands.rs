@@ -78,6 +78,7 @@ impl Member {
         command.current_dir(self.dir.path()).args(line.split_whitespace());
         command
             .env("KEYRAFT_MEMBER_CONFIG", "keyraft.toml")
+            .env_remove("KEYRAFT_OPERATOR")
             .env_remove("KEYRAFT_SOCKET")
             .env_remove("NOTIFY_SOCKET");
         command

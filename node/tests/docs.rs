@@ -48,7 +48,10 @@ impl Script {
         let mut command = Command::new(shell[0]);
         command.args(&shell[1..]).args(["-e", "-c", &format!("{network}{block}")]);
         command.current_dir(dir.path()).env("PATH", path).process_group(0).stdin(Stdio::null());
-        command.env_remove("KEYRAFT_MEMBER_CONFIG").env_remove("KEYRAFT_SOCKET");
+        command
+            .env_remove("KEYRAFT_MEMBER_CONFIG")
+            .env_remove("KEYRAFT_SOCKET")
+            .env_remove("KEYRAFT_OPERATOR");
         let output = |name| std::fs::File::create(dir.path().join(name)).expect("creates a file");
         command.stdout(output("out")).stderr(output("err"));
         let (mut script, start) =

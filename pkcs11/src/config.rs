@@ -58,11 +58,10 @@ mod tests {
 
     #[test]
     fn unreadable_file_is_distinguished_from_a_missing_one() {
-        let missing = PathBuf::from("/nonexistent/client.toml");
-        assert!(matches!(find_readable(std::slice::from_ref(&missing)), Err(ConfigNotFound::Missing(_))));
         let dir = std::env::temp_dir().join(format!("keyraft-find-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("creates a directory");
-        let [own, system] = ["own.toml", "system.toml"].map(|name| dir.join(name));
+        let [missing, own, system] = ["missing.toml", "own.toml", "system.toml"].map(|name| dir.join(name));
+        assert!(matches!(find_readable(std::slice::from_ref(&missing)), Err(ConfigNotFound::Missing(_))));
         std::fs::write(&own, "").expect("writes");
         std::fs::write(&system, "").expect("writes");
         std::fs::set_permissions(&own, PermissionsExt::from_mode(0o000)).expect("sets the mode");

@@ -205,7 +205,9 @@ impl<'a> StepRunner<'a> {
         for name in [
             "KEYRAFT_CONFIG",
             "KEYRAFT_MEMBER_CONFIG",
+            "KEYRAFT_OPERATOR",
             "KEYRAFT_SOCKET",
+            "XDG_CACHE_HOME",
             "SOFTHSM2_CONF",
             "SSH_AUTH_SOCK",
             "DISPLAY",

@@ -2,15 +2,30 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Writes to a file until the file system is full.
+/// No test mounts a larger disk.
+const DISK_MAX_BYTES: u64 = 256 << 20;
+
+/// Panics unless a small file system is mounted exactly here. Without its mount, the path is a directory of the
+/// machine's own disk, which a fault would then fill or shut down.
+pub fn assert_own_mount(at: &Path) {
+    let device = |path: &Path| path.metadata().expect("exists").dev();
+    let bytes = rustix::fs::statvfs(at).map(|found| found.f_blocks * found.f_frsize).expect("exists");
+    let is_own = device(at) != device(&at.join("..")) && bytes <= DISK_MAX_BYTES;
+    assert!(is_own, "{}: the test's disk is not mounted there", at.display());
+}
+
+/// Writes to a file in the root of a test's own file system until that is full.
 pub fn fill(path: &Path) {
+    assert_own_mount(path.parent().expect("is in a directory"));
     let mut file = File::options().create(true).append(true).open(path).expect("is created");
     for size in [1 << 20, 4096, 1] {
         let block = vec![0; size];
-        while file.write_all(&block).is_ok() {}
+        let is_full = (0..=DISK_MAX_BYTES / size as u64).any(|_| file.write_all(&block).is_err());
+        assert!(is_full, "{} takes more data than a test's disk", path.display());
     }
     // With delayed allocation, the error may only occur now.
     let _ = file.sync_all();
@@ -35,6 +50,7 @@ impl TestDisk {
     /// Creates empty files until there is no free inode, although there is free space. Returns their
     /// directory.
     pub fn fill_with_files(&self) -> PathBuf {
+        assert_own_mount(&self.0);
         let limit = Command::new("mount").args(["-o", "remount,nr_inodes=200"]).arg(&self.0).status();
         assert!(limit.expect("runs mount").success(), "the files of {} cannot be limited", self.0.display());
         let dir = self.0.join("fillers");

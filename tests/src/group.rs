@@ -1,6 +1,6 @@
 //! A group of real processes.
 
-use crate::machine::{group_permit, memory_directory};
+use crate::machine::{Permit, group_permit, memory_directory};
 use crate::replication::replication;
 use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
@@ -141,7 +141,7 @@ pub struct Group {
     pub environment: Vec<(String, String)>,
     /// The members, ordered by name.
     pub members: Vec<Member>,
-    _permit: Arc<File>,
+    _permit: Arc<Permit>,
 }
 
 /// A PKCS#11 module of the workspace. Cargo builds it in the directory of the test binaries, because it is their dependency.

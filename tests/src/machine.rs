@@ -3,37 +3,40 @@
 use crate::POLL_INTERVAL;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use std::cell::RefCell;
-use std::fs::{File, TryLockError};
+use std::io::ErrorKind;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Arc, Weak};
 
 /// Groups spend most of their time waiting.
 const GROUPS_PER_PROCESSOR: usize = 2;
 const FREE_MEMORY_MIN_BYTES: u64 = 2 << 30;
 
+/// Permits one test to run groups.
+pub(crate) type Permit = UnixListener;
+
 thread_local! {
-    static PERMIT: RefCell<Weak<File>> = const { RefCell::new(Weak::new()) };
+    static PERMIT: RefCell<Weak<Permit>> = const { RefCell::new(Weak::new()) };
 }
 
 /// The permit that the groups of a test share. Tests that each waited for a second one would block each other.
-pub(crate) fn group_permit() -> Arc<File> {
+pub(crate) fn group_permit() -> Arc<Permit> {
     let permit = PERMIT.with_borrow(Weak::upgrade).unwrap_or_else(|| Arc::new(acquire_permit()));
     PERMIT.set(Arc::downgrade(&permit));
     permit
 }
 
 /// Waits until the machine has room for another group. With too many, members wait for the processor, and take each
-/// other for lost. The permit is a file lock, so it counts in all processes, and ends with its own.
-fn acquire_permit() -> File {
+/// other for lost. The permit is an abstract socket, so it counts in all processes, ends with its own, and leaves no file.
+fn acquire_permit() -> Permit {
     let permits = GROUPS_PER_PROCESSOR * std::thread::available_parallelism().map_or(1, usize::from);
     loop {
         for number in 0..permits {
-            let path = format!("/tmp/keyraft-test-group-{number}.lock");
-            // Another user may have created it.
-            let file = File::create_new(&path).or_else(|_| File::open(&path)).expect(&path);
-            match file.try_lock() {
-                Ok(()) => return file,
-                Err(TryLockError::WouldBlock) => {}
-                Err(TryLockError::Error(error)) => panic!("locking {path}: {error}"),
+            let name =
+                SocketAddr::from_abstract_name(format!("keyraft-test-group-{number}")).expect("is short");
+            match UnixListener::bind_addr(&name) {
+                Ok(permit) => return permit,
+                Err(error) => assert_eq!(error.kind(), ErrorKind::AddrInUse, "binding {name:?}: {error}"),
             }
         }
         std::thread::sleep(POLL_INTERVAL);

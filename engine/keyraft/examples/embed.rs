@@ -5,7 +5,8 @@ use keyraft::{Error, KeySpec, MemberOptions};
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let dir = std::env::args().nth(1).unwrap_or("keyraft-data".into());
-    let options = MemberOptions::new(dir, "127.0.0.1:7400")
+    let address = std::env::args().nth(2).unwrap_or("127.0.0.1:7400".into());
+    let options = MemberOptions::new(dir, address)
         .token_pin("1234-token")
         .domain("example", "a secret that all members share");
     // The first run creates the group. Later runs start the same member.

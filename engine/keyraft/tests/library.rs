@@ -282,8 +282,9 @@ async fn members_of_another_site_are_used_when_the_first_is_lost() {
 #[test]
 fn embedding_example_creates_a_member_and_starts_it_again() {
     let dir = tempfile::tempdir().expect("creates a directory");
+    let address = format!("127.0.0.1:{}", ports::free_port());
     for _ in 0..2 {
-        let output = example("embed").arg(dir.path().join("data")).output().expect("runs");
+        let output = example("embed").arg(dir.path().join("data")).arg(&address).output().expect("runs");
         assert!(output.status.success(), "{output:?}");
     }
 }

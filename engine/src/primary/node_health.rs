@@ -240,6 +240,6 @@ mod tests {
         let dir = tempfile::tempdir().expect("creates a directory");
         let status = check_machine(dir.path(), &["lo".into(), "no-such-interface".into()]);
         assert_eq!(status, MachineStatus { disk_healthy: true, ports: 1, monitored: 2 });
-        assert!(!check_machine(Path::new("/no/such/directory"), &[]).disk_healthy);
+        assert!(!check_machine(&dir.path().join("missing"), &[]).disk_healthy);
     }
 }

@@ -89,7 +89,9 @@ mod tests {
         assert!(error.starts_with("line 1: "), "{error}");
         let error = parse("\n{\"process\": 1\n").expect_err("is broken").to_string();
         assert!(error.starts_with("line 2: "), "{error}");
-        let error = read(Path::new("/nonexistent/history")).expect_err("is missing").to_string();
-        assert!(error.contains("/nonexistent/history"), "{error}");
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let missing = dir.path().join("history");
+        let error = read(&missing).expect_err("is missing").to_string();
+        assert!(error.contains(&missing.display().to_string()), "{error}");
     }
 }

@@ -6,6 +6,7 @@ use super::net::run_command;
 use super::power;
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ const THAWED_MS: u64 = 30;
 pub struct TestDisk {
     mount_point: PathBuf,
     image: PathBuf,
+    bytes: u64,
     throttle: Option<Throttle>,
 }
 
@@ -30,9 +32,10 @@ impl TestDisk {
     /// Creates one of this size in the file `image`, and mounts it. Requires root.
     pub fn mount(at: &Path, image: &Path, mib: u64) -> Result<Self, String> {
         let file_error = |error: std::io::Error| format!("{}: {error}", image.display());
-        File::create(image).and_then(|file| file.set_len(mib << 20)).map_err(file_error)?;
+        let bytes = mib << 20;
+        File::create(image).and_then(|file| file.set_len(bytes)).map_err(file_error)?;
         run_command(&["mkfs.ext4", "-q", "-m", "0", "-F", &image.display().to_string()])?;
-        let disk = Self { mount_point: at.to_path_buf(), image: image.to_path_buf(), throttle: None };
+        let disk = Self { mount_point: at.to_path_buf(), image: image.to_path_buf(), bytes, throttle: None };
         disk.attach()?;
         // The root directory of a new ext4 file system is readable for all users.
         run_command(&["chmod", "700", &at.display().to_string()])?;
@@ -51,9 +54,10 @@ impl TestDisk {
     /// Writes a file until the disk is full.
     ///
     /// # Errors
-    /// It cannot be written for another reason.
+    /// The disk is not mounted, or the file cannot be written for another reason.
     pub fn fill(&self) -> Result<(), String> {
-        let filled = File::create(self.filler_path()).and_then(fill_up);
+        check_mounted(&self.mount_point, self.bytes)?;
+        let filled = File::create(self.filler_path()).and_then(|file| fill_up(file, self.bytes));
         filled.map_err(|error| format!("{}: {error}", self.filler_path().display()))
     }
 
@@ -69,6 +73,7 @@ impl TestDisk {
 
     /// Cuts the power: all unsynced data is lost, and all further writes fail.
     pub fn cut_power(&self) -> Result<(), String> {
+        check_mounted(&self.mount_point, self.bytes)?;
         power::cut_power(&self.mount_point)
     }
 
@@ -99,17 +104,17 @@ impl TestDisk {
 
     /// All further writes hang.
     pub fn freeze(&self) -> Result<(), String> {
-        freeze(&self.mount_point, true)
+        freeze(&self.mount_point, self.bytes)
     }
 
     /// Hanging writes continue.
     pub fn thaw(&self) -> Result<(), String> {
-        freeze(&self.mount_point, false)
+        thaw(&self.mount_point)
     }
 
     /// All further writes are slow.
     pub fn slow_down(&mut self) {
-        self.throttle.get_or_insert_with(|| Throttle::new(self.mount_point.clone()));
+        self.throttle.get_or_insert_with(|| Throttle::new(self.mount_point.clone(), self.bytes));
     }
 
     /// Ends both states.
@@ -125,14 +130,33 @@ impl TestDisk {
     }
 }
 
-/// Writes until not a single byte fits.
-fn fill_up(mut file: impl Write) -> std::io::Result<()> {
+/// Checks that a file system of at most this size is mounted exactly here. Without its mount, the path is a directory
+/// of the machine's own disk, which a fault would then fill, freeze or shut down.
+fn check_mounted(at: &Path, bytes: u64) -> Result<(), String> {
+    let is_mounted = || -> std::io::Result<bool> {
+        let found = rustix::fs::statvfs(at)?;
+        Ok(at.metadata()?.dev() != at.join("..").metadata()?.dev()
+            && found.f_blocks * found.f_frsize <= bytes)
+    };
+    match is_mounted() {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(format!("{}: the test's disk is not mounted there", at.display())),
+        Err(error) => Err(format!("{}: {error}", at.display())),
+    }
+}
+
+/// Writes until not a single byte fits, but never more than the size of the disk.
+fn fill_up(mut file: impl Write, mut bytes_left: u64) -> std::io::Result<()> {
     for size in [64 * 1024, 4096, 512, 1] {
         let block = vec![0; size];
         let error = loop {
+            if bytes_left < size as u64 {
+                return Err(std::io::Error::other("the disk takes more data than its size"));
+            }
             if let Err(error) = file.write_all(&block) {
                 break error;
             }
+            bytes_left -= size as u64;
         };
         if error.kind() != std::io::ErrorKind::StorageFull {
             return Err(error);
@@ -141,8 +165,13 @@ fn fill_up(mut file: impl Write) -> std::io::Result<()> {
     Ok(())
 }
 
-fn freeze(at: &Path, frozen: bool) -> Result<(), String> {
-    run_command(&["fsfreeze", if frozen { "--freeze" } else { "--unfreeze" }, &at.display().to_string()])
+fn freeze(at: &Path, bytes: u64) -> Result<(), String> {
+    check_mounted(at, bytes)?;
+    run_command(&["fsfreeze", "--freeze", &at.display().to_string()])
+}
+
+fn thaw(at: &Path) -> Result<(), String> {
+    run_command(&["fsfreeze", "--unfreeze", &at.display().to_string()])
 }
 
 impl Drop for TestDisk {
@@ -164,14 +193,14 @@ struct Throttle {
 }
 
 impl Throttle {
-    fn new(at: PathBuf) -> Self {
+    fn new(at: PathBuf, bytes: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
-                if freeze(&at, true).is_ok() {
+                if freeze(&at, bytes).is_ok() {
                     std::thread::sleep(Duration::from_millis(FROZEN_MS));
-                    if let Err(why) = freeze(&at, false) {
+                    if let Err(why) = thaw(&at) {
                         eprintln!("warning: {why}");
                     }
                 }
@@ -213,18 +242,31 @@ mod tests {
     #[test]
     fn disk_is_full_only_after_a_storage_full_error() {
         let mut writer = LimitedWriter(70_001, ErrorKind::StorageFull);
-        fill_up(&mut writer).expect("is full");
+        fill_up(&mut writer, 1 << 20).expect("is full");
         assert_eq!(writer.0, 0, "to the last byte");
-        let error = fill_up(LimitedWriter(70_001, ErrorKind::ReadOnlyFilesystem)).expect_err("is not full");
+        let error =
+            fill_up(LimitedWriter(70_001, ErrorKind::ReadOnlyFilesystem), 1 << 20).expect_err("is not full");
         assert_eq!(error.kind(), ErrorKind::ReadOnlyFilesystem);
     }
 
     #[test]
+    fn no_more_than_the_size_of_the_disk_is_written() {
+        let mut writer = LimitedWriter(3 << 20, ErrorKind::StorageFull);
+        fill_up(&mut writer, 1 << 20).expect_err("is another disk");
+        assert_eq!(writer.0, 2 << 20);
+    }
+
+    #[test]
     fn failure_to_fill_a_disk_is_explained() {
-        let disk =
-            TestDisk { mount_point: "/nonexistent".into(), image: "/nonexistent".into(), throttle: None };
-        let why = disk.fill().expect_err("the directory does not exist");
-        std::mem::forget(disk);
-        assert!(why.starts_with("/nonexistent/filler: "), "{why}");
+        let dir = tempfile::tempdir().expect("creates a directory");
+        for (at, reason) in [(dir.path().join("missing"), "No such file"), (dir.path().into(), "not mounted")]
+        {
+            let image = dir.path().join("image");
+            let disk = TestDisk { mount_point: at.clone(), image, bytes: 1 << 20, throttle: None };
+            // There is nothing to thaw or unmount.
+            let why = std::mem::ManuallyDrop::new(disk).fill().expect_err("has no disk");
+            assert!(why.starts_with(&format!("{}: ", at.display())) && why.contains(reason), "{why}");
+        }
+        assert_eq!(std::fs::read_dir(dir.path()).expect("lists").count(), 0);
     }
 }

@@ -99,8 +99,8 @@ mod tests {
     fn each_exit_in_the_log_is_reported_once() {
         let mut log = tempfile::NamedTempFile::new().expect("is created");
         let mut offset = 0;
-        assert_eq!(new_restart_reasons(Path::new("/nonexistent/log"), &mut offset), Vec::<String>::new());
         let dir = tempfile::tempdir().expect("is created");
+        assert_eq!(new_restart_reasons(&dir.path().join("missing"), &mut offset), Vec::<String>::new());
         let unreadable = new_restart_reasons(dir.path(), &mut offset);
         assert!(unreadable[0].starts_with(UNREADABLE), "{unreadable:?}");
         assert!(!is_explained_by(&unreadable[0], &BTreeSet::from([Fault::DiskFull])));

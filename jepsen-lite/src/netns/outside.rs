@@ -52,7 +52,8 @@ mod tests {
         assert_eq!(file(b"as it is shipped"), Ok(()));
         let why = file(&[b"\0\x01", TEST_HOOK, b"\0"].concat()).expect_err("has hooks");
         assert!(why.contains("test hooks") && why.contains("--release"), "{why}");
-        check_release_build(Path::new("/nonexistent/keyraft")).expect_err("is missing");
+        let dir = tempfile::tempdir().expect("creates a directory");
+        check_release_build(&dir.path().join("missing")).expect_err("is missing");
     }
 
     #[test]

@@ -221,7 +221,8 @@ fn toml_errors_contain_the_line() {
 
 #[test]
 fn missing_configuration_file_is_reported_with_advice() {
-    let problem = Config::load(Path::new("/nonexistent/keyraft.toml")).expect_err("is refused");
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let problem = Config::load(&dir.path().join("keyraft.toml")).expect_err("is refused");
     assert_eq!(problem.exit, Exit::Config);
     assert!(problem.help.contains("KEYRAFT_MEMBER_CONFIG"), "{problem}");
 }

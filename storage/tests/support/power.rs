@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code, reason = "the ioctl that cuts the power of a file system")]
 
-use super::root;
+use super::{disk, root};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -85,6 +85,7 @@ const SHUTDOWN: rustix::ioctl::Opcode = 0x8004_587d;
 const NO_LOG_FLUSH: u32 = 2;
 
 fn shut_down(mounted: &Path) {
+    disk::assert_own_mount(mounted);
     let root = File::open(mounted).expect("is mounted");
     // SAFETY: the opcode is FS_IOC_SHUTDOWN, whose argument is a pointer to a u32 that the kernel only reads.
     let result =

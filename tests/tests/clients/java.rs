@@ -18,14 +18,18 @@ pub fn program(t: &StepRunner<'_>, mode: &str) -> Vec<String> {
                       attributes(*, CKO_SECRET_KEY, *) = {\n CKA_EXTRACTABLE = true\n}\n";
     t.file("java.cfg", format!("name = Tested\nlibrary = {module}\nslotListIndex = 0\n{attributes}"));
     t.file("Client.java", include_str!("Client.java"));
-    // Options for a short program.
-    t.arguments(&format!("-Xmx256m -XX:TieredStopAtLevel=1 @Client.java @java.cfg {} {mode}", t.target.pin))
+    // Options for a short program, which leaves no counters in /tmp.
+    let options = "-Xmx256m -XX:TieredStopAtLevel=1 -XX:-UsePerfData";
+    t.arguments(&format!("{options} @Client.java @java.cfg {} {mode}", t.target.pin))
 }
 
 fn keytool(t: &StepRunner<'_>, arguments: &str) -> Result<CommandOutput, String> {
     let provider = "-providerClass sun.security.pkcs11.SunPKCS11 -providerArg @java.cfg";
     let store = format!("-keystore NONE -storetype PKCS11 -storepass {}", t.target.pin);
-    t.run_line("keytool", &format!("-J-XX:TieredStopAtLevel=1 {arguments} {provider} {store}"))
+    t.run_line(
+        "keytool",
+        &format!("-J-XX:TieredStopAtLevel=1 -J-XX:-UsePerfData {arguments} {provider} {store}"),
+    )
 }
 
 /// Creates the key pair for the program.

@@ -32,9 +32,8 @@ fn pkcs11_uris() {
 #[test]
 fn client_toml() {
     let groups = "[[group]]\nsockets = ['/run/a', '/run/b']\nslot = 7\ntimeout_ms = 1000\n[[group]]\nsockets = ['/c']\n";
-    fuzz(vec![groups.into()], |bytes| {
-        keyraft_client::config::parse(&text(bytes), std::path::Path::new("/nonexistent")).is_ok()
-    });
+    let dir = tempfile::tempdir().expect("creates a directory");
+    fuzz(vec![groups.into()], |bytes| keyraft_client::config::parse(&text(bytes), dir.path()).is_ok());
 }
 
 #[test]

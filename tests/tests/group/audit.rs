@@ -11,7 +11,7 @@ use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::PIN;
 use keyraft_tests::commands::run_json;
-use keyraft_tests::disk::TestDisk;
+use keyraft_tests::disk::{self, TestDisk};
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
 use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};

@@ -18,13 +18,15 @@ const OUTPUT_LINES: usize = 40;
 /// The programs of the system take precedence over those of the user, such as another Python.
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// Variables of the caller that would influence the recipes.
-const REMOVED_VARIABLES: [&str; 8] = [
+const REMOVED_VARIABLES: [&str; 10] = [
     "KEYRAFT_CONFIG",
+    "KEYRAFT_OPERATOR",
     "KEYRAFT_SOCKET",
     "OPENSSL_CONF",
     "SSH_AUTH_SOCK",
     "DISPLAY",
     "TMPDIR",
+    "XDG_CACHE_HOME",
     "XDG_CONFIG_HOME",
     "LD_LIBRARY_PATH",
 ];

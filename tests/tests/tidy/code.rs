@@ -115,3 +115,20 @@ fn engine_modules_use_only_those_below_them_in_the_architecture() {
     }
     assert_none(&problems, "these could form a circle:");
 }
+
+/// On some machine, a path that is meant to be missing exists, and a file with a fixed name belongs to someone else.
+#[test]
+fn code_has_no_fixed_paths_for_missing_or_temporary_files() {
+    let prefixes =
+        ["nonexist", "non-exist", "no/such", "no-such", "nowhere", "missing", "tmp/", "var/tmp/", "dev/shm/"];
+    let mut problems = Vec::new();
+    for path in files(&[".rs", ".py", ".java"]) {
+        for (number, line) in text(&path).lines().enumerate() {
+            let mut absolute_paths = line.split("\"/").skip(1);
+            if absolute_paths.any(|rest| prefixes.iter().any(|prefix| rest.starts_with(prefix))) {
+                problems.push(format!("{path}:{}", number + 1));
+            }
+        }
+    }
+    assert_none(&problems, "use a path in a temporary directory of the test:");
+}

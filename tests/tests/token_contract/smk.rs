@@ -176,7 +176,7 @@ case!(second_handle_wrong_pin_and_wrong_label_are_refused, |bench: Bench| async 
         token.check_health().await.expect("the token is healthy");
         token.close().await;
     }
-    let source = ModuleSource::Library { path: "/nowhere/lib.so".into() };
+    let source = ModuleSource::Library { path: bench.dir.join("missing.so") };
     let pin = Pin::new(PIN.into());
     let missing = keyraft_token::initialize(&source, "x", &pin, &pin);
     assert!(matches!(missing, Err(TokenError::Module { .. })));

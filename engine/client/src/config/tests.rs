@@ -1,7 +1,8 @@
 use super::*;
 
 fn read_text(text: &str) -> Result<Config, String> {
-    parse(text, Path::new("/nonexistent"))
+    let dir = tempfile::tempdir().expect("creates a directory");
+    parse(text, dir.path())
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn errors_name_the_invalid_key() {
         (group("members = ['a:99999']"), "group.members"),
         (group("key = 'key.pem'"), "group.members"),
         (group("members = ['a:1']"), "group.key"),
-        (group("members = ['a:1']\nkey = 'key.pem'"), "/nonexistent/key.pem"),
+        (group("members = ['a:1']\nkey = 'key.pem'"), "/key.pem"),
         (group("host_config = 'web'"), "group.host_config"),
         (group("failover_threshold = 60"), "group.failover_threshold"),
         (group("[[group.cluster]]\nsockets = ['/run/b']"), "group.cluster"),

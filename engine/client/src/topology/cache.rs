@@ -35,12 +35,11 @@ impl TopologyCache {
     }
 
     /// `$XDG_CACHE_HOME/keyraft`, or else `$HOME/.cache/keyraft`. None in a setuid or setgid program, which must
-    /// not use the environment of its caller.
+    /// not use the environment of its caller, and if it would be in a home directory that does not exist.
     pub fn user_dir() -> Option<PathBuf> {
         let is_setuid = getuid() != geteuid() || getgid() != getegid();
         let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-        let base = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")))?;
-        (!is_setuid).then(|| base.join("keyraft"))
+        cache_dir(path("XDG_CACHE_HOME"), path("HOME")).filter(|_| !is_setuid)
     }
 
     /// The newest topology that is kept.
@@ -58,7 +57,7 @@ impl TopologyCache {
         if !is_owned(dir) {
             return Err(io::Error::other(format!("{} belongs to another user", dir.display())));
         }
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        create_dir(dir)?;
         let path = dir.join(&self.key);
         let lock = File::create(path.with_extension("lock"))?;
         match lock.try_lock() {
@@ -96,6 +95,26 @@ impl TopologyCache {
     }
 }
 
+/// Accounts of services have a home that is missing on purpose, and root could create it.
+fn cache_dir(cache_home: Option<PathBuf>, home: Option<PathBuf>) -> Option<PathBuf> {
+    let dir = cache_home.or_else(|| Some(home.as_ref()?.join(".cache")))?.join("keyraft");
+    let is_in_missing_home = home.is_some_and(|home| dir.starts_with(&home) && !home.is_dir());
+    (!is_in_missing_home).then_some(dir)
+}
+
+/// Creates the directory and its parent, such as `.cache`. What is above them may be a home directory.
+fn create_dir(dir: &Path) -> io::Result<()> {
+    for path in dir.parent().into_iter().chain([dir]) {
+        match fs::DirBuilder::new().mode(0o700).create(path) {
+            Err(error) if !path.is_dir() => {
+                return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 /// True if this user owns the path, or the directory in which it would be created. Another owner could put its
 /// own topology there, or a link to a file that would then be overwritten.
 fn is_owned(dir: &Path) -> bool {
@@ -112,5 +131,30 @@ impl TopologyCache {
             all.remove(&self.key);
             Some(Arc::new(all))
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_home_directory_is_not_created() {
+        let root = tempfile::tempdir().expect("creates a directory");
+        let (home, other) = (root.path().join("home"), root.path().join("other"));
+        let dir = home.join(".cache/keyraft");
+        for cache_home in [None, Some(home.clone()), Some(home.join(".cache"))] {
+            assert_eq!(cache_dir(cache_home, Some(home.clone())), None);
+        }
+        assert_eq!(cache_dir(Some(other.clone()), Some(home.clone())), Some(other.join("keyraft")));
+        assert_eq!(create_dir(&dir).map_err(|error| error.kind()), Err(io::ErrorKind::NotFound));
+        assert!(!home.exists());
+
+        fs::create_dir(&home).expect("is created");
+        assert_eq!(cache_dir(None, Some(home)), Some(dir.clone()));
+        for _ in 0..2 {
+            create_dir(&dir).expect("has a home");
+        }
+        assert_eq!(dir.metadata().expect("exists").mode() & 0o777, 0o700);
     }
 }
