@@ -26,9 +26,8 @@ install -D --target-directory "$built/lib/$(dpkg-architecture --query DEB_HOST_M
 "$built/keyraft" manuals "$built/manuals"
 gzip -9n "$built"/manuals/*.1
 gzip -9n <CHANGELOG.md >"$built/changelog.gz"
-# The module's package does not have the other pages, so its links lead to the repository.
-repository=$(sed -n 's/^repository = "\(.*\)"$/\1/p' Cargo.toml)
-sed "s|](\.\./|]($repository/blob/main/|g" pkcs11/FEATURES.md >"$built/FEATURES.md"
+# The module's package does not have the other pages, so its links lead to those of the package keyraft.
+sed 's|](\.\./|](../keyraft/|g' pkcs11/FEATURES.md >"$built/FEATURES.md"
 
 export CARGO_TARGET_DIR=$stage
 "$cargo_deb" --no-build --dbgsym --output "$out/" --package keyraft-node "$@"

@@ -1,5 +1,7 @@
 //! Rules for the source code and the documentation.
 
+#[path = "tidy/addresses.rs"]
+mod addresses; // URLs and mail addresses
 #[path = "tidy/builds.rs"]
 mod builds; // release builds
 #[path = "tidy/code.rs"]
