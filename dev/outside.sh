@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the last commit as Cargo does for users of a git URL, without .cargo/config.toml: a program that depends on the
-# library, and the installed program. Both are debug builds, which have overflow checks. Each then runs a member through a
-# power failure. Requires root.
+# library and on the current crate `openssl`, and the installed program. Both are debug builds, which have overflow checks.
+# Each then runs a member through a power failure. Requires root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [[ $(id -u) -eq 0 ]] || { echo "dev/outside.sh: run this as root" >&2; exit 1; }
@@ -45,7 +45,7 @@ build() {
 
     mkdir -p program/src
     cp "$checkout"/tests/examples/outside_member.rs program/src/main.rs
-    # The versions that the project tests, so that the result does not depend on the day.
+    # The versions that the project tests, so that only those of OpenSSL depend on the day.
     cp "$checkout"/Cargo.lock program
     cat >program/Cargo.toml <<END
 [package]
@@ -58,7 +58,11 @@ libc = "0.2"
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 tracing-subscriber = "0.3"
 END
-    (cd program && cargo build)
+    # Like its author, this asks for the newest version, so the build fails if keyraft excludes that.
+    local newest
+    newest=$(cargo info --quiet openssl | sed -n 's/^version: \([0-9.]*\).*/\1/p')
+    echo "openssl = \"$newest\"" >>program/Cargo.toml
+    (cd program && cargo update openssl openssl-sys && cargo build)
 }
 
 keyraft() {

@@ -50,3 +50,14 @@ fn every_test_binary_is_run() {
         assert!(commands.contains(&format!("--test {binary}")), "dev/test.sh does not run {binary}");
     }
 }
+
+/// Cargo permits one version of a crate that links a C library, so a pin excludes programs that need a newer one.
+#[test]
+fn crates_that_link_c_libraries_are_not_pinned() {
+    let workspace = table("Cargo.toml");
+    for name in ["openssl", "openssl-sys", "aws-lc-rs", "rusqlite"] {
+        let dependency = &workspace["workspace"]["dependencies"][name];
+        let version = dependency.get("version").unwrap_or(dependency).as_str().expect("has a version");
+        assert!(!version.contains(['=', '<', '~']), "{name} = {version}");
+    }
+}
