@@ -23,7 +23,7 @@ use keyraft_client::domain::{
     ObjectId, UseKind,
 };
 use keyraft_client::failover::{ClientOptions, GroupClient};
-use keyraft_client::objects::{NamedMechanism, NewObject, ObjectRow, Purpose, ecdsa};
+use keyraft_client::objects::{NamedMechanism, NewObject, ObjectRow, Purpose, ecdsa, pair};
 use keyraft_client::protocol::{Condition, FailureKind, SecretBytes};
 use keyraft_client::{Sockets, limits, run_blocking};
 use std::fmt;
@@ -194,10 +194,7 @@ impl Group {
             rows.into_iter().partition(|row| row.class == ObjectClass::PublicKey);
         let key = |row: ObjectRow| {
             let spki = row.bytes(AttributeType::PUBLIC_KEY_INFO).map(<[u8]>::to_vec);
-            let same = |other: &&ObjectRow| {
-                spki.is_some() && other.bytes(AttributeType::PUBLIC_KEY_INFO) == spki.as_deref()
-            };
-            let public = public.iter().find(same).map(|other| other.object);
+            let public = pair::other_half(&row, &public).map(|half| half.object);
             let label =
                 String::from_utf8_lossy(row.bytes(AttributeType::LABEL).unwrap_or_default()).into_owned();
             let id = row.bytes(AttributeType::ID).unwrap_or_default().to_vec();
@@ -389,15 +386,25 @@ impl Key {
         Ok(run_blocking(self.group.0.objects()?.decapsulate(object, key_type, ciphertext))?.secret.0)
     }
 
-    /// Deletes the key in all tokens.
+    /// Deletes the key in all tokens. A public key is deleted with it if it has the key's id or label, and belongs to no
+    /// other key.
     ///
     /// # Errors
     /// See [`Error`].
     pub fn delete(self) -> Result<(), Error> {
-        for object in std::iter::once(self.data.object).chain(self.data.public) {
+        for object in std::iter::once(self.data.object).chain(self.own_public_key()?) {
             run_blocking(self.group.0.objects()?.delete(object))?;
         }
         Ok(())
+    }
+
+    /// Asks the group, because the search that found this key may have left out other keys with its value.
+    fn own_public_key(&self) -> Result<Option<ObjectId>, Error> {
+        let Some(spki) = self.data.spki.clone() else { return Ok(None) };
+        let template = [(AttributeType::PUBLIC_KEY_INFO, AttributeValue::Bytes(spki))].into();
+        let (rows, _) = run_blocking(self.group.0.objects()?.list(&template, usize::MAX))?;
+        let private = rows.iter().find(|row| row.object == self.data.object);
+        Ok(private.and_then(|private| pair::own_public_key(private, &rows)).map(|public| public.object))
     }
 
     /// Deletes a key that was never handed out.

@@ -1,5 +1,7 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
+#[path = "library/key_identity.rs"]
+mod key_identity;
 #[path = "../../../tests/src/ports.rs"]
 mod ports;
 #[cfg(feature = "post-quantum")]

@@ -11,6 +11,7 @@ use crate::operation::Call;
 use crate::slot::Settings;
 use crate::ttlv::{Item, Value};
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_TEMPLATE_INCONSISTENT};
+use keyraft_client::objects::pair;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass, ObjectId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
@@ -104,7 +105,16 @@ impl Call<'_> {
             (A::CLASS, V::Number(other.number())),
             (A::PUBLIC_KEY_INFO, V::Bytes(public.to_vec())),
         ]);
-        Ok(self.objects.find(&template, None).await?.0.first().map(|id| link(link_type, *id)))
+        let half = match self.objects.find(&template, None).await?.0[..] {
+            [] => None,
+            [only] => Some(only),
+            // The key was registered more than once, and a client destroys what the link names.
+            _ => {
+                let (rows, _) = self.objects.list(&template, usize::MAX).await?;
+                pair::other_half(&key.row, &rows).map(|half| half.object)
+            }
+        };
+        Ok(half.map(|id| link(link_type, id)))
     }
 
     pub async fn add_attribute(&self) -> Result<Vec<Item>> {

@@ -10,6 +10,7 @@ mod key_release; // gives a registered key to its client
 mod long_data; // MACs and AES-GCM in parts
 mod management; // host configurations
 mod mechanism; // mechanisms by name
+pub mod pair; // which two keys form a pair
 mod partitions; // partitions, and protected and deleted objects
 mod slot_calls; // single functions of PKCS#11
 mod template; // the templates of new objects
