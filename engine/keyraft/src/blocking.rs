@@ -130,8 +130,12 @@ impl Group {
     /// The key with this label, or a new one if there is none. If several programs do this at the same time, they
     /// receive the same key.
     ///
+    /// An existing key must have the type, size, id, protection and usages that `spec` names, and be extractable only
+    /// if it says so. It must permit the functions of [`Key`] for its type, unless `spec` excludes them. It may be
+    /// protected although `spec` is not. [`Group::find`] accepts any key.
+    ///
     /// # Errors
-    /// There are several keys with this label, or see [`Error`].
+    /// [`Error::Refused`] names how the existing key differs. There are several keys with this label, or see [`Error`].
     pub fn find_or_generate(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
         let spec = spec.label(label);
         let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
@@ -139,7 +143,7 @@ impl Group {
         for _ in 0..limits::CONDITION_TRIES {
             let (rows, _) = run_blocking(self.0.objects()?.list(&template, usize::MAX))?;
             let except = rows.iter().map(|row| row.object).collect();
-            match Self::only_key(label, self.keys_of(rows)) {
+            match self.only_matching_key(label, rows, &spec) {
                 Err(Error::NotFound(_)) => {}
                 found => return found,
             }
@@ -157,18 +161,35 @@ impl Group {
         Err(Error::Refused(format!("other programs keep changing the objects with the label '{label}'")))
     }
 
+    /// The only key among the objects with a label, if it is what `spec` describes.
+    fn only_matching_key(&self, label: &str, rows: Vec<ObjectRow>, spec: &KeySpec) -> Result<Key, Error> {
+        let key = Self::only_key(label, self.keys_of(rows.clone()))?;
+        let own = rows.iter().filter(|row| row.object == key.data.object);
+        let mut differences: Vec<String> = own.flat_map(|row| spec.differences(row)).collect();
+        if spec.is_protected && !run_blocking(self.0.protecting()?.protected())?.contains(&key.data.object) {
+            differences.push("it is not protected (see 'keyraft key protect')".into());
+        }
+        if differences.is_empty() {
+            return Ok(key);
+        }
+        Err(Error::Refused(format!(
+            "the existing key '{label}' is not the requested one: {}. Use another label, or a KeySpec that describes it",
+            differences.join("; ")
+        )))
+    }
+
     /// For groups below feature level 5, which check no conditions.
     fn generate_and_keep_first(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
-        let is_protected = spec.is_protected;
-        let own = self.generate(spec)?;
-        let first = self.with_label(label)?.into_iter().min_by_key(|key| key.data.object);
-        match first {
-            Some(first) if first.data.object != own.data.object => {
-                own.discard(is_protected)?;
-                Ok(first)
-            }
-            _ => Ok(own),
+        let own = self.generate(spec.clone())?;
+        let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
+        let (mut rows, _) = run_blocking(self.0.objects()?.list(&template, usize::MAX))?;
+        let first = self.keys_of(rows.clone()).iter().map(|key| key.data.object).min();
+        if first.is_none_or(|first| first == own.data.object) {
+            return Ok(own);
         }
+        own.discard(spec.is_protected)?;
+        rows.retain(|row| Some(row.object) == first || row.class == ObjectClass::PublicKey);
+        self.only_matching_key(label, rows, &spec)
     }
 
     fn with_label(&self, label: &str) -> Result<Vec<Key>, Error> {
@@ -251,6 +272,11 @@ impl Key {
     /// Its label.
     pub fn label(&self) -> &str {
         &self.data.label
+    }
+
+    /// Its type and size, by the name that [`KeySpec`] parses, such as `ec:p256` or `aes:256`.
+    pub fn algorithm(&self) -> String {
+        self.data.key_type.to_string()
     }
 
     /// The public key of a pair, SubjectPublicKeyInfo in DER (RFC 5280). None for secret keys.

@@ -78,7 +78,7 @@ impl Group {
     /// See [`blocking::Group::find_or_generate`].
     ///
     /// # Errors
-    /// There are several keys with this label, or see [`Error`].
+    /// The existing key differs from `spec`, there are several keys with this label, or see [`Error`].
     pub async fn find_or_generate(&self, label: impl Into<String>, spec: KeySpec) -> Result<Key, Error> {
         let label = label.into();
         call(&self.0, move |group| group.find_or_generate(&label, spec)).await.map(Key)
@@ -121,6 +121,11 @@ impl Key {
     /// Its label.
     pub fn label(&self) -> &str {
         self.0.label()
+    }
+
+    /// See [`blocking::Key::algorithm`].
+    pub fn algorithm(&self) -> String {
+        self.0.algorithm()
     }
 
     /// See [`blocking::Key::public_key`].

@@ -2,8 +2,9 @@
 
 use crate::Error;
 use keyraft_client::domain::{
-    AttributeType as A, AttributeValue, Attributes, Curve, KeyAlgorithm, MlDsa, MlKem, SlhDsa,
+    AttributeType as A, AttributeValue, Attributes, Curve, KeyAlgorithm, MlDsa, MlKem, SlhDsa, has_usage,
 };
+use keyraft_client::objects::{NamedMechanism, ObjectRow, Purpose};
 use std::str::FromStr;
 
 /// Describes a new key. By default it is sensitive and cannot be extracted, and it may be used for everything that
@@ -158,6 +159,43 @@ impl KeySpec {
     #[must_use]
     pub fn encrypt_only(self) -> Self {
         self.without(&[A::SIGN, A::VERIFY, A::WRAP, A::UNWRAP, A::DERIVE, A::DECAPSULATE])
+    }
+
+    /// How an existing secret or private key differs from this description, apart from its protection.
+    pub(crate) fn differences(&self, key: &ObjectRow) -> Vec<String> {
+        if let Some(other) = key.algorithm.filter(|other| *other != self.key_type) {
+            return vec![format!("its type is {other} and not {}", self.key_type)];
+        }
+        let mut expected = self.implied_flags();
+        expected.extend(self.attributes.clone());
+        let difference = |(attribute, value): (A, AttributeValue)| match value {
+            AttributeValue::Bool(wanted) => {
+                let found = key.attributes.get(&attribute) == Some(&AttributeValue::Bool(true));
+                (found != wanted).then(|| format!("its {attribute} is {found}"))
+            }
+            value => (key.attributes.get(&attribute) != Some(&value))
+                .then(|| format!("it has another {attribute}")),
+        };
+        expected.into_iter().filter_map(difference).collect()
+    }
+
+    /// What a caller relies on without naming it: the value stays secret, and the functions of a key work. Other
+    /// usages are left open, because their defaults depend on the group.
+    fn implied_flags(&self) -> Attributes {
+        let supports = |purpose| NamedMechanism::default_for(self.key_type, purpose).is_some();
+        let (signs, encrypts) = (supports(Purpose::Sign), supports(Purpose::Encrypt));
+        let usages = [
+            (A::SIGN, signs),
+            (A::VERIFY, signs),
+            (A::ENCRYPT, encrypts),
+            (A::DECRYPT, encrypts),
+            (A::DECAPSULATE, true),
+        ];
+        let (class, key_type) = (self.key_type.resident_class(), self.key_type.key_type());
+        let needed =
+            usages.into_iter().filter(|(usage, is_used)| *is_used && has_usage(class, key_type, *usage));
+        let flags = needed.chain([(A::SENSITIVE, true), (A::EXTRACTABLE, false)]);
+        flags.map(|(attribute, flag)| (attribute, AttributeValue::Bool(flag))).collect()
     }
 
     fn without(self, usages: &[A]) -> Self {

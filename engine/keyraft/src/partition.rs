@@ -50,8 +50,7 @@ impl PartitionClient {
     /// The same for the creation of protected keys.
     pub fn protecting(&self) -> Result<&Objects, Error> {
         if self.pin.is_some() {
-            let text =
-                "only operators create protected keys: connect without a PIN, or use 'keyraft key protect'";
+            let text = "only operators create or check protected keys: connect without a PIN, or use 'keyraft key protect'";
             return Err(Error::Refused(text.into()));
         }
         let objects = self.new_client()?.in_partition(self.objects()?.partition()).protecting(true);
