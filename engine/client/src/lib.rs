@@ -28,5 +28,7 @@ pub use connection::{
     Connection, Credentials, MemberAddress, PendingConnect, PendingRequest, Received, Sockets, look_up,
     permission_advice, run_blocking,
 };
-pub use keyraft_core::{clock, codec, domain, escape, events, key_encoding, limits, mutant, simulation};
+pub use keyraft_core::{
+    clock, codec, domain, escape, events, key_encoding, limits, mutant, simulation, text,
+};
 pub use keyraft_protocol as protocol;

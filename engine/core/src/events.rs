@@ -311,6 +311,8 @@ events! {
     ForeignObjectExamined = "2304";
     /// A group of embedded tokens is restored into another token.
     RestoredByValue = "2305";
+    /// The group of a member in a program has no recovery key.
+    NoRecoveryKey = "2306";
 
     // 24: members in FIPS mode, and keys on demand
     /// A key was created that some members do not get.

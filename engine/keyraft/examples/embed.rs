@@ -9,7 +9,8 @@ async fn main() -> Result<(), Error> {
     let options = MemberOptions::new(dir, address)
         .token_pin("1234-token")
         .domain("example", "a secret that all members share");
-    // The first run creates the group. Later runs start the same member.
+    // The first run creates the group. Later runs start the same member. For keys that cannot be replaced, add
+    // `recovery_key` to the options: without it, the group can never have a backup.
     let member =
         if options.exists() { options.start().await? } else { options.create_group("example").await? };
 

@@ -23,12 +23,13 @@
 //! # Be a member
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), keyraft::Error> {
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use keyraft::{KeySpec, MemberOptions};
 //!
 //! let options = MemberOptions::new("/var/lib/shop/keyraft", "10.0.0.1:7400")
 //!     .token_pin("1234-token")
-//!     .domain("shop", "a secret that all members share");
+//!     .domain("shop", "a secret that all members share")
+//!     .recovery_key(std::fs::read("/etc/shop/recovery.pem")?);
 //! let member = if options.exists() { options.start().await? } else { options.create_group("shop").await? };
 //! let key = member.group().find_or_generate("orders", KeySpec::aes(256)).await?;
 //! let encrypted = key.encrypt(b"order 1".to_vec()).await?;
@@ -38,6 +39,7 @@
 //! # }
 //! ```
 //!
+//! A group that is created without a [recovery key](MemberOptions::recovery_key) can never have a backup.
 //! Further members join with an invitation: see [`Member::invite`] and [`MemberOptions::join`].
 //!
 //! A program that is never a member needs fewer dependencies: `keyraft = { default-features = false }` leaves out Raft, the
@@ -102,6 +104,8 @@ mod mechanism; // mechanisms by name
 #[cfg(feature = "member")]
 mod member; // a member in this process
 mod partition; // chooses the partition
+#[cfg(feature = "member")]
+mod recovery_key; // the key for backups
 mod runtime; // the threads of this library
 mod server; // the servers of host configurations
 #[cfg(feature = "member")]

@@ -6,7 +6,7 @@ use crate::local_member::LocalMember;
 use crate::runtime::spawn;
 use crate::setup::{self, NewToken, SetupError};
 use crate::supervisor::{start_engine, supervise};
-use crate::{Error, Group, blocking};
+use crate::{Error, Group, blocking, recovery_key};
 use keyraft_client::domain::MemberId;
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::protocol::{Answer, ClientRequest, FailureKind};
@@ -51,6 +51,7 @@ pub struct MemberOptions {
     settings: TokenSettings,
     pin: Zeroizing<String>,
     domain: (String, Zeroizing<String>),
+    recovery_key: Option<Vec<u8>>,
 }
 
 impl MemberOptions {
@@ -66,6 +67,7 @@ impl MemberOptions {
             settings: TokenSettings::default(),
             pin: Zeroizing::default(),
             domain: (String::new(), Zeroizing::default()),
+            recovery_key: None,
         }
     }
 
@@ -106,6 +108,16 @@ impl MemberOptions {
         Self { domain: (name.into(), Zeroizing::new(secret.into())), ..self }
     }
 
+    /// Sets the public recovery key of a new group: RSA of 2048 to 4096 bits, as `openssl rsa -pubout` writes it, in PEM
+    /// or DER. Its private key restores backups, and belongs on no member.
+    ///
+    /// A group gets it only from [`MemberOptions::create_group`], and cannot get one later. A member that is given one
+    /// logs the warning KR2306 if its group has none.
+    #[must_use]
+    pub fn recovery_key(self, public_key: impl Into<Vec<u8>>) -> Self {
+        Self { recovery_key: Some(public_key.into()), ..self }
+    }
+
     /// True if the data directory contains a member, which [`MemberOptions::start`] starts.
     pub fn exists(&self) -> bool {
         !matches!(data_dir::load(&self.dir), Err(DataDirError::Empty(_)))
@@ -113,19 +125,29 @@ impl MemberOptions {
 
     /// Creates a group with this member, and starts it.
     ///
+    /// **Without a [`MemberOptions::recovery_key`], the group can never have a backup**, and its keys are lost with its
+    /// tokens. This is logged as the warning KR2306.
+    ///
     /// # Errors
     /// The data directory already contains a member, or an option is missing or wrong. After an interruption, the same
     /// call continues.
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
-        let group = InitGroup { label: label.into(), ..InitGroup::default() };
-        spawn(async move {
-            if !setup::was_interrupted(&config.dir, false)? {
-                setup::create_group(&config, token.as_ref(), group).await?;
-            }
-            start(config).await
+        let recovery_key = self.recovery_key.as_deref().map(recovery_key::parse).transpose()?;
+        let group = InitGroup { label: label.into(), recovery_key, ..InitGroup::default() };
+        let (member, is_recoverable) = spawn(async move {
+            // The interrupted call may have had other options.
+            let is_recoverable = match setup::was_interrupted(&config.dir, false)? {
+                true => None,
+                false => Some(setup::create_group(&config, token.as_ref(), group).await?.recoverable),
+            };
+            start(config, is_recoverable.is_none()).await.map(|member| (member, is_recoverable))
         })
-        .await
+        .await?;
+        if is_recoverable == Some(false) {
+            recovery_key::warn_of_absence();
+        }
+        Ok(member)
     }
 
     /// Joins the group of [`Member::invite`] or `keyraft invite`, and starts this member.
@@ -135,11 +157,12 @@ impl MemberOptions {
     pub async fn join(&self, invitation: &str) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
         let invitation = Invitation::parse(invitation).map_err(|error| Error::Refused(error.to_string()))?;
+        let expects_recovery_key = self.recovery_key.is_some();
         spawn(async move {
             if !setup::was_interrupted(&config.dir, true)? {
                 setup::join(&config, token.as_ref(), invitation).await?;
             }
-            start(config).await
+            start(config, expects_recovery_key).await
         })
         .await
     }
@@ -150,7 +173,7 @@ impl MemberOptions {
     /// There is none, another process runs it, or its token or disk does not work.
     pub async fn start(&self) -> Result<Member, Error> {
         let config = self.config()?;
-        spawn(start(config)).await
+        spawn(start(config, self.recovery_key.is_some())).await
     }
 
     fn config(&self) -> Result<MemberConfig, Error> {
@@ -207,7 +230,7 @@ impl MemberOptions {
     }
 }
 
-async fn start(config: MemberConfig) -> Result<Member, Error> {
+async fn start(config: MemberConfig, expects_recovery_key: bool) -> Result<Member, Error> {
     let engine = start_engine(&config).await?;
     let local = LocalMember::new(engine.service());
     let timeout = config.token.settings.timeouts.change();
@@ -215,7 +238,37 @@ async fn start(config: MemberConfig) -> Result<Member, Error> {
     let (id, mut supervisor) = (engine.member(), JoinSet::new());
     let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
     supervisor.spawn(supervise(engine, config, local.clone(), failed, stopped));
+    if expects_recovery_key {
+        // The start must not wait for a quorum.
+        let local = local.clone();
+        supervisor.spawn(async move {
+            if matches!(has_recovery_key(local, id).await, Ok(false)) {
+                recovery_key::warn_of_absence();
+            }
+        });
+    }
     Ok(Member { id, supervisor, stop, failure, local: StopOnDrop(local), group, timeout })
+}
+
+async fn wait_in_sync(local: LocalMember, me: MemberId) -> Result<(), Error> {
+    loop {
+        match local.call(ClientRequest::Status).await {
+            Ok(Answer::Status(status))
+                if status.members.iter().any(|row| row.member == me && row.in_sync) =>
+            {
+                return Ok(());
+            }
+            Err(error) if error.kind != FailureKind::Busy => return Err(error.into()),
+            _ => tokio::time::sleep(READY_POLL).await,
+        }
+    }
+}
+
+/// The state of a member that has just started may still be empty.
+async fn has_recovery_key(local: LocalMember, me: MemberId) -> Result<bool, Error> {
+    wait_in_sync(local.clone(), me).await?;
+    let status = keyraft_client::protocol::typed::backup_status();
+    Ok(local.call(status.request).await.and_then(status.read)?.has_recovery_key)
 }
 
 fn local_group(local: &LocalMember, timeout: Duration, partition: Option<&str>) -> Result<Group, Error> {
@@ -289,21 +342,15 @@ impl Member {
     /// # Errors
     /// The member was stopped.
     pub async fn ready(&self) -> Result<(), Error> {
-        let (local, me) = (self.local.0.clone(), self.id);
-        spawn(async move {
-            loop {
-                match local.call(ClientRequest::Status).await {
-                    Ok(Answer::Status(status))
-                        if status.members.iter().any(|row| row.member == me && row.in_sync) =>
-                    {
-                        return Ok(());
-                    }
-                    Err(error) if error.kind != FailureKind::Busy => return Err(error.into()),
-                    _ => tokio::time::sleep(READY_POLL).await,
-                }
-            }
-        })
-        .await
+        spawn(wait_in_sync(self.local.0.clone(), self.id)).await
+    }
+
+    /// True if its group has a recovery key, and so can have backups. Waits like [`Member::ready`].
+    ///
+    /// # Errors
+    /// The member was stopped.
+    pub async fn has_recovery_key(&self) -> Result<bool, Error> {
+        spawn(has_recovery_key(self.local.0.clone(), self.id)).await
     }
 
     /// An invitation for one new member, valid for a day. It is a secret.

@@ -7,6 +7,8 @@ mod ports;
 #[cfg(feature = "post-quantum")]
 #[path = "library/post_quantum.rs"]
 mod post_quantum;
+#[path = "library/recovery_key.rs"]
+mod recovery_key;
 
 use keyraft::{
     ConnectOptions, Error, Group, HostSettings, KeySpec, Mechanism, Member, MemberOptions, Signature,
