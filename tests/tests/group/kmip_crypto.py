@@ -67,6 +67,15 @@ def register_pair(key):
             db.register(T.PublicKey(key_block("X509", public_der(key))), usage("Verify"), ACTIVE))
 
 
+def links_of_copies():
+    """A client that follows the link of one copy must not destroy the half of another."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    for pair in [register_pair(key), register_pair(key)]:
+        for half, other in [pair, reversed(pair)]:
+            (link,) = db.get_attributes(half, "Link").value
+            assert T.LinkedObjectIdentifier(other.value) in link.value, (half, link)
+
+
 def block_modes():
     key, iv = db.register(aes_key(SECRET), usage("Encrypt", "Decrypt"), ACTIVE), os.urandom(16)
     for mode in [modes.ECB(), modes.CBC(iv), modes.CTR(iv), CFB(iv), OFB(iv)]:
@@ -271,3 +280,4 @@ def secret_formats():
 
 for check in [block_modes, signatures, macs, without_keys, streaming, rsa_formats, curve_formats, secret_formats]:
     check()
+links_of_copies()
