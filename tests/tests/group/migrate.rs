@@ -1,5 +1,5 @@
-//! The recorded directories of two commits with the same keys: that of b75852a needs `keyraft migrate`, and that of
-//! 25d98fc3 opens as it is.
+//! The recorded directories of three commits with the same keys: that of b75852a needs `keyraft migrate`, and those of
+//! 25d98fc3 and fdd1f670 open as they are.
 
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_ASN1, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey, VerificationAlgorithm,
@@ -109,6 +109,54 @@ async fn directory_of_25d98fc3_keeps_its_keys_handles_pin_and_client() {
     group.start(0).await;
     check_recorded_group(&mut group).await;
     wait_audit_confirmed(&group, 0, 1).await;
+}
+
+/// The partition `ca` has the protected key `root`, and the deleted key `kept`.
+async fn check_recorded_partition(group: &Group) {
+    let run =
+        async |line: &str, code, text| expect(group, 0, &format!("{line} --partition ca"), code, text).await;
+    run("key delete root", 4, "protected").await;
+    run("key show kept", 5, "no key").await;
+    run("key restore kept", 0, "kept").await;
+    for label in ["root", "kept"] {
+        // The second call verifies what the first has signed.
+        if !group.path(label).exists() {
+            run(&format!("key sign {label} --in a/plain --out {label}"), 0, "").await;
+        }
+        run(&format!("key verify {label} --in a/plain --signature {label}"), 0, "").await;
+        run(&format!("key sign {label} --in a/plain --out {label}"), 0, "").await;
+        run(&format!("key verify {label} --in a/plain --signature {label}"), 0, "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_and_backup_of_fdd1f670_keep_their_keys_partition_and_clients() {
+    let mut group = unpack("fdd1f670/directory.tar.gz");
+    assert_eq!(group.json(0, &["migrate"]).await["migrated"], false);
+    group.start(0).await;
+    check_recorded_group(&mut group).await;
+    check_recorded_partition(&group).await;
+    let clients = group.json(0, &["client", "list"]).await;
+    let names = clients["clients"].as_array().expect("is a list").iter().map(|client| &client["client"]);
+    assert_eq!(names.collect::<Vec<_>>(), ["db", "web"]);
+    wait_audit_confirmed(&group, 0, 1).await;
+
+    // The backup is older than the group's SMK.
+    let backup = "a/backup --recovery-key a/vault/recovery.key";
+    expect(&group, 0, &format!("backup verify {backup}"), 0, "").await;
+    expect(&group, 0, "key delete aes", 0, "").await;
+    expect(&group, 0, &format!("backup restore {backup} --key aes"), 0, "").await;
+    check_keys(&group, 0).await;
+
+    for member in [1, 0] {
+        group.stop(member).await;
+    }
+    fs::remove_dir_all(group.members[0].data()).expect("is removed");
+    expect(&group, 0, &format!("backup restore {backup} --create-token --so-pin-file a/so-pin"), 0, "").await;
+    group.start(0).await;
+    group.wait_count_in_sync(1).await;
+    check_keys(&group, 0).await;
+    check_recorded_partition(&group).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
