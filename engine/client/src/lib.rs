@@ -25,8 +25,8 @@ pub mod trust; // which servers a client accepts as members
 
 pub use call_error::CallError;
 pub use connection::{
-    Connection, Credentials, MemberAddress, PendingConnect, PendingRequest, Received, Sockets, look_up,
-    permission_advice, run_blocking,
+    Connection, Connector, Credentials, MemberAddress, PendingConnect, PendingRequest, Received, Resolver,
+    Sockets, look_up, permission_advice, run_blocking,
 };
 pub use keyraft_core::{
     clock, codec, domain, escape, events, key_encoding, limits, mutant, simulation, text,

@@ -48,6 +48,10 @@ impl Peers for ProcessPeers {
         self.links.refusal_age(member)
     }
 
+    fn lookup_problem(&self, member: MemberId) -> Option<String> {
+        self.links.lookup_problem(member)
+    }
+
     fn absences(&self) -> watch::Receiver<u64> {
         self.links.absences()
     }

@@ -234,6 +234,8 @@ async fn reachable_members(
     let tls = transport_identity(identity, None);
     let members: Vec<MemberId> = others.iter().map(|row| row.member).collect();
     let links = Links::new(tls, hello, Arc::new(SeedAddresses(Roster(others))));
+    // A slow name server must not make a running member look lost.
+    join_all(members.iter().map(|member| links.wait_for_lookup(*member))).await;
     let replies = members.into_iter().map(|member| {
         let reply =
             links.call(member, Channel::Calls, Request::Member(MemberRequest::Failures), limits::ATTEMPT);

@@ -1,17 +1,16 @@
 //! The connection of a joining member, which has no certificate yet and trusts only the keys in its invitation.
 
 use super::connection::{self, Connection, PeerMonitor};
+use super::dialer::{Dialer, LOOKUP_WAIT_MAX, no_connection_in_time};
 use super::pki::MemberSubject;
 use super::{JoinConnector, JoinTarget, LinkError, handshake, tls};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyraft_client::tcp;
 use keyraft_core::domain::Fingerprint;
-use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Hello, JoinAnswer, JoinRequest, Request, Response};
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
 /// Connects to members over TLS, with the key in the invitation pinned.
@@ -53,13 +52,10 @@ pub struct JoinClient {
 }
 
 impl JoinClient {
-    /// Connects to `host:port` within [`limits::CONNECT`]. Trusts only the member with this TLS key.
-    /// If the error suggests another member, nothing was sent.
+    /// Connects to `host:port` within [`keyraft_core::limits::CONNECT`] after its lookup. Trusts only the member with
+    /// this TLS key. If the error suggests another member, nothing was sent.
     pub async fn connect(address: &str, key: Fingerprint) -> ApiResult<Self> {
-        let timed_out =
-            || LinkError::Unreachable(format!("no connection within {} ms", limits::CONNECT.as_millis()));
-        let connected = timeout(limits::CONNECT, Self::open(address, key)).await;
-        connected.unwrap_or_else(|_| Err(timed_out())).map_err(|error| {
+        Self::open(address, key).await.map_err(|error| {
             let failure = ApiError::from(error);
             ApiError::new(failure.kind, format!("{address}: {}", failure.message))
         })
@@ -72,16 +68,14 @@ impl JoinClient {
 
     /// True if the member with this TLS key runs at the address, whatever its release is.
     pub async fn is_listening(address: &str, key: Fingerprint) -> bool {
-        matches!(timeout(limits::ATTEMPT, Self::open_tls(address, key)).await, Ok(Ok(_)))
+        Dialer::of(address).connect(LOOKUP_WAIT_MAX, |stream| Self::open_tls(stream, key)).await.is_ok()
     }
 
     async fn open_tls(
-        address: &str,
+        stream: TcpStream,
         key: Fingerprint,
     ) -> Result<(tokio_rustls::client::TlsStream<TcpStream>, MemberSubject), LinkError> {
         let config = tls::anonymous().map_err(|e| LinkError::Refused(e.to_string()))?;
-        let stream = TcpStream::connect(address).await.map_err(|e| LinkError::Unreachable(e.to_string()))?;
-        tcp::prepare(&stream).map_err(|e| LinkError::Unreachable(e.to_string()))?;
         let stream = TlsConnector::from(config)
             .connect(tls::server_name(), stream)
             .await
@@ -97,9 +91,11 @@ impl JoinClient {
     }
 
     async fn open(address: &str, key: Fingerprint) -> Result<Self, LinkError> {
-        let (stream, member) = Self::open_tls(address, key).await?;
-        let (connection, theirs) =
-            Connection::open(stream, &Hello::anonymous(), PeerMonitor::Pings, None).await?;
+        let dialed = Dialer::of(address).connect(LOOKUP_WAIT_MAX, |stream| Self::open_tls(stream, key)).await;
+        let ((stream, member), deadline) = dialed.map_err(|failure| failure.error)?;
+        let hello = Hello::anonymous();
+        let opened = timeout_at(deadline, Connection::open(stream, &hello, PeerMonitor::Pings, None)).await;
+        let (connection, theirs) = opened.map_err(|_| no_connection_in_time())??;
         handshake::check_anonymous(&theirs).map_err(LinkError::Refused)?;
         Ok(Self { connection, member })
     }

@@ -11,6 +11,7 @@ mod caller_limits; // the limits of each kind of caller
 pub mod client_certificate; // the certificates of KMIP clients
 mod connection; // the requesting side of a connection
 mod connection_limits; // limits the connections of each kind of caller
+mod dialer; // looks names up, and tries their addresses
 mod handshake; // checks the hello messages (pure)
 mod join; // the connection of a joining member
 mod keepalive; // tells applications that a long call is still in progress
@@ -38,7 +39,7 @@ pub use permissions::is_operator;
 pub use random::random_bytes;
 pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
-pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp};
+pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp, is_address_missing};
 pub use tls::own_certificate;
 pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 
@@ -246,6 +247,11 @@ pub trait Peers: Send + Sync + 'static {
 
     /// How long ago a member has shown its TLS key and then refused this one. None if it has accepted a connection since.
     fn refusal_age(&self, member: MemberId) -> Option<Duration>;
+
+    /// Why a member's name cannot be looked up, if there is no connection to it.
+    fn lookup_problem(&self, _member: MemberId) -> Option<String> {
+        None
+    }
 
     /// Changes whenever a member becomes absent.
     fn absences(&self) -> watch::Receiver<u64>;

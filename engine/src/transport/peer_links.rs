@@ -2,13 +2,13 @@
 //! are first needed, and again after an error, with increasing pauses if that fails.
 
 use super::connection::{self, Connection, PeerMonitor};
+use super::dialer::{DialError, Dialer, LOOKUP_WAIT_MAX, no_connection_in_time};
 use super::pki::PkiError;
 use super::token_proof::{Side, TokenProofs};
 use super::{Directory, Identity, LinkError, NoContact, PeerCall, Peers, handshake, random, tls};
 use crate::envelope::EnvelopeKeys;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use keyraft_client::tcp;
 use keyraft_core::domain::{Fingerprint, GroupId, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::{debug, warn};
@@ -49,6 +49,15 @@ struct Table {
     refusing: HashMap<MemberId, Instant>,
 }
 
+impl Table {
+    fn is_connected(&self, member: MemberId) -> bool {
+        self.slots.iter().any(|((to, _), slot)| match slot {
+            Slot::Open(connection) => *to == member && connection.is_open(),
+            Slot::Connecting { .. } | Slot::Failed { .. } => false,
+        })
+    }
+}
+
 type Connected = Result<Arc<Connection>, LinkError>;
 type Attempt = Shared<BoxFuture<'static, Connected>>;
 
@@ -75,6 +84,14 @@ impl Links {
             table: Mutex::default(),
             absences: watch::Sender::new(0),
         }))
+    }
+
+    /// Waits for the name server, so that a single call with a short deadline shows whether the member runs.
+    pub async fn wait_for_lookup(&self, member: MemberId) {
+        if let Some((address, _)) = self.0.directory.address(member) {
+            // The call reports a failure.
+            let _ = Dialer::of(&address).addresses(LOOKUP_WAIT_MAX).await;
+        }
     }
 
     #[cfg(test)]
@@ -108,10 +125,9 @@ impl Peers for Links {
         request: Request,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Response, NoContact>> {
-        let deadline = Instant::now() + deadline;
+        let (patience, deadline) = (deadline, Instant::now() + deadline);
         async move {
-            let connected = timeout(limits::CONNECT, self.0.connect_once(to, address)).await;
-            let connection = connected.map_err(|_| NoContact::Silent("no connection in time".into()))??;
+            let connection = self.0.connect_once(to, address, patience).await?;
             let answer = connection.call(&request.at_level(connection.level), deadline).await;
             answer.map_err(|error| NoContact::Silent(error.to_string()))
         }
@@ -120,11 +136,14 @@ impl Peers for Links {
 
     fn is_absent(&self, member: MemberId) -> bool {
         let table = self.0.table.lock();
-        let open = |(key, slot): (&(MemberId, Channel), &Slot)| match slot {
-            Slot::Open(connection) => key.0 == member && connection.is_open(),
-            Slot::Connecting { .. } | Slot::Failed { .. } => false,
-        };
-        table.absent.contains(&member) && !table.slots.iter().any(open)
+        table.absent.contains(&member) && !table.is_connected(member)
+    }
+
+    fn lookup_problem(&self, member: MemberId) -> Option<String> {
+        if self.0.table.lock().is_connected(member) {
+            return None;
+        }
+        Dialer::of(&self.0.directory.address(member)?.0).lookup_problem()
     }
 
     fn refusal_age(&self, member: MemberId) -> Option<Duration> {
@@ -205,13 +224,7 @@ impl Inner {
         drop(table);
         let inner = self.clone();
         tokio::spawn(async move {
-            let connected = timeout(limits::CONNECT, inner.connect(to, channel, &address, tls)).await;
-            let connected = connected.unwrap_or_else(|_| {
-                Err(LinkError::Unreachable(format!(
-                    "no connection within {} ms",
-                    limits::CONNECT.as_millis()
-                )))
-            });
+            let connected = inner.connect(to, channel, &address, tls).await;
             let connected = connected.map(Arc::new).map_err(|error| with_address(error, to, &address));
             let stored = inner.store_result(to, channel, number, connected);
             let ended = stored.as_ref().ok().map(|connection| connection.ended());
@@ -285,34 +298,39 @@ impl Inner {
         key: Fingerprint,
     ) -> Result<Connection, LinkError> {
         self.tls.as_ref().map_err(|e| LinkError::Refused(e.to_string()))?;
-        let stream = TcpStream::connect(address).await.map_err(|e| {
-            if e.kind() == std::io::ErrorKind::ConnectionRefused {
+        let dialer = Dialer::of(address);
+        let dialed = dialer.connect(LOOKUP_WAIT_MAX, |stream| self.open_tls(stream, to, key)).await;
+        let (stream, deadline) = dialed.map_err(|DialError { error, is_absent }| {
+            if is_absent {
                 self.table.lock().absent.insert(to);
                 self.absences.send_modify(|count| *count += 1);
             }
-            LinkError::Unreachable(e.to_string())
+            error
         })?;
-        let stream = self.open_tls(stream, to, key).await?;
-        self.exchange_hellos(stream, to, channel, || {
-            _ = self.table.lock().refusing.insert(to, Instant::now())
-        })
-        .await
+        let on_refusal = || _ = self.table.lock().refusing.insert(to, Instant::now());
+        let opened = timeout_at(deadline, self.exchange_hellos(stream, to, channel, on_refusal)).await;
+        opened.unwrap_or_else(|_| Err(no_connection_in_time()))
     }
 
-    /// Opens a connection that is not stored.
-    async fn connect_once(&self, to: MemberId, address: &str) -> Result<Connection, NoContact> {
+    /// Opens a connection that is not stored. Waits up to `patience` for the name server.
+    async fn connect_once(
+        &self,
+        to: MemberId,
+        address: &str,
+        patience: Duration,
+    ) -> Result<Connection, NoContact> {
         let listed = self.directory.address(to);
         let (_, key) =
             listed.ok_or_else(|| NoContact::Absent(format!("{to} is not a member of the group")))?;
-        let stream = TcpStream::connect(address).await.map_err(|error| match error.kind() {
-            std::io::ErrorKind::ConnectionRefused => NoContact::Absent(error.to_string()),
-            _ => NoContact::Silent(error.to_string()),
-        })?;
-        let stream = self.open_tls(stream, to, key).await.map_err(|error| match error {
+        let dialer = Dialer::of(address);
+        let dialed = dialer.connect(patience, |stream| self.open_tls(stream, to, key)).await;
+        let (stream, deadline) = dialed.map_err(|DialError { error, is_absent }| match error {
             LinkError::Refused(why) => NoContact::Absent(why),
+            LinkError::Unreachable(why) if is_absent => NoContact::Absent(why),
             other => NoContact::Silent(other.to_string()),
         })?;
-        let opened = self.exchange_hellos(stream, to, Channel::Calls, || ()).await;
+        let opened = timeout_at(deadline, self.exchange_hellos(stream, to, Channel::Calls, || ())).await;
+        let opened = opened.unwrap_or_else(|_| Err(no_connection_in_time()));
         opened.map_err(|error| NoContact::Silent(error.to_string()))
     }
 
@@ -323,7 +341,6 @@ impl Inner {
         key: Fingerprint,
     ) -> Result<TlsStream<TcpStream>, LinkError> {
         let config = self.tls.clone().map_err(|e| LinkError::Refused(e.to_string()))?;
-        tcp::prepare(&stream).map_err(|e| LinkError::Unreachable(e.to_string()))?;
         let stream = TlsConnector::from(config)
             .connect(tls::server_name(), stream)
             .await

@@ -109,6 +109,12 @@ pub async fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(limits::ADDRESS_LISTEN_BACKLOG)
 }
 
+/// True if a listener was refused because the machine does not have its address, or the interface of a link-local one.
+pub fn is_address_missing(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::ADDRNOTAVAIL | Errno::NODEV))
+}
+
 fn bind_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Linux applies IP_FREEBIND to IPv6 sockets too.

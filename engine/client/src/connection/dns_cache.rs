@@ -24,6 +24,8 @@ struct State {
     addresses: Vec<SocketAddr>,
     /// The end of the last lookup, and its duration.
     last_lookup: Option<(Instant, Duration)>,
+    /// Why the last lookup has failed.
+    failure: Option<String>,
 }
 
 impl DnsCache {
@@ -40,15 +42,7 @@ impl DnsCache {
         let started = Clock.now();
         {
             let mut state = self.0.lock();
-            let is_recent = |(ended, duration): (Instant, Duration)| {
-                let pause = if none_healthy {
-                    LOOKUP_PAUSE_MIN
-                } else {
-                    LOOKUP_PAUSE_MIN.max(duration.saturating_mul(LOOKUP_PAUSE_FACTOR))
-                };
-                started.saturating_duration_since(ended) < pause
-            };
-            if state.last_lookup.is_some_and(is_recent) {
+            if !state.is_due(none_healthy, started) {
                 return state.cached();
             }
             // Other callers use the known addresses in the meantime. If there are none, they have to wait.
@@ -61,20 +55,53 @@ impl DnsCache {
         let mut state = self.0.lock();
         state.last_lookup = Some((ended, ended.saturating_duration_since(started)));
         match result {
-            Ok(addresses) => state.addresses = addresses,
-            Err(error) if state.addresses.is_empty() => return Err(error),
-            Err(_) => {}
+            Ok(mut addresses) => {
+                // Known addresses keep their order, which says which of them have failed.
+                addresses.sort_by_key(|new| {
+                    state.addresses.iter().position(|old| old == new).unwrap_or(usize::MAX)
+                });
+                (state.addresses, state.failure) = (addresses, None);
+            }
+            Err(error) => state.failure = Some(error.to_string()),
         }
         state.cached()
+    }
+
+    pub fn is_due(&self, none_healthy: bool) -> bool {
+        self.0.lock().is_due(none_healthy, Clock.now())
+    }
+
+    pub fn known(&self) -> Vec<SocketAddr> {
+        self.0.lock().addresses.clone()
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        self.0.lock().failure.clone()
+    }
+
+    pub fn move_to_end(&self, address: SocketAddr) {
+        self.0.lock().addresses.sort_by_key(|known| *known == address);
     }
 }
 
 impl State {
+    fn is_due(&self, none_healthy: bool, now: Instant) -> bool {
+        self.last_lookup.is_none_or(|(ended, duration)| {
+            let pause = if none_healthy {
+                LOOKUP_PAUSE_MIN
+            } else {
+                LOOKUP_PAUSE_MIN.max(duration.saturating_mul(LOOKUP_PAUSE_FACTOR))
+            };
+            now.saturating_duration_since(ended) >= pause
+        })
+    }
+
     fn cached(&self) -> io::Result<Vec<SocketAddr>> {
         if self.addresses.is_empty() {
+            let reason = self.failure.as_deref().unwrap_or("it has no address");
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "its name could not be looked up a moment ago",
+                format!("its name cannot be looked up: {reason}"),
             ));
         }
         Ok(self.addresses.clone())
@@ -119,6 +146,15 @@ mod tests {
         names.addresses(false, || Ok(address(1))).expect("is known");
         set_last_lookup(&names, LOOKUP_PAUSE_MIN, Duration::from_millis(1));
         assert_eq!(names.addresses(false, || Ok(address(2))).expect("is known"), address(2));
+    }
+
+    #[test]
+    fn failed_address_stays_last_after_a_lookup() {
+        let (names, both) = (DnsCache::default(), || Ok([address(1), address(2)].concat()));
+        names.addresses(false, both).expect("is known");
+        names.move_to_end(address(1)[0]);
+        set_last_lookup(&names, LOOKUP_PAUSE_MIN, Duration::from_millis(1));
+        assert_eq!(names.addresses(false, both).expect("is known"), [address(2), address(1)].concat());
     }
 
     #[test]

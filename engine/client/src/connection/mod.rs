@@ -1,6 +1,7 @@
 //! A blocking connection to one member, over its Unix socket or over TLS with a client certificate. It
 //! executes one call at a time. After an error its owner drops it and opens a new one.
 
+mod connector; // the order and the time in which addresses are tried
 mod dns_cache; // resolves host names
 mod local; // a member's Unix socket
 mod pending_connect; // connects without blocking
@@ -10,6 +11,7 @@ mod remote; // TLS with a client certificate
 mod sockets; // the failover's `Io` over these connections
 mod wait; // timeouts
 
+pub use connector::{Connector, Resolver, look_up};
 pub use pending_connect::PendingConnect;
 pub use remote::Credentials;
 pub use sockets::{MemberAddress, Sockets, run_blocking};
@@ -28,7 +30,7 @@ use local::LocalStream;
 use remote::TlsStream;
 use rustix::fs::fstat;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use wait::Deadlines;
@@ -134,16 +136,18 @@ impl Connection {
     /// No member listens there, it is not a member of the group, or it refuses this application.
     pub fn open_remote(address: &str, credentials: &Credentials, limit: Duration) -> Result<Self, CallError> {
         let addresses = look_up(address).map_err(CallError::Unreachable)?;
-        Self::connect_remote(&addresses, credentials, handshake_deadlines(limit))
+        Self::connect_remote(&addresses, credentials, handshake_deadlines(limit), drop)
     }
 
-    /// Connects to the first of these addresses at which a member listens.
+    /// Connects to the first of these addresses at which a member listens. `failed` is told about the others.
     fn connect_remote(
         addresses: &[SocketAddr],
         credentials: &Credentials,
         deadlines: Deadlines,
+        failed: impl Fn(SocketAddr),
     ) -> Result<Self, CallError> {
-        let remote = TlsStream::connect(addresses, credentials, deadlines).map_err(CallError::Unreachable)?;
+        let remote =
+            TlsStream::connect(addresses, credentials, deadlines, failed).map_err(CallError::Unreachable)?;
         Self::new(Stream::Remote(Box::new(remote))).handshake(deadlines)
     }
 
@@ -300,19 +304,6 @@ impl Connection {
     }
 }
 
-/// Resolves `host:port` to at least one address. If the name server does not answer, this can take many
-/// seconds.
-///
-/// # Errors
-/// The name has no address, or cannot be resolved.
-pub fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let addresses: Vec<_> = address.to_socket_addrs()?.collect();
-    if addresses.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address")));
-    }
-    Ok(addresses)
-}
-
 /// Explains why a member's socket cannot be connected to.
 fn not_connected(path: &Path, error: io::Error) -> CallError {
     match permission_advice(path, &error) {
@@ -337,12 +328,6 @@ pub fn permission_advice(path: &Path, error: &io::Error) -> Option<String> {
 /// The timeouts for connecting and the exchange of hello frames.
 fn handshake_deadlines(limit: Duration) -> Deadlines {
     Deadlines { deadline: Clock.now() + limit.min(limits::CONNECT), byte_timeout: limits::MEMBER_DEAD }
-}
-
-/// The time left until a deadline. An error once it has passed.
-fn time_left(deadline: Instant) -> io::Result<Duration> {
-    let left = deadline.saturating_duration_since(Clock.now());
-    if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
 }
 
 /// What a member sends while a request is in progress.

@@ -1,6 +1,7 @@
 //! Checks whether a member is back without waiting for it: one call starts a connection, and later calls look
 //! how far it got. So no call has to wait for a member that is down.
 
+use super::connector::share;
 use super::local::LocalStream;
 use super::remote::TlsStream;
 use super::wait::Deadlines;
@@ -99,7 +100,7 @@ impl PendingConnect {
                     self.0 = Stage::Handshaking(started, Box::new(session.map_err(CallError::Unreachable)?));
                     Ok(None)
                 }
-                Err(Errno::ALREADY | Errno::INPROGRESS | Errno::INTR) => {
+                Err(Errno::ALREADY | Errno::INPROGRESS | Errno::INTR) if !started.has_had_its_turn() => {
                     self.0 = Stage::Connecting(started);
                     Ok(None)
                 }
@@ -130,8 +131,14 @@ impl Connecting {
         Clock.now().saturating_duration_since(self.started) >= STALE
     }
 
+    /// True if the next address is due. The last one is tried until the attempt is cancelled.
+    fn has_had_its_turn(&self) -> bool {
+        let turn = share(limits::CONNECT, 1 + self.other_addresses.len());
+        !self.other_addresses.is_empty() && Clock.now().saturating_duration_since(self.started) >= turn
+    }
+
     fn reconnect(self, deadlines: Deadlines) -> Result<Connection, CallError> {
-        Connection::connect_remote(&[self.address], &self.credentials, deadlines)
+        Connection::connect_remote(&[self.address], &self.credentials, deadlines, drop)
     }
 
     /// The member has answered.

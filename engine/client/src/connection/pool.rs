@@ -1,12 +1,11 @@
 //! The connections to one member. Each is used by one call at a time. Idle connections are kept for a while
 //! and reused.
 
-use super::dns_cache::DnsCache;
 use super::permits::Permits;
 use super::wait::Deadlines;
 use super::{
-    Connection, MemberAddress, PendingConnect, PendingRequest, Received, handshake_deadlines, look_up,
-    run_blocking,
+    Connection, Connector, MemberAddress, PendingConnect, PendingRequest, Received, handshake_deadlines,
+    look_up, run_blocking,
 };
 use crate::CallError;
 use crate::failover::{Attempt, AttemptEnd, AttemptResult};
@@ -34,7 +33,8 @@ pub(super) struct ConnectionPool {
     /// The number of its connections.
     pub size: PoolSize,
     permits: Permits,
-    dns: DnsCache,
+    /// Not used for a socket.
+    connector: Connector,
     /// Idle connections with the time since they are idle, most recently used last.
     idle: Mutex<Vec<(Instant, Connection)>>,
     /// A connection attempt to a member that was down.
@@ -44,10 +44,10 @@ pub(super) struct ConnectionPool {
 impl ConnectionPool {
     pub fn new(address: MemberAddress, size: PoolSize) -> Self {
         Self {
+            connector: Connector::new(address.to_string(), look_up),
             address,
             size,
             permits: Permits::new(size.max.into()),
-            dns: DnsCache::default(),
             idle: Mutex::default(),
             pending_connect: Mutex::default(),
         }
@@ -69,10 +69,10 @@ impl ConnectionPool {
         let deadlines = || Deadlines { byte_timeout, ..handshake_deadlines(time_left()) };
         match &self.address {
             MemberAddress::Socket(path) => Connection::connect_local(path, deadlines()),
-            MemberAddress::HostPort(address, credentials) => {
-                let addresses =
-                    self.dns.addresses(none_healthy, || look_up(address)).map_err(CallError::Unreachable)?;
-                Connection::connect_remote(&addresses, credentials, deadlines())
+            MemberAddress::HostPort(_, credentials) => {
+                let addresses = self.connector.addresses(none_healthy).map_err(CallError::Unreachable)?;
+                let failed = |address| self.connector.record_failure(address);
+                Connection::connect_remote(&addresses, credentials, deadlines(), failed)
             }
         }
     }
@@ -101,9 +101,8 @@ impl ConnectionPool {
         let pending = self.pending_connect.lock().take();
         let start = || match &self.address {
             MemberAddress::Socket(path) => PendingConnect::to_socket(path),
-            MemberAddress::HostPort(address, credentials) => {
-                let addresses =
-                    self.dns.addresses(false, || look_up(address)).map_err(CallError::Unreachable)?;
+            MemberAddress::HostPort(_, credentials) => {
+                let addresses = self.connector.addresses(false).map_err(CallError::Unreachable)?;
                 PendingConnect::to_addresses(addresses, credentials)
             }
         };

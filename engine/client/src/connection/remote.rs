@@ -2,7 +2,7 @@
 //! deadline set by the caller. A closed connection is an error and not a SIGPIPE, because the process belongs
 //! to the application.
 
-use super::time_left;
+use super::Connector;
 use super::wait::{DeadlineStream, Deadlines};
 use crate::tcp;
 use crate::tls::{self, OwnCertificate, Renewed};
@@ -119,18 +119,16 @@ impl TlsStream {
         addresses: &[SocketAddr],
         credentials: &Credentials,
         deadlines: Deadlines,
+        failed: impl Fn(SocketAddr),
     ) -> io::Result<Self> {
-        let mut last_error = io::Error::new(io::ErrorKind::NotFound, "there is no address");
-        for (tried, address) in addresses.iter().enumerate() {
-            // An unreachable address must leave time for the others.
-            let shares = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
-            let connected = time_left(deadlines.deadline).and_then(|remaining| {
-                TcpStream::connect_timeout(address, (remaining / shares).min(deadlines.byte_timeout))
-            });
+        let mut last_error = io::ErrorKind::TimedOut.into();
+        for (address, limit) in Connector::turns(addresses, deadlines.deadline) {
+            let connected = TcpStream::connect_timeout(&address, limit.min(deadlines.byte_timeout));
             match connected.and_then(|stream| Self::handshake(stream, credentials, deadlines)) {
                 Ok(remote) => return Ok(remote),
                 Err(error) => last_error = error,
             }
+            failed(address);
         }
         Err(last_error)
     }

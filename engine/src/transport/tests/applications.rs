@@ -260,3 +260,26 @@ async fn call_to_a_silent_member_ends_at_the_deadline() {
     assert!(error.is_timeout(), "{error}");
     assert!(begun.elapsed() < 2 * limits::CONNECT, "{:?}", begun.elapsed());
 }
+
+#[tokio::test]
+async fn probe_goes_on_after_a_silent_address() {
+    let (group, member) = start_with_web().await;
+    // A listener with a full queue ignores new connections.
+    let socket = tokio::net::TcpSocket::new_v4().expect("opens");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("binds");
+    let listener = socket.listen(0).expect("listens");
+    let silent = listener.local_addr().expect("has an address");
+    let _queued = TcpStream::connect(silent).await.expect("connects");
+    let addresses = vec![silent, member.address.parse().expect("is an address")];
+    let credentials = credentials(&group, &application(&group, "web"));
+    run_blocking(move || {
+        let mut probe = client::PendingConnect::to_addresses(addresses, &credentials).expect("begins");
+        let begun = Instant::now();
+        while probe.poll(limits::CONNECT).expect("does not fail").is_none() {
+            assert!(begun.elapsed() < 2 * TIMEOUT, "the second address is not tried");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    })
+    .await;
+    member.stop().await;
+}

@@ -5,6 +5,7 @@ mod applications; // applications with a certificate
 mod captured_log; // the log lines of a test
 mod hostile; // wrong certificates and invalid data
 mod many_callers; // limits of connections
+mod names;
 mod proofs; // copied certificates
 
 use super::connection::{Connection, PeerMonitor};
