@@ -7,6 +7,7 @@ mod ceremony; // `lock`, `ceremony` and `recovery-key`
 mod client_certificate; // `client add` and `client renew`
 mod csr; // `key csr`
 mod dashboard; // `dashboard`
+mod dashes; // what `-` means in place of a path
 mod demo; // `demo`
 mod diagnostics; // `status`, `explain` and `drill`
 mod domains; // `domain`
@@ -111,6 +112,10 @@ impl Cli {
         let matches = parse(Self::command()).or_else(|_| parse(Self::with_help()));
         let matches = matches.unwrap_or_else(|error| exit_with(&with_escaped_value(error)));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        if let Err(error) = dashes::check(&Self::command(), &matches) {
+            error.print(cli.global.json);
+            std::process::exit(error.exit.code().into());
+        }
         let is_explicit = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         // A variable in the environment must not send a command for a named member to another group.
         if !is_explicit("operator") && (is_explicit("config") || is_explicit("socket")) {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 pub enum BackupCommand {
     /// Write all objects and settings of the group to a file that only the offline recovery key decrypts
     Create {
-        /// The file, which must not exist
+        /// The file, which must not exist, or - for standard output
         file: PathBuf,
     },
     /// Check that a backup is complete and that the recovery key decrypts it. Needs no member
@@ -38,7 +38,7 @@ pub enum BackupCommand {
 /// Options of `backup verify` and `backup list`.
 #[derive(Debug, Args)]
 pub struct BackupFile {
-    /// File written by 'keyraft backup create'
+    /// File written by 'keyraft backup create', or - for standard input
     pub file: PathBuf,
     /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
     #[arg(long, value_name = "KEY", required = true)]
@@ -48,7 +48,7 @@ pub struct BackupFile {
 /// Options of `backup restore`.
 #[derive(Debug, Args)]
 pub struct BackupRestore {
-    /// File written by 'keyraft backup create'
+    /// File written by 'keyraft backup create', or - for standard input
     pub file: PathBuf,
     /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
     #[arg(long, value_name = "KEY", required = true)]

@@ -17,7 +17,7 @@ pub struct Demo {
     #[arg(long)]
     pub keep: bool,
     /// "embedded", or the path or name of a PKCS#11 library, such as libsofthsm2.so
-    #[arg(long, default_value = "embedded")]
+    #[arg(long, default_value = "embedded", value_name = "FILE")]
     pub token: String,
     /// Label of the group's virtual token
     #[arg(long, default_value = "demo", value_parser = label)]

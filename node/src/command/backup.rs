@@ -1,5 +1,6 @@
 //! `backup create` and `backup restore`.
 
+use super::{backup_stream, streams};
 use crate::config::Config;
 use crate::engine::{self, NewMember, RecoveryKey};
 use crate::exit::{CommandError, Exit};
@@ -17,35 +18,33 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Writes a backup. The file gets its name when it is complete and on disk.
+/// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error.
 pub(super) async fn create(
     client: Requests<'_>,
     path: &Path,
     is_remote: bool,
     json: bool,
-) -> Result<CommandOutput, CommandError> {
-    if path.exists() {
-        let what = format!("{} exists, and a backup never replaces a file", path.display());
-        return Err(CommandError::usage(what, "use another name, for example with the date"));
-    }
-    let failed = |error: io::Error| CommandError::io(format!("writing {}", path.display()), &error);
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = tempfile::Builder::new().prefix(".keyraft-backup.").tempfile_in(dir).map_err(failed)?;
-    let opened = open(client, is_remote).await?;
-    let (id, summary) = (opened.id, opened.summary);
-    let copied = copy_pages(client, id, |bytes| file.write_all(bytes).map_err(failed)).await;
-    // If this is lost, the member closes the backup by itself later.
-    let _ = client.member.call(ClientRequest::Backup(BackupRequest::End(id)), limits::ATTEMPT).await;
-    copied?;
-    file.as_file().sync_all().map_err(failed)?;
-    file.persist_noclobber(path).map_err(|error| failed(error.error))?;
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
-    let text = format!("wrote {} to {}", describe(&summary), path.display());
+) -> Result<Option<CommandOutput>, CommandError> {
+    let file = streams::file(Some(path));
+    let (opened, doubt, place) = match file {
+        Some(path) => (write_file(client, path, is_remote).await?, None, path.display().to_string()),
+        None => {
+            let failed = |error: io::Error| CommandError::io("writing the backup to standard output", &error);
+            let mut output = backup_stream::output()?;
+            let opened = download(client, is_remote, |bytes| output.write_all(bytes).map_err(failed)).await?;
+            (opened, backup_stream::finish(&output, client.limit).map_err(failed)?, "standard output".into())
+        }
+    };
+    let summary = opened.summary;
+    let text = format!("wrote {} to {place}", describe(&summary));
     // The file is a good backup even if the group does not learn of it.
-    let recorded = match opened.point.clone() {
-        Some(_) if !opened.has_quorum => Err("there is no quorum".into()),
-        Some(point) => client.change(ClientRequest::RecordBackup(point)).await.map_err(|error| error.message),
-        None => Err("not all members are upgraded".into()),
+    let recorded = match (doubt, opened.point.clone()) {
+        (Some(doubt), _) => Err(doubt),
+        (None, Some(_)) if !opened.has_quorum => Err("there is no quorum".into()),
+        (None, Some(point)) => {
+            client.change(ClientRequest::RecordBackup(point)).await.map_err(|error| error.message)
+        }
+        (None, None) => Err("not all members are upgraded".into()),
     };
     let mut view = CommandOutput::line(text, summary_json(&summary));
     let warnings = output::backup_created(&mut view, &opened, recorded);
@@ -55,7 +54,47 @@ pub(super) async fn create(
             eprintln!("warning: {}", output::printable(&warning));
         }
     }
-    Ok(view)
+    match file {
+        Some(_) => return Ok(Some(view)),
+        None if json => eprintln!("{:#}", view.json),
+        None => eprintln!("{}", view.text),
+    }
+    Ok(None)
+}
+
+/// The file gets its name when it is complete and on disk.
+async fn write_file(
+    client: Requests<'_>,
+    path: &Path,
+    is_remote: bool,
+) -> Result<OpenedBackup, CommandError> {
+    if path.exists() {
+        let what = format!("{} exists, and a backup never replaces a file", path.display());
+        return Err(CommandError::usage(
+            what,
+            "use another name, for example with the date, or - for standard output",
+        ));
+    }
+    let failed = |error: io::Error| CommandError::io(format!("writing {}", path.display()), &error);
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut file = tempfile::Builder::new().prefix(".keyraft-backup.").tempfile_in(dir).map_err(failed)?;
+    let opened = download(client, is_remote, |bytes| file.write_all(bytes).map_err(failed)).await?;
+    file.as_file().sync_all().map_err(failed)?;
+    file.persist_noclobber(path).map_err(|error| failed(error.error))?;
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+    Ok(opened)
+}
+
+async fn download(
+    client: Requests<'_>,
+    is_remote: bool,
+    write: impl FnMut(&[u8]) -> Result<(), CommandError>,
+) -> Result<OpenedBackup, CommandError> {
+    let opened = open(client, is_remote).await?;
+    let copied = copy_pages(client, opened.id, write).await;
+    // If this is lost, the member closes the backup by itself later.
+    let _ = client.member.call(ClientRequest::Backup(BackupRequest::End(opened.id)), limits::ATTEMPT).await;
+    copied.map(|()| opened)
 }
 
 async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup, CommandError> {
@@ -134,8 +173,11 @@ pub(crate) fn verify(file: &Path, recovery_key: &[PathBuf]) -> Result<VerifiedBa
 }
 
 pub(crate) fn verify_with(file: &Path, key: RecoveryKey) -> Result<VerifiedBackup, CommandError> {
-    let path = file.display();
-    let file = File::open(file).map_err(|error| {
+    let (path, file) = match streams::file(Some(file)) {
+        Some(path) => (path.display().to_string(), File::open(path)),
+        None => ("standard input".into(), backup_stream::input()),
+    };
+    let file = file.map_err(|error| {
         CommandError::usage(format!("cannot read {path}: {error}"), "use a file from 'keyraft backup create'")
     })?;
     VerifiedBackup::open(file, key).map_err(|error| {
