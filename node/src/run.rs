@@ -42,6 +42,9 @@ pub fn main() -> ExitCode {
             supervisor = pipe;
             dispatch(&cli).map(|()| Exit::Done.code())
         }),
+        Command::Setup(options) => {
+            check_operator_options(&cli).and_then(|()| setup::run(&cli, options, runtime(false)?))
+        }
         _ => dispatch(&cli).map(|()| Exit::Done.code()),
     };
     let message = result.as_ref().err().map(|problem| problem.message.clone()).unwrap_or_default();
@@ -108,7 +111,6 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::SetupRestore { accept_token } => {
             setup::restore_member(&prepare_offline_command(cli)?, accept_token, &runtime(true)?)
         }
-        Command::Setup(options) => setup::run(cli, options, runtime(false)?),
         Command::Invite { options, standby, with_secrets: true, accept_token } => {
             invite_with_secrets(cli, options.life, *standby, accept_token.as_deref())
         }

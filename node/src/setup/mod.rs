@@ -14,6 +14,7 @@ mod processes; // creates and starts the member as its own user
 mod questions; // asks on a terminal
 mod restore; // verifies a backup, and writes new folders for its clients and operators
 mod sandbox; // tries the token in the unit, and writes its drop-in
+mod signals; // ends setup at SIGTERM and SIGINT
 
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
@@ -43,15 +44,19 @@ const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 const KEEP_DELETED_DAYS: u64 = 7;
 const KEEP_DELETED_SECONDS: u64 = KEEP_DELETED_DAYS * 86_400;
 
-/// Executes `setup`.
-pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), CommandError> {
+/// Executes `setup`, and returns the exit code.
+pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<u8, CommandError> {
     if cli.global.socket.is_some() {
         let what = "setup creates a member on this machine, and uses no other";
         return Err(CommandError::usage(what, "run it without --socket and KEYRAFT_SOCKET"));
     }
     process::harden_process()?;
     let installation = Installation::open(&cli.global.config, options)?;
-    let mode = match installation.progress()? {
+    let progress = installation.progress()?;
+    if !matches!(progress, Progress::Finished) {
+        signals::start_handler(cli.global.json)?;
+    }
+    let mode = match progress {
         Progress::Finished if options.serve => return Err(processes::serve(&installation)),
         Progress::Finished => {
             let what =
@@ -84,12 +89,10 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<(), Co
     let stopped = member.stop_if_temporary();
     let (status, lock) = status?;
     stopped?;
-    installation.finish()?;
-    command::print(
-        &summary(&installation, &config, &status, lock.as_ref(), mode, options.serve),
-        cli.global.json,
-    )?;
-    if options.serve { Err(processes::serve(&installation)) } else { Ok(()) }
+    let summary = summary(&installation, &config, &status, lock.as_ref(), mode, options.serve);
+    // A finished setup does not print its summary again, which names the recovery key.
+    signals::finish(|| installation.finish().and_then(|()| command::print(&summary, cli.global.json)))?;
+    if options.serve { processes::serve_as_child(installation) } else { Ok(Exit::Done.code()) }
 }
 
 /// Finishes what needs a member in sync, and gives the applications of this machine a certificate and a configuration.

@@ -3,13 +3,14 @@
 
 use super::files::{self, Installation};
 use super::plan::{Group, INVITATION_VARIABLE, Plan, TOKEN_SO_PIN_VARIABLE};
+use super::signals::{self, Watch};
 use crate::exit::{CommandError, Exit};
 use crate::restart_note::RestartNote;
 use keyraft_core::limits;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::Write;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -79,7 +80,7 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
         }
         command.env(TOKEN_SO_PIN_VARIABLE, installation.read(files::TOKEN_SO_PIN)?.as_str());
     }
-    let output = command.output().map_err(|e| start_error(&command, &e))?;
+    let output = signals::output(&mut command).map_err(|e| start_error(&command, &e))?;
     let messages = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         eprint!("{messages}");
@@ -108,6 +109,21 @@ pub(super) fn serve(installation: &Installation) -> CommandError {
     }
 }
 
+/// Runs `serve` until it ends, and returns its exit code. If it replaced this process, a signal that arrives at that
+/// moment would be lost with the thread that handles it.
+pub(super) fn serve_as_child(installation: Installation) -> Result<u8, CommandError> {
+    let mut command = keyraft(&installation)?;
+    drop(installation);
+    command.args(["serve", "--end-with-parent", &std::process::id().to_string()]);
+    let status = signals::run_supervisor(&mut command).map_err(|e| start_error(&command, &e))?;
+    // The signal may have come before the supervisor handled signals.
+    if [Signal::TERM, Signal::INT].iter().any(|signal| status.signal() == Some(signal.as_raw())) {
+        return Ok(Exit::Done.code());
+    }
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    code.ok_or_else(|| CommandError::unexpected(format!("the member's supervisor has ended ({status})")))
+}
+
 /// An error if the supervisor has to restart the member. Setup has just used the token, so waiting would not help.
 fn check_not_restarted(socket: &Path, log: &str) -> Result<(), CommandError> {
     let Some(reason) = RestartNote::read(socket) else { return Ok(()) };
@@ -118,7 +134,8 @@ fn check_not_restarted(socket: &Path, log: &str) -> Result<(), CommandError> {
 /// Runs `systemctl`, whose `start` does not return while the member waits for a token that its unit cannot reach.
 fn systemctl(verb: &str, socket: &Path) -> Result<(), CommandError> {
     let mut command = Command::new("systemctl");
-    let mut child = command.args([verb, "--quiet", UNIT]).spawn().map_err(|e| start_error(&command, &e))?;
+    let (mut child, _watch) =
+        signals::spawn(command.args([verb, "--quiet", UNIT])).map_err(|e| start_error(&command, &e))?;
     let status = loop {
         if let Some(status) = child.try_wait().map_err(|e| start_error(&command, &e))? {
             break status;
@@ -141,7 +158,7 @@ pub(super) enum StartedMember {
     /// It runs as a service from now on.
     Unit,
     /// It runs until setup has added the client.
-    Temporary(Child),
+    Temporary { child: Child, _watch: Watch },
 }
 
 impl StartedMember {
@@ -152,8 +169,11 @@ impl StartedMember {
             let mut command = keyraft(installation)?;
             command
                 .args(["serve", "--end-with-parent", &std::process::id().to_string()])
+                // If `setup --serve` runs as a service, the start and the end of this process are not those of the service.
+                .env_remove("NOTIFY_SOCKET")
                 .stdin(Stdio::null());
-            return command.spawn().map(Self::Temporary).map_err(|e| start_error(&command, &e));
+            let (child, _watch) = signals::spawn(&mut command).map_err(|e| start_error(&command, &e))?;
+            return Ok(Self::Temporary { child, _watch });
         }
         eprintln!("starting {UNIT}");
         // The unit of a failed attempt may still run with an earlier configuration.
@@ -165,7 +185,7 @@ impl StartedMember {
 
     /// An error if the temporary process has ended, or the member is being restarted.
     pub fn check_running(&mut self, socket: &Path) -> Result<(), CommandError> {
-        let Self::Temporary(child) = self else { return check_not_restarted(socket, JOURNAL) };
+        let Self::Temporary { child, .. } = self else { return check_not_restarted(socket, JOURNAL) };
         match child.try_wait().map_err(|e| CommandError::io("waiting for the member", &e))? {
             Some(status) => Err(CommandError::new(
                 Exit::Unreachable,
@@ -178,7 +198,7 @@ impl StartedMember {
 
     /// Stops the temporary process, and waits for its end.
     pub fn stop_if_temporary(self) -> Result<(), CommandError> {
-        let Self::Temporary(mut child) = self else { return Ok(()) };
+        let Self::Temporary { mut child, _watch } = self else { return Ok(()) };
         let mut stop = || {
             // The id of a process that was waited for may belong to another one.
             if child.try_wait()?.is_none() {

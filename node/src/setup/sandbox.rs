@@ -181,8 +181,8 @@ fn remove(path: &Path) -> Result<bool, CommandError> {
 /// The output of a program that has to succeed.
 fn run(program: &str, arguments: &[&str]) -> Result<String, CommandError> {
     let mut command = Command::new(program);
-    let output =
-        command.args(arguments).env("SYSTEMD_COLORS", "0").output().map_err(|e| start_error(&command, &e))?;
+    command.args(arguments).env("SYSTEMD_COLORS", "0").stdin(std::process::Stdio::null());
+    let output = super::signals::output(&mut command).map_err(|e| start_error(&command, &e))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
