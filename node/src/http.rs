@@ -31,6 +31,10 @@ impl MonitoringPort {
     pub async fn bind(address: SocketAddr) -> Result<Self, CommandError> {
         TcpListener::bind(address).await.map(Self).map_err(|e| {
             let what = format!("cannot listen for monitoring on {address}: {e}");
+            if keyraft_engine::transport::is_address_missing(&e) {
+                let advice = "This machine does not have the address: bring its interface up, or correct member.metrics";
+                return crate::engine::wait_for_address(&format!("{what}. {advice}"));
+            }
             CommandError::new(Exit::Config, what, "change or remove member.metrics")
         })
     }

@@ -87,12 +87,10 @@ pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
         error = running.failed(probe) => Some(error),
         never = client_folder::keep_updated(config) => match never {},
     };
-    match &error {
-        // systemd must not interpret the end of this process as that of the unit.
-        Some(error) if error.restart_helps || disk_full.load(Ordering::Relaxed) => {
-            process::notify_systemd("STATUS=the member's process is restarting");
-        }
-        _ => process::notify_systemd("STOPPING=1"),
+    // Only the supervisor knows whether the service stops. It starts this process again after a signal that only this
+    // process got.
+    if error.as_ref().is_some_and(|error| error.restart_helps || disk_full.load(Ordering::Relaxed)) {
+        process::notify_systemd("STATUS=the member's process is restarting");
     }
     drop(monitors);
     match error {

@@ -25,6 +25,9 @@ use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 /// Rust's exit code after a panic.
 const PANICKED: i32 = 101;
 
+/// Tells systemd that the service ends. It kills a service that still runs after its stop timeout.
+const STOPPING: &str = "STOPPING=1";
+
 /// How a member's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProcessEnd {
@@ -75,18 +78,18 @@ impl ProcessEnd {
     }
 }
 
-/// Receives SIGTERM and SIGINT, and forwards them to the member.
-struct StopSignals {
+/// Receives SIGTERM and SIGINT.
+pub(crate) struct StopSignals {
     terminate: SignalStream,
     interrupt: SignalStream,
 }
 
 impl StopSignals {
-    fn new() -> std::io::Result<Self> {
+    pub fn new() -> std::io::Result<Self> {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
-    async fn next(&mut self) -> Signal {
+    pub async fn next(&mut self) -> Signal {
         tokio::select! {
             _ = self.terminate.recv() => Signal::TERM,
             _ = self.interrupt.recv() => Signal::INT,
@@ -118,6 +121,9 @@ pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8, Comm
                     release_addresses(process);
                 }
                 if let Some(code) = end.exit_code(stopping) {
+                    if !stopping {
+                        notify_systemd(STOPPING);
+                    }
                     return Ok(code);
                 }
                 (end.to_string(), message)
@@ -133,7 +139,7 @@ pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8, Comm
             "restarting the member's process in {} ms: {reason}",
             pause.as_millis()
         );
-        let message = message.unwrap_or(reason).replace('\n', " ");
+        let message = message.filter(|message| !message.is_empty()).unwrap_or(reason).replace('\n', " ");
         drop(note.take());
         // The log has the same information.
         note = RestartNote::write(socket, &message).ok();
@@ -141,7 +147,10 @@ pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8, Comm
         notify_systemd(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS=waits: {message}", extension.as_micros()));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            _ = signals.next() => return Ok(Exit::Done.code()),
+            _ = signals.next() => {
+                notify_systemd(STOPPING);
+                return Ok(Exit::Done.code());
+            }
         }
         again = true;
     }
@@ -154,7 +163,9 @@ async fn wait_for_end(child: &mut Child, signals: &mut StopSignals) -> std::io::
         tokio::select! {
             status = child.wait() => return Ok((status?.into(), stopping)),
             signal = signals.next() => {
-                stopping = true;
+                if !std::mem::replace(&mut stopping, true) {
+                    notify_systemd(STOPPING);
+                }
                 let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
                 if let Some(pid) = pid {
                     // This fails only if the process has ended, which the next iteration detects.

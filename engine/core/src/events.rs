@@ -187,6 +187,8 @@ events! {
     ThreadNotStarted = "1607";
     /// A request that may have crashed another member is tried at this one.
     RequestAfterLoss = "1608";
+    /// The member waits for an address to listen on.
+    WaitingForAddress = "1609";
 
     // 17: the process
     /// The member is running.

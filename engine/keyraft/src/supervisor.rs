@@ -66,6 +66,9 @@ pub(crate) async fn supervise(
                 Err(SetupError::Start(error)) if error.is_token_unavailable() => {
                     tracing::info!("the member waits for its token: {error}");
                 }
+                Err(SetupError::Start(error)) if error.is_address_missing() => {
+                    tracing::info!("the member waits for its address: {error}");
+                }
                 // A request to the stopped member has not ended yet.
                 Err(SetupError::Storage(StorageError::InUse { .. })) => {}
                 Err(error) => {

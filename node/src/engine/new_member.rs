@@ -147,7 +147,12 @@ pub(super) fn check_address_free(
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         Err(error) => {
             let what = format!("{}: {key} = \"{address}\": {error}", config.path.display());
-            let remedy = format!("stop the process that uses the address, or change {key}");
+            let remedy = match keyraft_engine::transport::is_address_missing(&error) {
+                true => {
+                    format!("this machine does not have the address: bring its interface up, or change {key}")
+                }
+                false => format!("stop the process that uses the address, or change {key}"),
+            };
             Err(CommandError::new(Exit::Config, what, remedy))
         }
     }
