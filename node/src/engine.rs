@@ -18,6 +18,7 @@ use keyraft::setup;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{GroupId, MemberId};
 use keyraft_core::events::Event;
+use keyraft_core::group_size;
 use keyraft_core::limits;
 use keyraft_core::text;
 use keyraft_engine::admission::Domain;
@@ -215,6 +216,13 @@ pub fn wait_for_token(reason: &str) -> CommandError {
     )
 }
 
+/// The same for an address to listen on, which a VPN or DHCP may bring up after the start.
+pub fn wait_for_address(reason: &str) -> CommandError {
+    tracing::warn!(code = Event::WaitingForAddress.code(), "the member waits for its address: {reason}");
+    let what = format!("the member waits for its address: {reason}");
+    CommandError::new(Exit::Again, what, "the member starts when the machine has the address")
+}
+
 /// Checks the disk, the store and the token of a member that is not running.
 pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
     let member = member_config(config)?;
@@ -231,7 +239,7 @@ pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
             ];
             return Ok(Findings { errors: vec![error.to_string()], notes });
         }
-        Err(error) => (Some(member_storage_error(identity.member, error).to_string()), None),
+        Err(error) => (Some(member_storage_error(config, &identity, error).to_string()), None),
         Ok(Storage { log, store, .. }) => {
             let result = member::check_store(&member, log.clone(), store.clone()).await;
             (
@@ -288,6 +296,10 @@ impl RunningMember {
             // The library has worked before.
             StartError::Token(TokenError::Module { .. }) if again => wait_for_token(&error.to_string()),
             _ if error.is_token_unavailable() => wait_for_token(&error.to_string()),
+            _ if error.is_address_missing() => wait_for_address(&error.to_string()),
+            StartError::Consensus(ConsensusError::Gap { .. }) => {
+                CommandError { help: group_size::damage_advice(&config.data), ..start_error(error) }
+            }
             _ => start_error(error),
         })
     }
@@ -394,15 +406,15 @@ fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
 /// Opens the store of an existing member, which locks its data directory and its token for other processes.
 /// Waits up to [`limits::DATA_DIR_LOCK_WAIT`] for a process that is ending.
 pub async fn open_member_storage(config: &Config) -> Result<Storage, CommandError> {
-    let member = data_dir::load(&config.data).map_err(data_dir_error)?.member;
-    open_storage_when_unlocked(config).await.map_err(|error| member_storage_error(member, error))
+    let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
+    open_storage_when_unlocked(config).await.map_err(|error| member_storage_error(config, &identity, error))
 }
 
 /// The same for a member that will serve. Waits as long as the disk is too full, and logs this, because its
 /// supervisor or systemd would only restart it again and again. If it was running before (`again`), it also
 /// waits as long as another process uses the directory, such as `keyraft check` with a slow token.
 pub async fn open_storage_to_serve(config: &Config, again: bool) -> Result<Storage, CommandError> {
-    let member = data_dir::load(&config.data).map_err(data_dir_error)?.member;
+    let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
     let mut was_logged = false;
     loop {
         match open_storage_when_unlocked(config).await {
@@ -424,7 +436,7 @@ pub async fn open_storage_to_serve(config: &Config, again: bool) -> Result<Stora
                 process::notify_systemd(&notification);
                 tokio::time::sleep(limits::DISK_SPACE_CHECK_INTERVAL).await;
             }
-            result => return result.map_err(|error| member_storage_error(member, error)),
+            result => return result.map_err(|error| member_storage_error(config, &identity, error)),
         }
     }
 }
@@ -441,14 +453,20 @@ async fn open_storage_when_unlocked(config: &Config) -> Result<Storage, StorageE
     }
 }
 
-/// Adds the member's id, which is needed to repair a damaged store.
-fn member_storage_error(member: MemberId, error: StorageError) -> CommandError {
-    let damaged = matches!(error, StorageError::Damaged { .. });
-    let mut problem = storage_error(error);
-    if damaged {
-        problem.help = format!("this member is {member}: 'keyraft member remove {member}'");
+/// Adds the command with which the repair of a damaged store begins.
+fn member_storage_error(config: &Config, identity: &data_dir::Identity, error: StorageError) -> CommandError {
+    if !matches!(error, StorageError::Damaged { .. }) {
+        return storage_error(error);
     }
-    problem
+    let member = identity.member;
+    let help = match group_size::load(&config.data) {
+        Some(1) => "run 'keyraft backup restore FILE --recovery-key KEY'".into(),
+        Some(2) => "run 'keyraft force-quorum' on the other member".into(),
+        // The group's first member has no record of later ones.
+        None if identity.roster.0.len() < 2 => format!("this member is {member}"),
+        Some(_) | None => format!("this member is {member}: 'keyraft member remove {member}'"),
+    };
+    CommandError { help, ..storage_error(error) }
 }
 
 fn storage_error(error: StorageError) -> CommandError {

@@ -198,7 +198,7 @@ impl From<ApiError> for CommandError {
                  'keyraft key list' before you retry",
             ),
             FailureKind::TokenFailed => (Exit::Token, "run 'keyraft check', then 'keyraft recover'"),
-            FailureKind::NotInSync => (Exit::TryAgain, "the member is catching up: see 'keyraft coverage'"),
+            FailureKind::NotInSync => (Exit::TryAgain, "'keyraft status' shows what the member waits for"),
             FailureKind::Busy => (Exit::TryAgain, "try again in a moment"),
             FailureKind::Stopping => (Exit::Unreachable, "try another member, or restart this one"),
             FailureKind::Standby => {

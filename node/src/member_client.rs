@@ -23,6 +23,11 @@ pub trait MemberClient: Send + Sync {
     /// One attempt. If the connection is lost, the next attempt opens a new one.
     fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>>;
 
+    /// True for an operator with a certificate.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
     /// Attempts until the request is answered, must not be retried, or `limit` has passed.
     fn call_with_retries(
         &self,

@@ -86,6 +86,10 @@ impl MemberClient for OperatorClient {
         Box::pin(on_thread(move || run_blocking(group.send_within(limit, request))))
     }
 
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     /// The failover between the members retries already.
     fn call_with_retries(
         &self,

@@ -35,7 +35,7 @@ pub use lock::{
     CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ROTATE_COMMAND, applied_answer, ceremony_request,
     receiver_name, running_ceremony,
 };
-pub use member_state::{recovery_json, recovery_text, synchronized, with_refused_keys};
+pub use member_state::{leave_reason, recovery_json, recovery_text, synchronized, with_refused_keys};
 pub use operations::operations;
 pub use partitions::{changed_grants, client, clients, created_partition, partition, partitions, token_uri};
 pub use quotas::quotas;
@@ -164,7 +164,7 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
             "duty": m.serving_role.to_string(), // its name before 0.1.0
             "in_sync": m.in_sync,
             "awaits_operator": m.awaits_operator,
-            "reason": m.reason.as_ref().map(|r| r.to_string()),
+            "reason": leave_reason(m),
             "reached": m.reached.map(|i| i.0),
             "token": m.token,
             "cannot": m.cannot.iter()

@@ -1,6 +1,10 @@
 //! Tests all commands of the program with one member and an embedded token, with valid and invalid input.
 //! Invalid input must cause the documented exit code and an error with a solution, and change nothing.
 
+#[path = "commands/advice.rs"]
+mod advice;
+#[path = "commands/backup_streams.rs"]
+mod backup_streams;
 #[path = "commands/conventions.rs"]
 mod conventions;
 #[path = "commands/key_safety.rs"]
@@ -16,6 +20,8 @@ mod ports;
 mod post_quantum;
 #[path = "../../tests/src/root.rs"]
 mod root;
+#[path = "commands/service.rs"]
+mod service;
 #[path = "commands/setup.rs"]
 mod setup;
 #[path = "commands/two_members.rs"]

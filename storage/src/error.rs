@@ -1,4 +1,5 @@
 use crate::limits::FORMAT_VERSION;
+use keyraft_state::group_size::damage_advice;
 use keyraft_state::store::is_disk_full;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ pub enum StorageError {
         dir: PathBuf,
     },
     /// Acknowledged data is missing or damaged.
-    #[error("the store in {} is damaged: {what}. {}", dir.display(), REJOIN)]
+    #[error("the store in {} is damaged: {what}. {}", dir.display(), damage_advice(dir))]
     Damaged {
         /// The data directory.
         dir: PathBuf,
@@ -63,12 +64,6 @@ pub enum StorageError {
     #[error("a record cannot be stored: {0}")]
     TooLong(String),
 }
-
-const REJOIN: &str = "Let this member join as a new one: run 'keyraft member remove mN' on another member, \
-                      move the data directory away (keep it, but put the directory 'token' of an embedded \
-                      token back), then run 'keyraft join' here. If the tokens of all members are lost, run \
-                      'keyraft force-restore --recovery-key' with another member's data directory, or \
-                      'keyraft backup restore'";
 
 impl StorageError {
     /// True if the disk has no free space or inode, or the quota is used up. The request can succeed once

@@ -89,6 +89,10 @@ fn call_sled<T>(
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(sled::Error::Io(error))) => Err(StorageError::io(dir, action)(error)),
+        // sled's own text consists of an offset that is usually missing, and an empty backtrace.
+        Ok(Err(sled::Error::Corruption { .. })) => {
+            Err(StorageError::damaged(dir, "a file in store/ is corrupted"))
+        }
         Ok(Err(error)) => Err(StorageError::damaged(dir, error.to_string())),
         Err(panic) => Err(StorageError::damaged(dir, panic_message(&*panic))),
     }

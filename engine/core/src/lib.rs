@@ -1,5 +1,5 @@
 //! What every part of keyraft shares: identifiers, keys and members as plain data, the codec, the clocks,
-//! limits and the events in the log. It does no IO, except for [`atomic_file`].
+//! limits and the events in the log. It does no IO, except for [`atomic_file`] and [`group_size`].
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
@@ -11,6 +11,7 @@ pub mod domain; // objects, attributes, members, options
 pub mod duration; // durations as text
 pub mod escape; // control characters in outputs
 pub mod events; // events in the log
+pub mod group_size; // the size of the group, for the advice after damage
 pub mod key_encoding; // keys in DER
 pub mod limits; // limits of the whole system
 pub mod mutant; // deliberate defects, for tests only

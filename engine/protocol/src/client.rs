@@ -192,6 +192,10 @@ pub enum ClientRequest {
     KmipAuthority(super::KmipAuthorityRequest),
     /// The status or a ceremony of a locked group. Needs feature level 7.
     Lock(super::LockRequest),
+    /// A list from the member's own state, if it has no quorum. Needs a member with feature level 8.
+    OwnList(super::OwnListRequest),
+    /// The names of members that others cannot look up. Needs a member with feature level 8.
+    FailedLookups,
 }
 
 impl ClientRequest {
@@ -362,6 +366,10 @@ pub enum Answer {
     KmipAuthorities(Vec<Vec<u8>>),
     /// The answer to Lock.
     Lock(super::LockAnswer),
+    /// The answer to OwnList, with the member that answers. None if it has a quorum, so that the usual requests work.
+    OwnList(Option<(MemberId, super::OwnList)>),
+    /// The answer to FailedLookups.
+    FailedLookups(Vec<super::FailedLookup>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -25,6 +25,7 @@ mod large_keys; // requests that may take minutes
 mod management; // host configurations and operators
 mod member; // requests between members
 mod older_releases; // answers for callers of an older release
+mod own_state; // lists without a quorum, and failed lookups
 mod partition; // how calls name their partition
 mod process; // which process runs a member, and where
 mod request_table; // who may send each request, and how it is routed, retried and recorded
@@ -71,6 +72,7 @@ pub use management::{
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
+pub use own_state::{FailedLookup, OwnList, OwnListRequest};
 pub use partition::{CallTarget, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use request_table::{RequestInfo, Route, Sender};

@@ -88,6 +88,8 @@ pub enum MemberRequest {
     Ceremony(Box<super::CeremonyStep>),
     /// CommitJoin in a locked group.
     CommitLockedJoin(super::join::ProvenJoin, Box<keyraft_core::domain::TokenReport>),
+    /// The names of members that it cannot look up. Needs feature level 8.
+    FailedLookups,
 }
 
 /// The kinds of Raft requests.
@@ -226,4 +228,6 @@ pub enum MemberAnswer {
     Certificates(super::CertificateReport),
     /// The answer to Ceremony.
     Ceremony(super::CeremonyReply),
+    /// The answer to FailedLookups.
+    FailedLookups(Vec<super::FailedLookup>),
 }

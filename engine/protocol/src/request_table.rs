@@ -215,6 +215,9 @@ impl ClientRequest {
                 .since(FeatureLevel::THIRD),
             Self::Copies | Self::DependentApplications => diagnostic().since(FeatureLevel::THIRD),
             Self::Lock(request) => lock_row(request).since(FeatureLevel::LOCKED_GROUPS),
+            // An isolated member may have missed the removal of an operator, so those with a certificate need a quorum.
+            Self::OwnList(_) => listing().since(FeatureLevel::EIGHTH),
+            Self::FailedLookups => diagnostic().since(FeatureLevel::EIGHTH),
             Self::Certificates => diagnostic().since(FeatureLevel::SIXTH),
             Self::KmipAuthority(request) => match request {
                 KmipAuthorityRequest::Show => diagnostic(),

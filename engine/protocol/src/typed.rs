@@ -69,6 +69,9 @@ requests! {
     dependent_applications() -> Vec<DependentApplication> =
         R::DependentApplications, A::DependentApplications(rows) => rows;
     certificates() -> super::CertificateReport = R::Certificates, A::Certificates(report) => report;
+    own_list(request: super::OwnListRequest) -> Option<(MemberId, super::OwnList)> =
+        R::OwnList(request), A::OwnList(list) => list;
+    failed_lookups() -> Vec<super::FailedLookup> = R::FailedLookups, A::FailedLookups(rows) => rows;
     kmip_authority(request: super::KmipAuthorityRequest) -> Vec<Vec<u8>> =
         R::KmipAuthority(request), A::KmipAuthorities(certificates) => certificates;
     coverage(after: Option<ObjectId>) -> (Vec<CoverageRow>, bool) =

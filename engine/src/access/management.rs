@@ -17,6 +17,7 @@ use keyraft_protocol::{
     NamedMember, Sender,
 };
 use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State};
+use std::collections::BTreeMap;
 use tracing::info;
 
 /// [`pki::sign_application`] or [`pki::sign_operator`].
@@ -58,9 +59,7 @@ impl Access {
             ManagementRequest::Enroll(id, enrollment) => Box::pin(self.enroll(id, enrollment)).await,
             ManagementRequest::ClientDetails => {
                 self.quorum.wait_read_index_with_retry().await?;
-                Ok(Answer::ClientDetails(self.cx.state.read(|state| {
-                    state.client_details().map(|(name, details)| (name.clone(), details.clone())).collect()
-                })))
+                Ok(Answer::ClientDetails(self.client_details()))
             }
             ManagementRequest::Settings => {
                 self.quorum.wait_read_index_with_retry().await?;
@@ -118,7 +117,12 @@ impl Access {
     /// The applications that have a certificate, read at the read index.
     pub async fn clients(&self) -> ApiResult<Answer> {
         self.quorum.wait_read_index_with_retry().await?;
-        Ok(Answer::Clients(self.cx.state.read(|state| {
+        Ok(Answer::Clients(self.client_rows()))
+    }
+
+    /// The applications in this member's state.
+    pub fn client_rows(&self) -> Vec<ClientRow> {
+        self.cx.state.read(|state| {
             let rows = state.applications().all().map(|(name, tls)| ClientRow {
                 name: name.clone(),
                 tls,
@@ -126,7 +130,14 @@ impl Access {
                 login: state.access().login_method(&Principal::of_application(name)),
             });
             rows.collect()
-        })))
+        })
+    }
+
+    /// Their details.
+    pub fn client_details(&self) -> BTreeMap<ApplicationName, keyraft_core::domain::ClientDetails> {
+        self.cx.state.read(|state| {
+            state.client_details().map(|(name, details)| (name.clone(), details.clone())).collect()
+        })
     }
 
     async fn propose_management_change(&self, id: Change, change: ManagementChange) -> ApiResult<Answer> {

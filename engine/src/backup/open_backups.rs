@@ -193,7 +193,11 @@ impl Backups {
         let page = blocking::spawn_blocking(move || writer.page(from, |name| state.content(name))).await;
         page.map_err(internal)?.map(BackupAnswer::Page).map_err(|error| {
             error!(code = Event::BackupFailed.code(), %error, "this member's store gives no complete backup");
-            let text = format!("the store of {me}: {error}. Run 'keyraft backup create' at another member");
+            let remedy = match self.cx.members().len() {
+                1 => "It is the group's only member: keep the earlier backups, which 'keyraft backup restore' needs",
+                _ => "Run 'keyraft backup create' at another member",
+            };
+            let text = format!("the store of {me}: {error}. {remedy}");
             ApiError::new(FailureKind::Refused, text)
         })
     }

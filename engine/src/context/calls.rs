@@ -43,6 +43,7 @@ calls! {
     compare(index: LogIndex) -> Comparison: Ask::Compare(index), Got::Compared(comparison) => comparison;
     delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;
     dependents() -> Vec<DependentApplication>: Ask::DependentApplications, Got::DependentApplications(all) => all;
+    failed_lookups() -> Vec<keyraft_protocol::FailedLookup>: Ask::FailedLookups, Got::FailedLookups(rows) => rows;
     failures() -> Vec<(ObjectId, String, u32)>: Ask::Failures, Got::Failures(rows) => rows;
     forward(what: ClientRequest) -> Answer: Ask::Forward(Box::new(what)), Got::Forwarded(answer) => *answer;
     health_report() -> MemberHealthReport: Ask::HealthReport, Got::HealthReport(report) => *report;

@@ -71,8 +71,8 @@ pub enum DataDirError {
              'keyraft serve'", .0.display())]
     Occupied(PathBuf),
     /// The identity file is damaged or has another version.
-    #[error("{} cannot be read: {source}. Restore it from a backup, or remove the member and join as a new one",
-        path.display())]
+    #[error("{} cannot be read: {source}. {}", path.display(),
+        keyraft_core::group_size::damage_advice(path.parent().unwrap_or(path)))]
     Damaged {
         /// The file.
         path: PathBuf,

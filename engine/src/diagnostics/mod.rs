@@ -6,6 +6,7 @@ mod check; // what a running member finds wrong
 mod health; // the health of all members, and recent operations
 mod leader_monitor; // metrics and log messages about the primary
 pub(crate) mod operation_log; // records the requests of clients
+mod own_objects; // the objects that a member without a quorum knows
 mod status; // `status` and `coverage`
 
 use crate::addresses::Addresses;

@@ -3,7 +3,7 @@
 use super::Diagnostics;
 use crate::context::calls;
 use crate::keyring::{may_pass_by_value, smk_status};
-use keyraft_core::domain::{KeyAlgorithm, MemberId, ObjectId, Role, UnsupportedReason};
+use keyraft_core::domain::{KeyAlgorithm, LeaveReason, MemberId, ObjectId, Role, UnsupportedReason};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiResult, CoverageCell, CoverageRow, CoverageState, GroupStatus, MemberStatus,
@@ -43,6 +43,10 @@ impl Diagnostics {
                     voter: voters.contains(&member),
                     in_sync: row.sync_state == SyncState::InSync,
                     reason: match &row.sync_state {
+                        SyncState::OutOfSync(reason @ Some(LeaveReason::TokenFailed(_))) => reason.clone(),
+                        SyncState::InSync => None,
+                        // Whatever the log has recorded, waiting does not bring it back.
+                        _ if state.lacks_locked_smk(member) => Some(LeaveReason::awaits_ceremony()),
                         SyncState::OutOfSync(reason) => reason.clone(),
                         _ => None,
                     },

@@ -142,8 +142,12 @@ impl Keyring {
 
     /// Logs that a record has a wrong MAC, and returns the error.
     pub fn altered_record(&self, what: &str) -> ApiError {
+        let remedy = match self.cx.members().len() {
+            1 => "Restore the group on another machine with 'keyraft backup restore'",
+            _ => "Remove this member",
+        };
         let text = format!(
-            "the store of {} was altered: {what} has a wrong MAC, and is not used. Remove this member",
+            "the store of {} was altered: {what} has a wrong MAC, and is not used. {remedy}",
             self.cx.named(self.cx.me)
         );
         if self.altered_records.should_log(what.to_string(), self.cx.clock.now()) {

@@ -2,6 +2,7 @@
 
 use super::MemberConfig;
 use super::feature_level::store_feature_level;
+use super::group_size::store_group_size;
 use crate::access::Access;
 use crate::addresses::Addresses;
 use crate::admission::{Admission, DomainStore};
@@ -199,6 +200,7 @@ pub(super) fn assemble(
     tasks.spawn_graceful(|stop| {
         store_feature_level(cx.clone(), config.dir.clone(), identity.feature_level, stop)
     });
+    tasks.spawn_graceful(|stop| store_group_size(cx.clone(), config.dir.clone(), stop));
     tasks.spawn(quorum.clone().confirm_loop(discovery.has_checked_own_address.subscribe()));
     tasks.spawn(
         processes.clone().introduce_process(discovery.directory.listed(me).map(|(address, _)| address)),

@@ -6,6 +6,7 @@ mod check; // checks a member before it serves
 mod engine; // a running member
 mod feature_level; // follows the group's feature level
 mod force_quorum; // a new cluster epoch after a majority is lost
+mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
 mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
@@ -140,10 +141,7 @@ pub enum StartError {
     #[error("certificates: {0}")]
     Pki(#[from] pki::PkiError),
     /// A listener cannot be opened.
-    #[error(
-        "cannot listen on {address}: {source}. Stop the process that uses the address, or change \
-         member.listen and member.advertise"
-    )]
+    #[error("cannot listen on {address}: {source}. {}", listen_advice(source))]
     Listen {
         /// Its address.
         address: String,
@@ -301,6 +299,11 @@ impl StartError {
         matches!(self, Self::Token(error) if error.may_be_temporary())
     }
 
+    /// True if the machine does not have an address to listen on. Its interface may still come up.
+    pub fn is_address_missing(&self) -> bool {
+        matches!(self, Self::Listen { source, .. } if crate::transport::is_address_missing(source))
+    }
+
     /// The error of a decryption in the token. An outage must not get the advice to replace the token or the file.
     fn of_decryption(error: TokenError, otherwise: impl FnOnce(TokenError) -> Self) -> Self {
         let is_away = error.may_be_temporary() && error.cause() == TokenErrorCause::Failed;
@@ -310,6 +313,13 @@ impl StartError {
     fn is_pin_refused(&self) -> bool {
         matches!(self, Self::Token(TokenError::WrongPin | TokenError::PinLocked) | Self::PinRefusedBefore(_))
     }
+}
+
+fn listen_advice(error: &std::io::Error) -> &'static str {
+    if crate::transport::is_address_missing(error) {
+        return "This machine does not have the address: bring its interface up, or correct member.listen or member.kmip";
+    }
+    "Stop the process that uses the address, or change member.listen and member.advertise"
 }
 
 fn random<const N: usize>() -> Result<[u8; N], StartError> {

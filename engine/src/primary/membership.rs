@@ -19,8 +19,12 @@ impl Primary {
         // A member that has not yet learned of a transfer forwards the request to the former leader.
         self.cx.consensus.check_leader().map_err(|e| consensus_failure(&e))?;
         if member == self.cx.me {
+            let first = match self.cx.members().len() {
+                1 => ". It is the group's only member, so first add another one with 'keyraft invite'",
+                _ => "",
+            };
             let text = format!(
-                "{} is the primary: transfer leadership with 'keyraft step-down' before you remove it",
+                "{} is the primary: transfer leadership with 'keyraft step-down' before you remove it{first}",
                 self.cx.named(member)
             );
             return Err(ApiError::new(FailureKind::Refused, text));

@@ -91,8 +91,7 @@ pub enum ConsensusError {
     #[error(
         "the log begins at entry {first}, and the checkpoint before it is missing: the data directory has \
          {checkpoint}. Nothing was changed. Restore the file snapshots/checkpoint that belongs to this log. \
-         If it is lost and the group is still running, remove this member and let it join as a new one. \
-         Otherwise continue with another member's data directory"
+         If it is lost, see 'A data directory is lost' in docs/RECOVERY.md"
     )]
     Gap {
         /// The log's first entry.

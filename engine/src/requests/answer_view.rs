@@ -93,7 +93,9 @@ fn restrict_to_grants(state: &State, who: &Principal, status: &mut GroupStatus) 
     }
     for member in &mut status.members {
         // The reason can name the object that the token has failed to import.
-        if let Some(LeaveReason::TokenFailed(reason)) = &mut member.reason {
+        if member.reason != Some(LeaveReason::awaits_ceremony())
+            && let Some(LeaveReason::TokenFailed(reason)) = &mut member.reason
+        {
             *reason = "operators see the reason".into();
         }
     }

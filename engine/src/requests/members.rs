@@ -115,6 +115,7 @@ impl Dispatcher {
                 MemberAnswer::DependentApplications(self.operation_log.dependents())
             }
             MemberRequest::Callers => MemberAnswer::Callers(self.operation_log.own_callers()),
+            MemberRequest::FailedLookups => MemberAnswer::FailedLookups(self.processes.failed_lookups()),
             MemberRequest::Certificates => MemberAnswer::Certificates(self.diagnostics.port_certificates()),
             MemberRequest::Compare(index) => MemberAnswer::Compared(self.own_slot.compare_here(index).await?),
             MemberRequest::ResolveLocalChanges => {

@@ -7,6 +7,7 @@ mod clients; // requests of applications and operators
 mod kmip_clients; // finds the client that connects to the KMIP port
 mod members; // requests of other members
 mod operator_calls; // calls of operators to the virtual slot
+mod own_lists; // lists without a quorum
 mod partition_guard; // applies the rules of partitions to every request
 mod partition_rules; // what a call needs in its partition (pure)
 

@@ -27,10 +27,11 @@ impl Guarded {
             ),
             _ => (None, None),
         };
-        // That one is answered by the member that receives it.
-        let level = Some(request.info().level).filter(|level| {
-            *level >= FeatureLevel::PARTITIONS && !matches!(call, Some(SlotRequest::Partitions))
-        });
+        // These are answered by the member that receives them.
+        let stays_here = matches!(call, Some(SlotRequest::Partitions))
+            || matches!(request, ClientRequest::OwnList(_) | ClientRequest::FailedLookups);
+        let level =
+            Some(request.info().level).filter(|level| *level >= FeatureLevel::PARTITIONS && !stays_here);
         Self { access, level }
     }
 

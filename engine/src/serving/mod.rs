@@ -68,6 +68,10 @@ impl Serving {
         match row {
             // The last of the checks, which `check_may_answer` leaves out.
             Some((true, serving_role)) => self.check_standby(serving_role),
+            _ if self.cx.state.read(|state| state.lacks_locked_smk(self.cx.me)) => Err(ApiError::new(
+                FailureKind::NotInSync,
+                format!("{} waits for a ceremony: run 'keyraft ceremony request'", self.cx.named(self.cx.me)),
+            )),
             _ => Err(ApiError::new(
                 FailureKind::NotInSync,
                 format!("{} is not in sync yet", self.cx.named(self.cx.me)),

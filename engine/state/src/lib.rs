@@ -79,7 +79,7 @@ pub use requests::RequestTable;
 pub use rotation::Rotation;
 pub use rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
 
-pub use keyraft_core::{clock, codec, domain, events, limits, mutant, simulation};
+pub use keyraft_core::{clock, codec, domain, events, group_size, limits, mutant, simulation};
 
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;

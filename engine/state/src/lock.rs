@@ -179,7 +179,7 @@ impl State {
 
     /// Why a member that [lacks a locked SMK](Self::lacks_locked_smk) leaves the in-sync set.
     pub fn awaits_ceremony() -> LeaveReason {
-        LeaveReason::TokenFailed("it lacks the locked SMK, and waits for a ceremony".into())
+        LeaveReason::awaits_ceremony()
     }
 
     /// Refuses a token with ways out for the member of this name, unless an operator has accepted it.

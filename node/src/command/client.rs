@@ -2,6 +2,7 @@
 
 use super::client_enrollment::{Folder, certificates_pem, is_kmip_client, purpose_of};
 use super::credentials::NewCredentials;
+use super::own_lists::{self, Listed};
 use super::partition;
 use crate::cli::{CertificateOptions, ClientAdd, ClientCommand};
 use crate::client_folder::{CONFIG, committed_topology, kmip_authorities};
@@ -14,7 +15,7 @@ use keyraft_client::operator_folder::KEY;
 use keyraft_core::domain::{
     ApplicationName, Certification, ClientChange, ClientRole, ManagementChange, Name, Principal,
 };
-use keyraft_protocol::{ApiError, ClientRequest, EnrollmentPurpose, typed};
+use keyraft_protocol::{ApiError, ClientRequest, EnrollmentPurpose, OwnList, OwnListRequest, typed};
 use serde_json::json;
 use std::path::Path;
 
@@ -63,14 +64,7 @@ pub(super) async fn run(
             }))
         }
         ClientCommand::Authority { kmip } => authority(client, *kmip).await,
-        ClientCommand::List => {
-            let clients = client.request(typed::clients()).await?;
-            let status = client.status().await?;
-            let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
-            let details =
-                client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default();
-            Ok(output::clients(&clients, &details, partitions.as_deref()))
-        }
+        ClientCommand::List => list(client).await,
         ClientCommand::Show { client: who } => show(client, who).await,
         ClientCommand::Remove { name } => {
             client.change(ClientRequest::RemoveClient(name.clone())).await?;
@@ -97,6 +91,20 @@ async fn add_or_replace(client: Requests<'_>, all: &ClientAdd) -> Result<Command
     } else {
         add(client, name, out, host_config).await
     }
+}
+
+async fn list(client: Requests<'_>) -> Result<CommandOutput, CommandError> {
+    let status = client.status().await?;
+    let usual = async {
+        let clients = client.request(typed::clients()).await?;
+        Ok((clients, client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default()))
+    };
+    let (source, list) = own_lists::usual_or_own(client, OwnListRequest::Clients, usual).await?;
+    let (Listed::Usual((clients, details)) | Listed::Own(OwnList::Clients(clients, details))) = list else {
+        return Err(ApiError::unexpected_answer().into());
+    };
+    let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
+    Ok(source.describe(output::clients(&clients, &details, partitions.as_deref())))
 }
 
 async fn show(client: Requests<'_>, who: &Principal) -> Result<CommandOutput, CommandError> {

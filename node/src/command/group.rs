@@ -104,18 +104,30 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
     let backup = client.request_if_allowed(group, typed::backup_status()).await?;
-    let (certificates, lock) =
-        tokio::try_join!(client.request_if_allowed(group, typed::certificates()), client.lock_status(group))?;
+    let (certificates, lock, failed_lookups) = tokio::try_join!(
+        client.request_if_allowed(group, typed::certificates()),
+        client.lock_status(group),
+        async { Ok(failed_lookups(client).await) }
+    )?;
     Ok(Risks {
         places: places?,
         backup,
         lock,
+        failed_lookups,
         certificates,
         dependencies: dependencies?,
         dependents,
         copies,
         is_copy: false,
     })
+}
+
+/// They only explain other findings, so any error leaves them out. The group's feature level does not matter, because
+/// a new member that reaches nobody does not know it.
+async fn failed_lookups(client: Requests<'_>) -> Vec<keyraft_protocol::FailedLookup> {
+    let typed = typed::failed_lookups();
+    let answer = client.member.call(typed.request, client.limit.min(limits::ATTEMPT)).await;
+    answer.and_then(typed.read).unwrap_or_default()
 }
 
 /// `check` of a running member. Dependencies are notes, and do not change its exit code.

@@ -1,8 +1,8 @@
 //! Commands that list, show, protect and move keys.
 
-use super::key_lookup::{KeyLookup, KeyRole, other_partitions, partition_options, with_label};
+use super::key_lookup::{KeyLookup, KeyRole, other_partitions, partition_options};
 use super::key_selection::ids_of;
-use super::{key_copy, key_creation, key_csr, key_deletion, key_encapsulation, key_operations};
+use super::{key_copy, key_creation, key_csr, key_deletion, key_encapsulation, key_operations, own_lists};
 use crate::cli::{Key, KeyCommand};
 use crate::encoding;
 use crate::exit::{CommandError, Exit};
@@ -32,6 +32,7 @@ pub(super) async fn run(
             let has_found_label = label.is_some() && view.json["objects"] != json!([]);
             if command.partition.is_none()
                 && !has_found_label
+                && view.json["quorum"] != false
                 && !json
                 && let Some(options) = partition_options(&other_partitions(client, *deleted).await)
             {
@@ -98,16 +99,22 @@ pub(super) async fn list(
     deleted: bool,
 ) -> Result<CommandOutput, CommandError> {
     if deleted {
+        let (source, _) = own_lists::ask(*objects.requests(), own_lists::page(objects, label, None)).await?;
         let mut rows = objects.deleted().await?;
         rows.retain(|row| {
             label.is_none_or(|label| row.record.bytes(AttributeType::LABEL) == label.as_bytes())
         });
-        return Ok(output::deleted_objects(&rows[..rows.len().min(max)], rows.len() > max));
+        return Ok(source.describe(output::deleted_objects(&rows[..rows.len().min(max)], rows.len() > max)));
     }
-    let (rows, more) = objects.list(&label.map(with_label).unwrap_or_default(), max).await?;
+    let (source, rows, more) = own_lists::list_objects(objects, label, max).await?;
     let protected = objects.protected().await?;
     let locks = objects.locks(&ids_of(&rows)).await?.unwrap_or_default();
-    Ok(output::objects_with_locks(&rows, more, |object| protected.binary_search(&object).is_ok(), &locks))
+    Ok(source.describe(output::objects_with_locks(
+        &rows,
+        more,
+        |object| protected.binary_search(&object).is_ok(),
+        &locks,
+    )))
 }
 
 async fn describe(objects: &Objects<'_>, row: &ObjectRow) -> Result<CommandOutput, CommandError> {

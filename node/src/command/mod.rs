@@ -4,6 +4,7 @@ mod addresses; // virtual addresses
 pub(crate) mod audit; // `audit`
 pub(crate) mod backup; // `backup`
 pub(crate) mod backup_objects; // `backup verify`, `backup list` and `backup restore --key`
+mod backup_stream; // backups on standard input and output
 pub(crate) mod ceremony; // `ceremony`, `lock` and `token accept`
 pub(crate) mod ceremony_answer; // the steps of a ceremony that need no member
 mod client; // applications with a certificate
@@ -33,6 +34,7 @@ mod kmip_ca; // `kmip-ca`
 mod member_lookup; // finds a member by id or name
 mod member_roles; // invitations, `recovery-mode` and `synchronize`
 mod operator; // operators with a certificate
+mod own_lists; // lists without a quorum
 mod partition; // `partition`, `client grant` and `client revoke`
 mod places; // `member remove` and `member forget`
 mod quotas; // quotas of clients
@@ -77,7 +79,7 @@ pub async fn run(client: Requests<'_>, cli: &Cli) -> Result<Option<CommandOutput
         }
         Command::Settings(command) => settings::run(client, command).await.map(Some),
         Command::Backup(BackupCommand::Create { file }) => {
-            backup::create(client, file, cli.global.operator.is_some(), cli.global.json).await.map(Some)
+            backup::create(client, file, cli.global.operator.is_some(), cli.global.json).await
         }
         Command::Backup(BackupCommand::Restore { options, keys: Some(keys), partition, allow_duplicate }) => {
             backup_objects::restore(client, options, keys, partition.as_ref(), *allow_duplicate)

@@ -134,7 +134,7 @@ fn member(snapshot: &Snapshot, row: &MemberStatus, role: &Value, shares: &BTreeM
         "standby": row.serving_role == ServingRole::Standby,
         "answers": report.is_some(),
         "in_sync": row.in_sync,
-        "reason": row.reason.as_ref().map(ToString::to_string),
+        "reason": output::leave_reason(row),
         "token": row.token,
         "token_works": report.map(|report| report.token == TokenHealth::Healthy),
         "rate": report.map(|report| report.rate),

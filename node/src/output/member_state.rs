@@ -19,6 +19,17 @@ pub fn with_refused_keys(mut status: GroupStatus, reports: &[MemberHealth]) -> G
     status
 }
 
+/// True if a member cannot get in sync before a ceremony gives its token the locked SMK.
+pub(super) fn awaits_ceremony(member: &MemberStatus) -> bool {
+    member.reason == Some(LeaveReason::awaits_ceremony())
+}
+
+/// Why a member is out of sync. The log has a missing ceremony as a failure of the token, which it is not.
+pub fn leave_reason(member: &MemberStatus) -> Option<String> {
+    let reason = member.reason.as_ref()?;
+    Some(if awaits_ceremony(member) { "waits for a ceremony".into() } else { reason.to_string() })
+}
+
 /// Whether a member is in sync. If not, why, and what it waits for.
 pub(super) fn sync_state(member: &MemberStatus) -> String {
     let hint = if member.awaits_operator {
@@ -28,6 +39,7 @@ pub(super) fn sync_state(member: &MemberStatus) -> String {
     };
     match (&member.reason, member.in_sync) {
         (_, true) => "in sync".into(),
+        _ if awaits_ceremony(member) => format!("waiting for a ceremony{hint}"),
         (Some(reason), false) => format!("out of sync: {reason}{hint}"),
         (None, false) => "catching up".into(),
     }

@@ -1,5 +1,6 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
+mod causes; // why a member stays out of sync: a name, or a ceremony
 mod certificates; // when certificates expire
 mod dependent_applications; // applications that could use no other member
 mod places; // host configurations that depend on one member
@@ -10,7 +11,7 @@ pub use places::SingleMember;
 
 use super::addresses::AddressRow;
 use super::dependencies::DependencyView;
-use super::member_state::{recovery_text, sync_state};
+use super::member_state::{awaits_ceremony, recovery_text, sync_state};
 use super::vacancies::Vacancy;
 use super::{CommandOutput, LockView, members, options, printable, smk, table};
 use crate::exit::Exit;
@@ -69,9 +70,10 @@ impl MemberRow<'_> {
     /// Whether it is in sync, in few words. Without a quorum, nobody can record that a silent member is not.
     fn sync_word(&self) -> &'static str {
         match (self.member.in_sync, &self.member.reason) {
-            (false, Some(_)) => "out of sync",
+            (false, Some(_)) if !awaits_ceremony(self.member) => "out of sync",
             _ if self.health.is_some_and(|health| health.report.is_none()) => "no answer",
             (true, _) => "in sync",
+            (false, Some(_)) => "needs ceremony",
             (false, None) => "catching up",
         }
     }
@@ -221,6 +223,8 @@ pub struct Risks {
     pub certificates: Option<keyraft_protocol::CertificateReport>,
     /// None for an ordinary group.
     pub lock: Option<keyraft_protocol::LockStatus>,
+    /// The names of members that others cannot look up.
+    pub failed_lookups: Vec<keyraft_protocol::FailedLookup>,
 }
 
 /// `status` of a group without [`Risks`].
@@ -265,7 +269,7 @@ pub fn status_with_risks(
     let (summary, details) = if *is_copy {
         ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
     } else {
-        problems.extend(findings(status, &rows));
+        problems.extend(findings(status, &rows, risks));
         problems.extend([lock.problems, certificates.problems].concat());
         problems.extend(dependencies.problems(status.smk.is_rotating()));
         problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
@@ -459,7 +463,7 @@ fn unfinished_upgrade(status: &GroupStatus) -> Option<String> {
     (!older.is_empty()).then(|| format!("not yet upgraded to version {newest}: {}", older.join(", ")))
 }
 
-fn findings(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
+fn findings(status: &GroupStatus, rows: &[MemberRow], risks: &Risks) -> Vec<String> {
     let leaderless = status.primary.is_none().then(|| {
         let voters = rows.iter().filter(|row| row.member.voter).count();
         let consequence = match status.options.isolated_service {
@@ -476,7 +480,7 @@ fn findings(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
     });
     leaderless
         .into_iter()
-        .chain(rows.iter().filter_map(MemberRow::problem))
+        .chain(causes::member_findings(rows, risks))
         .chain(rows.iter().filter_map(|row| row.health_report()?.audit_problem.clone()))
         .chain(clock_findings(rows))
         .collect()

@@ -11,11 +11,11 @@ use std::time::Duration;
 const SHARES: &str = "--recovery-key in/share-1 --recovery-key in/share-3";
 
 impl Member {
-    fn text_of(&self, name: &str) -> String {
+    pub(super) fn text_of(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).expect("reads")
     }
 
-    fn wait_for_status(&self, is_expected: impl Fn(&Value) -> bool) -> Value {
+    pub(super) fn wait_for_status(&self, is_expected: impl Fn(&Value) -> bool) -> Value {
         let start = now();
         loop {
             let status = serde_json::from_slice(&self.run("--json status", b"").stdout).unwrap_or_default();
@@ -28,7 +28,7 @@ impl Member {
     }
 
     /// Runs a command on a terminal, and returns its exit code. The file `screen` has what it showed.
-    fn type_into(&self, line: &str, typed: &str) -> Option<i32> {
+    pub(super) fn type_into(&self, line: &str, typed: &str) -> Option<i32> {
         let mut script = Command::new("script");
         script.args(["-qec", &format!("./keyraft --config keyraft.toml {line}"), "screen"]);
         let mut child = script.current_dir(self.dir.path()).stdin(Stdio::piped()).spawn().expect("runs");
@@ -107,6 +107,9 @@ fn locked_group_of_setup_admits_a_machine_and_a_library_member_and_is_restored()
         status["verdict"] == "degraded" && status["lock"]["waiting"] == json!(["m2", "m3"]),
         "{status:#}"
     );
+    let findings = status["findings"].as_array().expect("has findings").iter().filter_map(Value::as_str);
+    assert_eq!(findings.filter(|line| line.starts_with("m3 ")).count(), 1, "{status:#}");
+    a.expect_text("member list", "waiting for a ceremony");
 
     check_ceremony(&a, &b);
     runtime.block_on(c.ready()).expect("is in sync");

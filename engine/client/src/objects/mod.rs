@@ -232,7 +232,10 @@ impl<R: SendRequest> ObjectClient<R> {
     }
 
     /// The attributes of these objects, which are in ascending order. Deleted ones are left out.
-    async fn read_all(&self, mut objects: &[ObjectId]) -> Result<Vec<ObjectRow>, ApiError> {
+    ///
+    /// # Errors
+    /// The group does not answer in time.
+    pub async fn read_all(&self, mut objects: &[ObjectId]) -> Result<Vec<ObjectRow>, ApiError> {
         let mut rows = Vec::with_capacity(objects.len());
         while let [first, next @ ..] = objects {
             let next = next.iter().take(limits::READ_AHEAD_MAX - 1).copied().collect();

@@ -29,6 +29,13 @@ pub enum LeaveReason {
     Stopped,
 }
 
+impl LeaveReason {
+    /// The reason of a member whose token lacks the locked SMK. Released logs have it in this form.
+    pub fn awaits_ceremony() -> Self {
+        Self::TokenFailed("it lacks the locked SMK, and waits for a ceremony".into())
+    }
+}
+
 /// Keys encrypted to the offline recovery key (RSA-OAEP, SHA-1).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryCopy {

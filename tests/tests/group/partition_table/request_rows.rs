@@ -93,6 +93,8 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::AuditHeads(_) => [(R::AuditHeads(setup.status.answered_by), LISTS)];
         R::Activity => [(R::Activity, LISTS)];
         R::Copies => [(R::Copies, LISTS)];
+        R::OwnList(_) => [(R::OwnList(keyraft_protocol::OwnListRequest::Clients), LISTS)];
+        R::FailedLookups => [(R::FailedLookups, LISTS)];
         R::Certificates => [(R::Certificates, LISTS)];
         R::Lock(_) => [
             (R::Lock(L::Status), LISTS),
