@@ -60,17 +60,33 @@ impl Quorum {
         }
     }
 
-    /// Waits until this member has applied everything that was acknowledged before this call.
-    pub async fn wait_read_index(&self) -> ApiResult<LogIndex> {
-        let leadership = self.cx.consensus.current_leadership();
-        let index = match leadership.leader {
-            Some(leader) if leader == self.cx.me => {
-                self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?
-            }
-            Some(leader) => self.cx.call_primary(leader, calls::read_index(), limits::ATTEMPT).await?,
-            None => return Err(ApiError::new(FailureKind::NoQuorum, "the group has no primary now")),
+    /// Waits until this member's state has everything that was acknowledged before this call.
+    pub async fn wait_confirmed_index(&self) -> ApiResult<LogIndex> {
+        self.cx.check_own_history()?;
+        let Some(leader) = self.cx.consensus.current_leadership().leader else {
+            return Err(ApiError::new(FailureKind::NoQuorum, "the group has no primary now"));
+        };
+        let index = match leader == self.cx.me {
+            true => self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?,
+            false => self.cx.call_primary(leader, calls::read_index(), limits::ATTEMPT).await?,
         };
         self.cx.wait_applied(index, limits::ATTEMPT).await?;
+        // A member with another history may have reached the same index.
+        tokio::time::timeout(limits::ATTEMPT, self.cx.consensus.wait_compared_by(leader)).await.map_err(
+            |_| {
+                let text = format!(
+                    "the primary {leader} has not compared its history with that of {}",
+                    self.cx.named(self.cx.me)
+                );
+                ApiError::new(FailureKind::Deadline, text)
+            },
+        )?;
+        Ok(index)
+    }
+
+    /// The same, and until the index of objects has them too.
+    pub async fn wait_read_index(&self) -> ApiResult<LogIndex> {
+        let index = self.wait_confirmed_index().await?;
         // Entries that change no object, such as PIN attempts, do not change the index of objects and do not
         // wake the reconciler.
         let needed = self.cx.state.objects_changed().min(index);

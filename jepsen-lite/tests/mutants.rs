@@ -81,8 +81,14 @@ const MUTANT_TESTS: &[MutantTest] = &[
     },
 ];
 
-/// Defects that only rare seeds find. Each has a scenario in `scenarios/regressions.rs`.
-const IN_SCENARIOS: [Mutant; 3] = [Mutant::VoteTwice, Mutant::TrustLastRefusal, Mutant::SkipWarmUp];
+/// Defects that only rare seeds find, or other faults than these. Each has a scenario.
+const IN_SCENARIOS: [Mutant; 5] = [
+    Mutant::VoteTwice,
+    Mutant::TrustLastRefusal,
+    Mutant::SkipWarmUp,
+    Mutant::TrustLogIds,
+    Mutant::TrustOwnState,
+];
 
 /// Runs one seed with or without the defect.
 fn run_seed(test: &MutantTest, seed: u64, has_defect: bool, out: &Path) -> SeedTotals {

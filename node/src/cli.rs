@@ -476,6 +476,8 @@ pub struct Serve {
 pub enum Member {
     /// List the members
     List,
+    /// Check that keys can still be used and changed while a member is stopped. Exits with 9 if they cannot
+    CanStop(OneMember),
     /// The earlier name of 'keyraft invite --standby'
     #[command(hide = true)]
     AddStandby(InviteLife),

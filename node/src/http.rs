@@ -1,5 +1,5 @@
-//! The HTTP port for monitoring: `/metrics` for Prometheus, `/healthz` for supervision, and `/ready` for load balancers. It is
-//! read-only, and contains metrics and the status of the member, but no information about keys.
+//! The HTTP port for monitoring: `/metrics` for Prometheus, `/healthz` for supervision, `/ready` for load balancers, and
+//! `/in-sync` for rollouts. It is read-only, and contains metrics and the status of the member, but no information about keys.
 
 use crate::engine::{Health, Monitor};
 use crate::exit::{CommandError, Exit};
@@ -48,6 +48,7 @@ impl MonitoringPort {
             .route("/metrics", get(metrics_page))
             .route("/healthz", get(health_page))
             .route("/ready", get(readiness_page))
+            .route("/in-sync", get(in_sync_page))
             .with_state(monitor)
             .layer(axum::middleware::map_response(close_after_response));
         if let Err(error) = axum::serve(limit_connections(self.0), router).await {
@@ -77,6 +78,13 @@ async fn readiness_page(State(monitor): State<Monitor>) -> Response {
     let health = monitor.health();
     let is_ready = health.refuses.is_none() && !health.standby;
     member_page(&health, is_ready)
+}
+
+/// 200 if a primary with a quorum has just confirmed that the member is in sync, so that a rollout may stop the next one.
+async fn in_sync_page(State(monitor): State<Monitor>) -> Response {
+    let health = monitor.confirmed_health().await;
+    let is_in_sync = health.refuses.is_none();
+    member_page(&health, is_in_sync)
 }
 
 fn member_page(health: &Health, is_ok: bool) -> Response {

@@ -21,7 +21,7 @@ mod vacancies; // the places of former members
 
 pub use addresses::{AddressRow, addresses};
 pub use audit::{audit_verification, cef_line, syslog_line};
-pub use backup::{backup_created, backup_object, backup_status, backup_table};
+pub use backup::{backup_created, backup_in_conflict, backup_object, backup_status, backup_table};
 pub use dependencies::DependencyView;
 pub use domains::{domain_warnings, domains};
 pub use enrolled_client::{EnrolledClient, enrolled_client};
@@ -40,7 +40,7 @@ pub use operations::operations;
 pub use partitions::{changed_grants, client, clients, created_partition, partition, partitions, token_uri};
 pub use quotas::quotas;
 pub use smk::smk;
-pub use status::{Risks, SingleMember, status, status_exit, status_with_risks};
+pub use status::{Risks, SingleMember, can_stop, status, status_exit, status_with_risks};
 
 use crate::encoding::hex;
 use keyraft_client::config::ClientFile;

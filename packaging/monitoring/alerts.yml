@@ -31,6 +31,15 @@ groups:
           summary: "At least half of the members of {{ $labels.job }} do not answer"
           description: "Keys cannot be changed without a quorum. Run 'keyraft status', and start the members that are down."
 
+      - alert: KeyraftHistoryConflict
+        expr: max by (job) (keyraft_history_conflict) == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A member of {{ $labels.job }} has another history than the group, which may lack its keys"
+          description: "'keyraft status' names it. Run 'keyraft backup create' there before you remove it (KR1012)."
+
       - alert: KeyraftMemberDown
         expr: up{job=~"keyraft.*"} == 0
         for: 1m

@@ -35,6 +35,8 @@ mod run; // runs a target
 mod samples; // valid values
 #[path = "fuzz/socket.rs"]
 mod socket; // the socket of a running member
+#[path = "fuzz/standing.rs"]
+mod standing; // samples of messages about histories
 mod support;
 #[path = "fuzz/text.rs"]
 mod text; // text from users

@@ -49,6 +49,10 @@ events! {
     LeadershipTransferred = "1010";
     /// The leader changes often.
     LeaderChangesOften = "1011";
+    /// A member has applied other entries than the group.
+    HistoryConflict = "1012";
+    /// This member has the group's history again.
+    HistoryConflictEnded = "1013";
 
     // 11: members and the in-sync set
     /// A member is about to be in sync.

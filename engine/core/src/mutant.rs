@@ -69,6 +69,10 @@ mutants! {
     TrustLastRefusal = "trust-last-refusal";
     /// A member that has just started does not wait for the check of its token: it refuses keys that it has.
     SkipWarmUp = "skip-warm-up";
+    /// Histories are not compared: after a majority was rolled back, members hold other keys under the same handles.
+    TrustLogIds = "trust-log-ids";
+    /// A member's own state counts as confirmed: one that the others cannot reach says that all is well.
+    TrustOwnState = "trust-own-state";
 }
 
 /// True if this defect is enabled.

@@ -196,6 +196,10 @@ pub enum ClientRequest {
     OwnList(super::OwnListRequest),
     /// The names of members that others cannot look up. Needs a member with feature level 8.
     FailedLookups,
+    /// Asks whether a primary confirms the member now. The member needs feature level 8, but its group does not.
+    Standing,
+    /// Asks a member whose history conflicts with the group's what only it knows. Needs feature level 8.
+    ConflictReport,
 }
 
 impl ClientRequest {
@@ -370,6 +374,10 @@ pub enum Answer {
     OwnList(Option<(MemberId, super::OwnList)>),
     /// The answer to FailedLookups.
     FailedLookups(Vec<super::FailedLookup>),
+    /// The answer to Standing.
+    Standing(super::Standing),
+    /// The answer to ConflictReport. None if the member is not in conflict.
+    ConflictReport(Option<Box<keyraft_core::domain::ConflictReport>>),
 }
 
 /// The action of `synchronize` for one object on one member.

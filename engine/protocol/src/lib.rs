@@ -33,6 +33,7 @@ mod rotation; // the rotation of the SMK
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
 mod slot; // requests to the virtual slot
+mod standing; // whether a member's state is that of its group
 mod stream; // operations that are too long for one call
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
@@ -86,6 +87,7 @@ pub use slot::{
     Change, CreatedObject, GrantedPartition, OperatorCall, PinMark, PinProof, PinState, Principal, Role,
     SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
+pub use standing::{ConflictAnswer, ConflictRequest, Standing};
 pub use stream::{StreamAction, StreamId, StreamStep};
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,

@@ -90,6 +90,8 @@ pub enum MemberRequest {
     CommitLockedJoin(super::join::ProvenJoin, Box<keyraft_core::domain::TokenReport>),
     /// The names of members that it cannot look up. Needs feature level 8.
     FailedLookups,
+    /// A member with another history reads the group's state. Needs feature level 8.
+    Conflict(super::ConflictRequest),
 }
 
 /// The kinds of Raft requests.
@@ -105,6 +107,8 @@ pub enum RaftCall {
     Transfer,
     /// A chunk of a snapshot
     Snapshot,
+    /// One of the above, with a comparison of the two members' histories. Needs feature level 8.
+    Compared,
 }
 
 /// The report of a member to the primary. Sent after each round of its reconciler, and at least at every
@@ -230,4 +234,6 @@ pub enum MemberAnswer {
     Ceremony(super::CeremonyReply),
     /// The answer to FailedLookups.
     FailedLookups(Vec<super::FailedLookup>),
+    /// The answer to Conflict.
+    Conflict(super::ConflictAnswer),
 }

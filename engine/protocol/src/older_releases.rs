@@ -1,7 +1,9 @@
 //! Removes from an answer what a caller of an older release could not decode.
 
 use super::{Answer, KeyAdoptionAnswer, Response, SlotAnswer};
-use keyraft_core::domain::{AttributeRecord, AttributeType, AttributeValue, FeatureLevel, KeyAlgorithm};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType, AttributeValue, FeatureLevel, KeyAlgorithm, LeaveReason,
+};
 use zeroize::Zeroize;
 
 impl Response {
@@ -39,6 +41,9 @@ impl Response {
             Self::Client(Answer::Status(status)) => {
                 for member in &mut status.members {
                     member.cannot.retain(|(algorithm, _)| algorithm.feature_level() <= level);
+                    if level < FeatureLevel::EIGHTH && member.reason == Some(LeaveReason::HistoryDiffers) {
+                        member.reason = Some(LeaveReason::Unreachable);
+                    }
                 }
             }
             Self::Client(Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row))) => {

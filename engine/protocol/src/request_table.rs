@@ -207,6 +207,10 @@ impl ClientRequest {
             Self::Status => {
                 diagnostic().sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application, SocketUser])
             }
+            Self::Standing => diagnostic()
+                .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application, SocketUser])
+                .since(FeatureLevel::EIGHTH),
+            Self::ConflictReport => diagnostic().since(FeatureLevel::EIGHTH),
             Self::Topology { .. } => {
                 diagnostic().sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
             }

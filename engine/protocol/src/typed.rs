@@ -60,6 +60,9 @@ requests! {
     change(change: ClientRequest) -> () = change, A::Done => ();
     status() -> GroupStatus = R::Status, A::Status(status) => *status;
     status_at_read_index() -> GroupStatus = R::StatusAtReadIndex, A::Status(status) => *status;
+    standing() -> super::Standing = R::Standing, A::Standing(standing) => standing;
+    conflict_report() -> Option<Box<keyraft_core::domain::ConflictReport>> =
+        R::ConflictReport, A::ConflictReport(report) => report;
     health_reports() -> Vec<MemberHealth> = R::HealthReports, A::HealthReports(rows) => rows;
     activity() -> Vec<(MemberId, Option<MemberActivity>)> = R::Activity, A::Activity(rows) => rows;
     addresses() -> Vec<VirtualAddress> = R::Addresses, A::Addresses(rows) => rows;

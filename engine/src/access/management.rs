@@ -147,6 +147,9 @@ impl Access {
         {
             self.check_moved_keys(from, objects, to).await?;
         }
+        if matches!(change, ManagementChange::Partition(_, PartitionChange::Purge(_))) {
+            self.cx.check_no_conflicts()?;
+        }
         self.propose_in_context(request, change).await
     }
 

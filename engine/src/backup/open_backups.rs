@@ -78,7 +78,9 @@ impl Backups {
         match request {
             BackupRequest::Begin => {
                 // The answer could not say that the quorum is missing.
-                self.quorum.wait_read_index_with_retry().await?;
+                if self.cx.consensus.conflict().is_none() {
+                    self.quorum.wait_read_index_with_retry().await?;
+                }
                 let opened = self.begin_backup(true).await?;
                 Ok(Answer::Backup(BackupAnswer::Begun(opened.id, opened.summary)))
             }
@@ -109,11 +111,13 @@ impl Backups {
             .into_iter()
             .map(|member| async move { (member, self.left_out_of(member).await) });
         let left_out = futures::future::join_all(asked).await;
-        let has_quorum = tokio::select! {
-            biased;
-            reached = self.quorum.wait_read_index_with_retry() => reached.map(|_| true)?,
-            () = self.quorum.wait_until_quorum_is_lost() => false,
-        };
+        // The backup of a member in conflict is the way to its keys.
+        let has_quorum = self.cx.consensus.conflict().is_none()
+            && tokio::select! {
+                biased;
+                reached = self.quorum.wait_read_index_with_retry() => reached.map(|_| true)?,
+                () = self.quorum.wait_until_quorum_is_lost() => false,
+            };
         Ok(OpenedBackup { left_out, ..self.begin_backup(has_quorum).await? })
     }
 

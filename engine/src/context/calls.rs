@@ -9,9 +9,9 @@ use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId, TokenReport
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, AuditHeadRequest, CeremonyReply, CeremonyStep, CertificateReport, Channel,
-    ClientRequest, Comparison, DependentApplication, FailureKind, HeldAuditHeads, MemberActivity,
-    MemberAnswer, MemberHealthReport, MemberRequest, Operation, ProvenJoin, Request, Response, Roster,
-    RotationAnswer, RotationRequest, SeenProcesses, SlotCall, SourceBatch,
+    ClientRequest, Comparison, ConflictAnswer, ConflictRequest, DependentApplication, FailureKind,
+    HeldAuditHeads, MemberActivity, MemberAnswer, MemberHealthReport, MemberRequest, Operation, ProvenJoin,
+    Request, Response, Roster, RotationAnswer, RotationRequest, SeenProcesses, SlotCall, SourceBatch,
 };
 use std::time::Duration;
 
@@ -41,6 +41,7 @@ calls! {
     commit_locked_join(join: ProvenJoin, token: TokenReport) -> MemberId:
         Ask::CommitLockedJoin(join, Box::new(token)), Got::JoinCommitted(member) => member;
     compare(index: LogIndex) -> Comparison: Ask::Compare(index), Got::Compared(comparison) => comparison;
+    conflict(what: ConflictRequest) -> ConflictAnswer: Ask::Conflict(what), Got::Conflict(answer) => answer;
     delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;
     dependents() -> Vec<DependentApplication>: Ask::DependentApplications, Got::DependentApplications(all) => all;
     failed_lookups() -> Vec<keyraft_protocol::FailedLookup>: Ask::FailedLookups, Got::FailedLookups(rows) => rows;

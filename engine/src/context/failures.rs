@@ -25,7 +25,7 @@ pub fn consensus_failure(error: &ConsensusError) -> ApiError {
         | ConsensusError::FeatureLevel { .. }
         | ConsensusError::Gap { .. }
         | ConsensusError::TooLarge { .. } => FailureKind::Refused,
-        ConsensusError::RolledBack(_) => FailureKind::Forbidden,
+        ConsensusError::RolledBack(_) | ConsensusError::Diverged(_) => FailureKind::Forbidden,
         ConsensusError::BadMessage { .. } | ConsensusError::Codec(_) => FailureKind::BadRequest,
         ConsensusError::Settings(_) | ConsensusError::Store(_) => FailureKind::Internal,
     };

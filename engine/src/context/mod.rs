@@ -1,6 +1,7 @@
 //! What every feature of a member needs: who it is, the log, the replicated state, and the other members.
 
 pub(crate) mod calls; // requests to other members, with the types of their answers
+mod conflicts; // what is refused while histories conflict
 mod domain_overlap; // which members have cloning domains in common
 pub(crate) mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller

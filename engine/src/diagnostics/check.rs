@@ -17,7 +17,12 @@ impl Diagnostics {
         if let Err(failure) = self.processes.check_not_copy() {
             return Ok(Answer::Findings(vec![failure.message]));
         }
+        if let Some(findings) = Box::pin(self.conflict_findings()).await {
+            return Ok(Answer::Findings(findings));
+        }
         let mut findings = self.processes.copy_findings().await;
+        findings
+            .extend(self.cx.members_in_conflict().into_iter().map(|member| self.cx.conflict_advice(member)));
         if let TokenHealth::Failed(why) = self.progress.token() {
             findings.push(format!("the token failed: {why}"));
         } else if let Err(error) = self.token.check_health().await {

@@ -29,6 +29,7 @@ impl Diagnostics {
         // A leader that has lost its quorum learns of no other, but must not count as a primary.
         let is_primary = leadership.is_me && self.cx.has_primary_contact();
         let (waiting, calls) = self.token.load();
+        let has_conflict = self.cx.check_own_history().and_then(|()| self.cx.check_no_conflicts()).is_err();
         self.cx.state.read(|state| {
             let all = state.object_count();
             let active = state.active_count();
@@ -39,6 +40,7 @@ impl Diagnostics {
                 serves: self.serving.check_may_use_keys().is_ok(),
                 token_healthy: self.progress.token() == TokenHealth::Healthy,
                 audit_healthy: self.audit.audit_finding().is_none(),
+                has_conflict,
                 term: leadership.term,
                 applied: state.applied().0,
                 objects: active as u64,

@@ -7,6 +7,7 @@ mod health; // the health of all members, and recent operations
 mod leader_monitor; // metrics and log messages about the primary
 pub(crate) mod operation_log; // records the requests of clients
 mod own_objects; // the objects that a member without a quorum knows
+mod standing; // whether a primary confirms this member, and conflicts
 mod status; // `status` and `coverage`
 
 use crate::addresses::Addresses;
@@ -69,6 +70,9 @@ pub(crate) struct Diagnostics {
     /// The members that were removed last.
     #[new(value = "Ring::new(limits::REMOVED_MEMBERS_MAX)")]
     removed: Ring<RemovedMember>,
+    /// The state that a member in conflict is reading.
+    #[new(default)]
+    encoded_state: Mutex<Option<standing::EncodedState>>,
     /// The member's socket, if other users may use it.
     shared_socket: Option<PathBuf>,
     /// What its KMIP port presents, if it has one.

@@ -18,7 +18,7 @@ pub(super) type MemberFailures = Option<BTreeMap<ObjectId, (String, u32)>>;
 impl Diagnostics {
     pub fn status(&self) -> Answer {
         let leadership = self.cx.consensus.current_leadership();
-        let is_copy = self.processes.check_not_copy().is_err();
+        let is_refused = self.processes.check_not_copy().and_then(|()| self.cx.check_own_history()).is_err();
         let voters = self.cx.consensus.voters();
         let last_reports = self.primary.last_reports();
         let leader_changes = self.primary.leader_changes();
@@ -81,7 +81,7 @@ impl Diagnostics {
                 group: self.cx.group,
                 epoch: self.cx.epoch,
                 label: state.group().map(|g| g.label.clone()).unwrap_or_default(),
-                primary: leadership.leader.filter(|_| !is_copy),
+                primary: leadership.leader.filter(|_| !is_refused),
                 term: leadership.term,
                 applied: state.applied(),
                 objects: active as u64,

@@ -192,9 +192,9 @@ impl Processes {
 
     /// A copy only answers what `status` and `check` ask.
     pub fn check_copy_may_answer(&self, request: &ClientRequest) -> ApiResult<()> {
-        use ClientRequest::{Addresses, Callers, Check, Copies, HealthReports, Management, Status};
+        use ClientRequest::{Addresses, Callers, Check, Copies, HealthReports, Management, Standing, Status};
         match request {
-            Status | HealthReports | Callers | Addresses | Copies | Check => Ok(()),
+            Status | Standing | HealthReports | Callers | Addresses | Copies | Check => Ok(()),
             Management(_) if request.in_doubt() == keyraft_protocol::InDoubt::Nothing => Ok(()),
             _ => self.check_not_copy(),
         }

@@ -3,13 +3,13 @@
 use super::assembly::{Parts, assemble};
 use super::feature_level::unsupported_level;
 use super::{
-    MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, data_dir,
-    member_info, open_token, setup_attempt, token_reopening,
+    MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, conflict_file,
+    data_dir, member_info, open_token, setup_attempt, token_reopening,
 };
 use crate::addresses::NoAddressHost;
 use crate::admission::DomainStore;
 use crate::context::{Context, Tasks, unexpected_answer};
-use crate::data_dir::Identity;
+use crate::data_dir::{DataDirError, Identity};
 use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
 use crate::envelope::{EnvelopeKey, EnvelopeKeys};
 use crate::local_changes::LocalChanges;
@@ -199,6 +199,8 @@ impl Engine {
         let keys = Arc::new(unlock(&token, &identity).await?);
         let local_changes = LocalChanges::open(&config.dir, identity.group, identity.member, keys.clone())?;
         let domains = DomainStore::open(&config.dir, config.domain.clone(), &token).await?;
+        let conflict =
+            conflict_file::load(&config.dir, identity.epoch, identity.member).map_err(DataDirError::from)?;
         let listeners = if environment.is_some() { None } else { Some(Listeners::open(&config).await?) };
         let tls = transport_identity(&identity, Some(keys.clone()));
         let certificate = transport::own_certificate(&tls)?;
@@ -206,6 +208,7 @@ impl Engine {
         let (discovery, links): (_, Arc<dyn Peers>) = (peers.discovery.clone(), Arc::new(peers));
         let raft_links = Arc::new(PeerRaftTransport(links.clone()));
         let consensus = Consensus::start(identity.member, log, store, raft_links, config.timings).await?;
+        consensus.set_conflict(conflict);
         let state = consensus.state().clone();
         let state_at_start = state.read(State::clone);
         let checked = check_same_epoch(&identity, &state_at_start)
@@ -242,6 +245,7 @@ impl Engine {
             listeners.map(|listeners| listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone())));
         let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn_graceful(|stop| service.0.addresses.clone().hold_addresses(host, listeners, stop));
+        tasks.spawn(conflict_file::record_conflicts(service.0.cx.clone(), config.dir.clone(), conflict));
         tasks.spawn(service.0.admission.clone().announce_loop(own_info));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
         Ok(Self { service, progress, tasks, config })

@@ -52,6 +52,18 @@ impl Monitor {
         }
     }
 
+    /// Like [`Monitor::health`], and the member also refuses unless a primary has just confirmed that it is in sync.
+    pub async fn confirmed_health(&self) -> Health {
+        let mut health = self.health();
+        if let Some(member) = self.0.upgrade().filter(|_| health.refuses.is_none()) {
+            let standing = member.diagnostics.standing().await;
+            let has_left = !standing.in_sync.contains(&member.cx.me);
+            let has_left = has_left.then(|| "the primary does not count this member as in sync".to_string());
+            health.refuses = standing.unconfirmed.or(has_left);
+        }
+        health
+    }
+
     /// The metrics in Prometheus' text format. None once the member has stopped.
     pub fn metrics(&self) -> Option<Result<String, std::fmt::Error>> {
         let member = self.0.upgrade()?;

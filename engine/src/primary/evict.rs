@@ -18,7 +18,7 @@ impl Primary {
             return true;
         }
         let named = self.cx.named(member);
-        if !self.cx.leads() {
+        if !self.cx.leads() || self.cx.check_no_conflicts().is_err() {
             return false;
         }
         match self.cx.propose_simple(Command::RemoveMember { member }).await {

@@ -46,7 +46,13 @@ fn sync_state_change(
     id: MemberId,
     member: &Member,
 ) -> Option<Command> {
-    let report = reports.latest.get(&id);
+    if reports.diverged.contains(&id) && state.has_history() {
+        let is_last = state.in_sync() == BTreeSet::from([id]);
+        let is_recorded = state.members_in_conflict().any(|recorded| recorded == id);
+        return (!is_last && !is_recorded)
+            .then_some(Command::LeaveInSync { member: id, reason: LeaveReason::HistoryDiffers });
+    }
+    let report = reports.latest.get(&id).filter(|_| !reports.not_compared.contains(&id));
     match &member.sync_state {
         SyncState::OutOfSync(_) => readmit_to_in_sync_set(state, reports, now, id, member),
         SyncState::Entering(entered) => match leave_reason(state, reports, now, id) {

@@ -59,6 +59,10 @@ pub struct MemberReports {
     pub voters: BTreeSet<MemberId>,
     /// Members on whose machine no process listens.
     pub absent: BTreeSet<MemberId>,
+    /// Members that have not shown in this term that they have this member's history.
+    pub not_compared: BTreeSet<MemberId>,
+    /// Members that have another history.
+    pub diverged: BTreeSet<MemberId>,
     /// Members that have left the in-sync set.
     pub departed: DepartedMembers,
     /// The term in which this member is the leader, to which all of this knowledge belongs.

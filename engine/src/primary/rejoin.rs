@@ -36,5 +36,5 @@ pub(super) fn readmit_to_in_sync_set(
     let due = due || member.rejoin_attempts.tries == 0 || member.rejoin_attempts.requested;
     let lag = state.applied().0.saturating_sub(report.reached.0);
     let fit = lag <= limits::ENTER_LAG_ENTRIES && !reports.needs_vote(id) && !state.lacks_clones(id);
-    (due && fit).then_some(Command::EnterInSync { member: id })
+    (due && fit && !reports.not_compared.contains(&id)).then_some(Command::EnterInSync { member: id })
 }

@@ -40,7 +40,7 @@ impl Primary {
             }
             outbox.mark_unchanged();
             let leader = leadership.borrow_and_update().leader;
-            match leader {
+            match leader.filter(|_| self.cx.consensus.conflict().is_none()) {
                 Some(leader) if leader == self.cx.me => self.record_own_report(),
                 Some(leader) => tokio::select! {
                     () = self.report_to(leader) => {}

@@ -4,11 +4,12 @@ use super::member_reports::MemberReports;
 use super::{Primary, in_sync_set};
 use crate::context::{failpoints, ticks};
 use crate::telemetry::step_ended;
+use keyraft_core::domain::{LeaveReason, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_state::{Command, CommandResult};
 use std::sync::Arc;
-use tracing::{debug, info};
+use tracing::{debug, error, info};
 
 /// The event to log when a command of these tasks is applied.
 fn event_of(command: &Command) -> Option<Event> {
@@ -16,6 +17,13 @@ fn event_of(command: &Command) -> Option<Event> {
         Command::EnterInSync { .. } => Some(Event::JoiningInSync),
         Command::ReachInSync { .. } => Some(Event::JoinedInSync),
         Command::LeaveInSync { .. } => Some(Event::LeftInSync),
+        _ => None,
+    }
+}
+
+fn member_in_conflict(command: &Command) -> Option<MemberId> {
+    match command {
+        Command::LeaveInSync { member, reason: LeaveReason::HistoryDiffers } => Some(*member),
         _ => None,
     }
 }
@@ -35,6 +43,9 @@ impl Primary {
                 reports.set_absent(
                     state.members().map(|(id, _)| id).filter(|id| self.cx.links.is_absent(*id)).collect(),
                 );
+                let members = state.members().map(|(id, _)| id);
+                reports.not_compared = members.filter(|id| !self.cx.consensus.shares_history_with(*id, term)).collect();
+                reports.diverged = self.cx.consensus.diverged_members();
                 if reports.since.is_none() {
                     info!(code = Event::BecamePrimary.code(), member = %self.cx.me, "this member is the primary");
                     reports.since = Some(now);
@@ -49,6 +60,7 @@ impl Primary {
             for command in commands {
                 let text = command.to_string();
                 let event = event_of(&command);
+                let conflict = member_in_conflict(&command);
                 let finalizes = matches!(command, Command::Finalize { .. });
                 if finalizes {
                     step_ended("import");
@@ -62,6 +74,9 @@ impl Primary {
                     Ok((_, CommandResult::Applied)) => {
                         if let Some(event) = event {
                             info!(code = event.code(), command = text, "the in-sync set changed");
+                        }
+                        if let Some(member) = conflict {
+                            error!(code = Event::HistoryConflict.code(), %member, "{}", self.cx.conflict_advice(member));
                         }
                         progressed = true;
                     }

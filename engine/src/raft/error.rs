@@ -87,6 +87,9 @@ pub enum ConsensusError {
          snapshot. Empty the data directory and let the member join as a new one with 'keyraft join'"
     )]
     RolledBack(MemberId),
+    /// Another member has applied other entries than this one, so its request was not executed.
+    #[error("{0} has another history than this member: see 'keyraft status'")]
+    Diverged(MemberId),
     /// The checkpoint is missing, or older than the entries that were purged after it was written.
     #[error(
         "the log begins at entry {first}, and the checkpoint before it is missing: the data directory has \
@@ -137,6 +140,7 @@ impl ConsensusError {
             | Self::OtherGroup
             | Self::BadMessage { .. }
             | Self::RolledBack(_)
+            | Self::Diverged(_)
             | Self::Gap { .. }
             | Self::Codec(_)
             | Self::Settings(_) => RetryAdvice::Fail,

@@ -6,7 +6,9 @@ use keyraft_core::codec::CodecError;
 pub(super) use keyraft_core::codec::encode;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId};
 use keyraft_core::limits::FRAME_MAX_BYTES;
+use keyraft_protocol::RaftCall;
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
+use keyraft_state::{Position, Relation};
 use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -165,15 +167,49 @@ pub(super) enum SnapshotChunkResponse {
     Refused(String),
 }
 
+/// Another request, with a comparison of the two members' histories.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ComparedRequest {
+    pub(super) call: RaftCall,
+    /// The sender's vote.
+    pub(super) vote: Vote,
+    pub(super) position: Position,
+    /// The position in the receiver's last answer in this term, and how it relates to the sender's history.
+    pub(super) verdict: Option<(Position, Relation)>,
+    /// True if the sender is a leader whose lease is valid.
+    pub(super) has_quorum: bool,
+    #[serde(with = "keyraft_core::codec::bytes")]
+    pub(super) body: Vec<u8>,
+}
+
+/// The answer to [`ComparedRequest`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ComparedResponse {
+    pub(super) position: Position,
+    pub(super) outcome: Outcome,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    /// The answer to the request.
+    Executed(#[serde(with = "keyraft_core::codec::bytes")] Vec<u8>),
+    /// Not executed: send it again, with a verdict on this position.
+    NotCompared,
+    /// Not executed: the histories differ.
+    Diverged,
+}
+
 /// True if the bytes are one of the messages above, decoded in the way of its receiver.
 #[cfg(feature = "test-hooks")]
 pub(crate) fn accepts(bytes: &[u8]) -> bool {
     let append = decode::<AppendRequest>(bytes).is_ok_and(|append| append.decode_entries().is_ok());
     let is_request = append
+        | decode::<ComparedRequest>(bytes).is_ok()
         | decode::<VoteMessage>(bytes).is_ok()
         | decode::<TransferRequest>(bytes).is_ok()
         | decode::<SnapshotChunk>(bytes).is_ok();
     let is_response = decode::<AppendResponse>(bytes).is_ok()
+        | decode::<ComparedResponse>(bytes).is_ok()
         | decode::<VoteReply>(bytes).is_ok()
         | decode::<TransferResponse>(bytes).is_ok()
         | decode::<SnapshotChunkResponse>(bytes).is_ok();

@@ -6,9 +6,11 @@
 //! order, or on none. The error of a failed call says which of these is certain, or that neither is.
 
 mod applied_state; // the applied state
+mod conflicts; // what the comparison of histories has found
 mod error; // errors, and whether a retry helps
 mod fast_election; // faster elections after a crash
 mod force_new_cluster; // a new cluster epoch after a lost majority
+mod history_check; // compares the histories of members
 mod leader_transfers; // announced leadership transfers
 mod membership; // voters and leadership
 mod message; // Raft messages

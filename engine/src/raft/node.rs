@@ -1,8 +1,9 @@
 use super::ConsensusError;
 use super::applied_state::AppliedState;
 use super::force_new_cluster::check_no_gap;
+use super::history_check::HistoryCheck;
 use super::leader_transfers::LeaderTransfers;
-use super::proposals::{ExpectedProposal, Proposal, Proposals};
+use super::proposals::{ExpectedProposal, Proposal, Proposals, TermMarker};
 use super::rollback_detector::RollbackDetector;
 use super::rpc_client::{NetworkFactory, RaftTransport};
 use super::rpc_server::RpcServer;
@@ -61,6 +62,7 @@ pub(super) struct Inner {
     snapshot_store: Arc<SnapshotStore>,
     pub(super) rpc_server: RpcServer,
     rollback_detector: Arc<RollbackDetector>,
+    pub(super) history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
     /// For this long after a message from the leader, this member votes for no other.
     pub(super) lease: Duration,
@@ -101,26 +103,40 @@ impl Consensus {
         check_no_gap(&mut log, snapshot_store.state().live().last).await?;
         let rollback_detector = Arc::new(RollbackDetector::default());
         let leader_transfers = Arc::new(LeaderTransfers::default());
-        let networks = NetworkFactory::new(me, links, rollback_detector.clone(), leader_transfers.clone());
+        let lease = timings.election_max;
+        let history = Arc::new(HistoryCheck::new(Arc::downgrade(snapshot_store.state()), lease));
+        let networks = NetworkFactory::new(
+            me,
+            links,
+            rollback_detector.clone(),
+            history.clone(),
+            leader_transfers.clone(),
+        );
         let machine = StateMachine::new(snapshot_store.clone());
         let raft = Raft::new(me.0, config, networks, log, machine).await.map_err(ConsensusError::stopped)?;
         let (leadership, fatal) = watch_metrics(me, raft.metrics());
-        let lease = timings.election_max;
+        let metrics = raft.metrics();
+        history.has_quorum.get_or_init(|| Box::new(move || has_quorum(&metrics.borrow_watched(), lease)));
         let rpc_server = RpcServer::new(
             raft.clone(),
             snapshot_store.clone(),
             rollback_detector.clone(),
+            history.clone(),
             leader_transfers.clone(),
             lease,
         );
         let changing = tokio::sync::Mutex::new(());
         let inner = Arc::new(Inner {
             me,
-            proposals: Proposals::start(raft.clone()),
+            proposals: Proposals::start(
+                raft.clone(),
+                TermMarker::new(Arc::downgrade(snapshot_store.state()), leadership.clone()),
+            ),
             raft,
             snapshot_store,
             rpc_server,
             rollback_detector,
+            history,
             leader_transfers,
             lease,
             leadership,
@@ -399,6 +415,14 @@ pub(super) fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConf
 }
 
 type Metrics = RaftMetrics<TypeConfig>;
+
+/// True for a leader that a quorum has answered within its lease.
+fn has_quorum(metrics: &Metrics, lease: Duration) -> bool {
+    let is_only_voter =
+        || metrics.membership_config.membership().voter_ids().all(|voter| voter == metrics.id);
+    metrics.state.is_leader()
+        && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < lease) || is_only_voter())
+}
 
 fn leadership_of(me: MemberId, metrics: &Metrics) -> Leadership {
     if metrics.running_state.is_err() {

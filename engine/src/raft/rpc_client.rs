@@ -1,9 +1,10 @@
 //! Sends Raft requests to other members.
 
+use super::history_check::{Admission, HistoryCheck};
 use super::leader_transfers::LeaderTransfers;
 use super::message::{
-    AppendRequest, AppendResponse, EncodedEntry, Part, SnapshotChunk, SnapshotChunkResponse, TransferRequest,
-    TransferResponse, VoteMessage, VoteReply, decode, encode,
+    AppendRequest, AppendResponse, ComparedResponse, EncodedEntry, Outcome, Part, SnapshotChunk,
+    SnapshotChunkResponse, TransferRequest, TransferResponse, VoteMessage, VoteReply, decode, encode,
 };
 use super::rollback_detector::{RequiredLog, RollbackDetector};
 use super::state_machine::Snapshot;
@@ -13,7 +14,8 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId, ObjectId};
 use keyraft_core::limits::{
-    APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES,
+    APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, HISTORY_COMPARISONS_MAX, SNAPSHOT_CHUNK,
+    SNAPSHOT_CHUNK_MAX_BYTES,
 };
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
@@ -64,6 +66,7 @@ pub(super) struct NetworkFactory {
     me: MemberId,
     links: Arc<dyn RaftTransport>,
     rollback_detector: Arc<RollbackDetector>,
+    history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
     #[new(default)]
     next_snapshot_id: Arc<AtomicU64>,
@@ -77,6 +80,7 @@ impl NetworkFactory {
             append_channel,
             links: self.links.clone(),
             rollback_detector: self.rollback_detector.clone(),
+            history: self.history.clone(),
             leader_transfers: self.leader_transfers.clone(),
             next_snapshot_id: self.next_snapshot_id.clone(),
         }
@@ -102,6 +106,7 @@ pub(super) struct Network {
     append_channel: Channel,
     links: Arc<dyn RaftTransport>,
     rollback_detector: Arc<RollbackDetector>,
+    history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
     next_snapshot_id: Arc<AtomicU64>,
 }
@@ -122,7 +127,7 @@ impl Network {
     async fn call<A: DeserializeOwned>(
         &self,
         channel: Channel,
-        call: RaftCall,
+        (call, vote): (RaftCall, Vote),
         body: &(impl Serialize + Sync),
         deadline: Duration,
     ) -> Rpc<A> {
@@ -130,15 +135,59 @@ impl Network {
             return Err(self.rolled_back_error());
         }
         let body = encode(body).map_err(|e| codec_error(&e))?;
+        let answer = match self.history.is_active() {
+            true => self.send_compared(channel, (call, vote), body, deadline).await?,
+            false => self.send(channel, call, body, deadline).await?,
+        };
+        decode(&answer).map_err(|e| codec_error(&e))
+    }
+
+    /// An answer of a member with another history is treated as no answer.
+    async fn send_compared(
+        &self,
+        channel: Channel,
+        (call, vote): (RaftCall, Vote),
+        mut body: Vec<u8>,
+        deadline: Duration,
+    ) -> Rpc<Vec<u8>> {
+        for _ in 0..HISTORY_COMPARISONS_MAX {
+            let request = self.history.request(self.target, vote, call, body);
+            let bytes = encode(&request).map_err(|e| codec_error(&e))?;
+            let answer = self.send(channel, RaftCall::Compared, bytes, deadline).await?;
+            let ComparedResponse { position, outcome } = decode(&answer).map_err(|e| codec_error(&e))?;
+            let record =
+                |admission| self.history.record_answer(self.target, vote.leader_id.term, position, admission);
+            match outcome {
+                Outcome::Executed(answer) if record(Admission::Execute) => return Ok(answer),
+                Outcome::Executed(_) => break,
+                Outcome::NotCompared => _ = record(Admission::NotCompared),
+                Outcome::Diverged => {
+                    record(Admission::Diverged);
+                    break;
+                }
+            }
+            body = request.body;
+        }
+        let why = format!("{} is not known to have this member's history", self.target);
+        Err(RPCError::Unreachable(Unreachable::from_string(why)))
+    }
+
+    async fn send(
+        &self,
+        channel: Channel,
+        call: RaftCall,
+        body: Vec<u8>,
+        deadline: Duration,
+    ) -> Rpc<Vec<u8>> {
         let sent = self.links.call(self.target, channel, call, body, deadline);
         // The connections enforce the deadline themselves. If one does not, Raft must not be blocked.
         let answer = tokio::time::timeout(deadline, sent).await.unwrap_or(Err(LinkFailure::Deadline));
         match answer {
-            Ok(bytes) => decode(&bytes).map_err(|e| codec_error(&e)),
+            Ok(bytes) => Ok(bytes),
             Err(error @ LinkFailure::Unreachable(_)) => Err(RPCError::Unreachable(Unreachable::new(&error))),
             Err(LinkFailure::Deadline) => Err(RPCError::Timeout(Timeout {
                 action: match call {
-                    RaftCall::Append => RPCTypes::AppendEntries,
+                    RaftCall::Append | RaftCall::Compared => RPCTypes::AppendEntries,
                     RaftCall::Vote | RaftCall::PreVote => RPCTypes::Vote,
                     RaftCall::Transfer => RPCTypes::TransferLeader,
                     RaftCall::Snapshot => RPCTypes::InstallSnapshot,
@@ -164,8 +213,9 @@ impl Network {
             let append =
                 AppendRequest { vote, previous: prev_log_id, committed: leader_commit, entries: encoded };
             let required_log = self.rollback_detector.required_log(self.target, &vote);
-            let answer =
-                self.call::<AppendResponse>(self.append_channel, RaftCall::Append, &append, deadline).await;
+            let answer = self
+                .call::<AppendResponse>(self.append_channel, (RaftCall::Append, vote), &append, deadline)
+                .await;
             if let Ok(answer) = &answer
                 && !self.record_ack(answer, required_log, &append, last)
             {
@@ -217,7 +267,9 @@ impl Network {
     ) -> Rpc<VoteResponse<TypeConfig>> {
         let vote_request = VoteMessage::from(request);
         let required_log = self.rollback_detector.required_log(self.target, &vote_request.vote);
-        let answer: VoteReply = self.call(Channel::Heartbeat, call, &vote_request, option.soft_ttl()).await?;
+        let answer: VoteReply = self
+            .call(Channel::Heartbeat, (call, vote_request.vote), &vote_request, option.soft_ttl())
+            .await?;
         if !self.rollback_detector.check_vote(self.target, required_log, &answer.vote)
             || !self.rollback_detector.check_last_entry(self.target, required_log, answer.last)
         {
@@ -340,7 +392,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
         };
         // The successor will ask this member for its vote too.
         self.leader_transfers.announce(transfer.from.leader_id.term, transfer.to);
-        let answer = self.call(Channel::Heartbeat, RaftCall::Transfer, &transfer, option.soft_ttl()).await?;
+        let answer = self
+            .call(Channel::Heartbeat, (RaftCall::Transfer, transfer.from), &transfer, option.soft_ttl())
+            .await?;
         Ok(match answer {
             TransferResponse::Accepted => Ok(()),
             TransferResponse::VoteChanged { actual } => {
@@ -433,7 +487,7 @@ impl SnapshotSender<'_> {
 
     async fn send_part(&self, part: Part, deadline: Duration) -> Sent<Option<SnapshotResponse<TypeConfig>>> {
         let chunk = SnapshotChunk { transfer: self.transfer, vote: self.vote, part };
-        match self.network.call(Channel::Bulk, RaftCall::Snapshot, &chunk, deadline).await? {
+        match self.network.call(Channel::Bulk, (RaftCall::Snapshot, self.vote), &chunk, deadline).await? {
             SnapshotChunkResponse::Accepted => Ok(None),
             SnapshotChunkResponse::Ended(vote) => Ok(Some(SnapshotResponse::new(vote))),
             SnapshotChunkResponse::Refused(why) => Err(refused(&why)),

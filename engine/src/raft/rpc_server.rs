@@ -1,10 +1,11 @@
 //! Handles Raft requests from other members.
 
 use super::ConsensusError;
+use super::history_check::{Admission, HistoryCheck, entries_contradict, snapshot_contradicts};
 use super::leader_transfers::LeaderTransfers;
 use super::message::{
-    AppendRequest, AppendResponse, Part, SnapshotChunk, SnapshotChunkResponse, TransferRequest,
-    TransferResponse, VoteMessage, VoteReply, decode, encode,
+    AppendRequest, AppendResponse, ComparedRequest, ComparedResponse, Outcome, Part, SnapshotChunk,
+    SnapshotChunkResponse, TransferRequest, TransferResponse, VoteMessage, VoteReply, decode, encode,
 };
 use super::rollback_detector::RollbackDetector;
 use super::snapshot_store::{SnapshotStore, blocking};
@@ -36,6 +37,7 @@ pub(super) struct RpcServer {
     raft: MyRaft,
     snapshot_store: Arc<SnapshotStore>,
     rollback_detector: Arc<RollbackDetector>,
+    history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
     /// For this long after a message from its leader, this member ignores members that it does not know.
     lease: Duration,
@@ -120,22 +122,75 @@ impl RpcServer {
         call: RaftCall,
         body: &[u8],
     ) -> Result<Vec<u8>, ConsensusError> {
+        if call != RaftCall::Compared {
+            return self.execute(from, call, body, None).await;
+        }
+        let request: ComparedRequest = decode(body).map_err(|e| bad_message(from, e))?;
+        self.check_sender(from, &request.vote)?;
+        let outcome = match self.history.admit(from, &request) {
+            Admission::NotCompared => Outcome::NotCompared,
+            Admission::Diverged => Outcome::Diverged,
+            Admission::Execute => {
+                match self.execute(from, request.call, &request.body, Some(request.has_quorum)).await {
+                    Err(ConsensusError::Diverged(_)) => Outcome::Diverged,
+                    result => Outcome::Executed(result?),
+                }
+            }
+        };
+        Ok(encode(&ComparedResponse { position: self.history.position(), outcome })?)
+    }
+
+    /// `has_quorum` is None if the sender does not say whether it is a leader with a quorum.
+    async fn execute(
+        &self,
+        from: MemberId,
+        call: RaftCall,
+        body: &[u8],
+        has_quorum: Option<bool>,
+    ) -> Result<Vec<u8>, ConsensusError> {
         if self.rollback_detector.is_rolled_back(from) {
             return Err(ConsensusError::RolledBack(from));
         }
         let answer = match call {
-            RaftCall::Append => encode(&self.append(from, body).await?),
+            RaftCall::Compared => return Err(bad_message(from, "it contains itself")),
+            RaftCall::Append => encode(&self.append(from, body, has_quorum).await?),
             RaftCall::Vote | RaftCall::PreVote => encode(&self.vote(from, call, body).await?),
             RaftCall::Transfer => encode(&self.transfer(from, body).await?),
-            RaftCall::Snapshot => encode(&self.chunk(from, body).await?),
+            RaftCall::Snapshot => encode(&self.chunk(from, body, has_quorum.unwrap_or(true)).await?),
         };
         Ok(answer?)
     }
 
-    async fn append(&self, from: MemberId, body: &[u8]) -> Result<AppendResponse, ConsensusError> {
-        let append: AppendRequest = decode(body).map_err(|e| bad_message(from, e))?;
+    async fn append(
+        &self,
+        from: MemberId,
+        body: &[u8],
+        has_quorum: Option<bool>,
+    ) -> Result<AppendResponse, ConsensusError> {
+        let mut append: AppendRequest = decode(body).map_err(|e| bad_message(from, e))?;
         self.check_sender(from, &append.vote)?;
         let entries = append.decode_entries().map_err(|e| bad_message(from, e))?;
+        if entries_contradict(&self.snapshot_store.state().live(), append.previous, &entries) {
+            // The vote in the metrics may be older than the applied state.
+            let own_vote = self
+                .raft
+                .with_raft_state(|state| *state.vote_ref())
+                .await
+                .map_err(ConsensusError::stopped)?;
+            if own_vote > append.vote {
+                return Ok(AppendResponse::HigherVote(own_vote));
+            }
+            let has_committed =
+                append.committed.is_some_and(|id| id.leader_id.term == append.vote.leader_id.term);
+            self.history.record_divergence(from, has_quorum.unwrap_or(has_committed));
+            return Err(ConsensusError::Diverged(from));
+        }
+        if let Some(vote) = self.vote_above_second_leader(&append.vote) {
+            return Ok(AppendResponse::HigherVote(vote));
+        }
+        if !self.history.may_apply(&append.vote) {
+            append.committed = None;
+        }
         // Entries that are already committed are applied at once.
         let uncommitted = entries.iter().filter(|entry| Some(entry.log_id) > append.committed);
         let announcement = self.snapshot_store.state().announce(uncommitted.flat_map(new_objects));
@@ -154,6 +209,15 @@ impl RpcServer {
             *self.last_contact.lock() = Some((from, Instant::now()));
         }
         Ok(answer)
+    }
+
+    /// After a rollback, a term can have a second leader, which a follower of the first one would never accept. This vote
+    /// makes it begin the next term.
+    fn vote_above_second_leader(&self, leader: &Vote) -> Option<Vote> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_second = metrics.vote.committed && metrics.vote.partial_cmp(leader).is_none();
+        is_second.then(|| Vote::new(leader.leader_id.term.saturating_add(1), metrics.id))
     }
 
     async fn vote(&self, from: MemberId, call: RaftCall, body: &[u8]) -> Result<VoteReply, ConsensusError> {
@@ -196,7 +260,12 @@ impl RpcServer {
         })
     }
 
-    async fn chunk(&self, from: MemberId, body: &[u8]) -> Result<SnapshotChunkResponse, ConsensusError> {
+    async fn chunk(
+        &self,
+        from: MemberId,
+        body: &[u8],
+        has_quorum: bool,
+    ) -> Result<SnapshotChunkResponse, ConsensusError> {
         let chunk: SnapshotChunk = decode(body).map_err(|e| bad_message(from, e))?;
         self.check_sender(from, &chunk.vote)?;
         let own_vote = self.raft.metrics().borrow_watched().vote;
@@ -241,6 +310,11 @@ impl RpcServer {
             Err(Refusal::Sender(why)) => {
                 *slot = None;
                 Ok(SnapshotChunkResponse::Refused(why))
+            }
+            Err(Refusal::Diverged) => {
+                *slot = None;
+                self.history.record_divergence(from, has_quorum);
+                Err(ConsensusError::Diverged(from))
             }
             Err(Refusal::Disk(error)) => {
                 *slot = None;
@@ -311,6 +385,8 @@ enum Refusal {
     Sender(String),
     /// It cannot be stored.
     Disk(io::Error),
+    /// It has another history than this member.
+    Diverged,
 }
 
 fn invalid_snapshot(why: impl Into<String>) -> Refusal {
@@ -343,6 +419,10 @@ impl IncomingSnapshot {
         let checkpoint = blocking(decode)
             .await
             .map_err(|e| invalid_snapshot(format!("the state cannot be decoded: {e}")))?;
+        // Its envelopes would replace this member's own ones with the same names.
+        if snapshot_contradicts(&snapshot_store.state().live(), &checkpoint) {
+            return Err(Refusal::Diverged);
+        }
         let checkpoint = Arc::new(checkpoint);
         // Before the first envelope arrives, so that none of them is deleted as unused.
         snapshot_store.use_snapshot(&checkpoint);

@@ -4,14 +4,15 @@ use super::applied_state::ChangeSet;
 use super::snapshot_store::{SnapshotStore, blocking};
 use crate::blocking;
 use futures::{Stream, StreamExt};
+use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_core::events::Event;
 use keyraft_core::limits::{
     APPLY_CONTENTS_MAX_BYTES, APPLY_ENTRIES_MAX, SNAPSHOT_EVERY_ENTRIES, SNAPSHOT_OBJECTS_PER_ENTRY,
 };
-use keyraft_state::CommandResult;
 use keyraft_state::raft::{LogId, Membership, TypeConfig, is_routine};
 use keyraft_state::store::Checkpoint;
+use keyraft_state::{CommandResult, EntryDigest};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -89,7 +90,8 @@ impl Batch {
         self.entries >= APPLY_ENTRIES_MAX || self.bytes >= APPLY_CONTENTS_MAX_BYTES
     }
 
-    fn apply(&mut self, (entry, responder): EntryResponder<TypeConfig>) {
+    fn apply(&mut self, (entry, responder): EntryResponder<TypeConfig>) -> Result<(), CodecError> {
+        let digest = EntryDigest::of(&entry)?;
         let index = LogIndex(entry.log_id.index);
         self.live.last = Some(entry.log_id);
         self.entries += 1;
@@ -114,6 +116,7 @@ impl Batch {
         if let Some(responder) = responder {
             self.responses.push((responder, outcome));
         }
+        self.live.state.extend_history(digest)
     }
 }
 
@@ -132,7 +135,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut batch = Batch::new(&self.snapshot_store.state().live());
         while let Some(entry) = entries.next().await {
-            batch.apply(entry?);
+            batch.apply(entry?).map_err(io::Error::other)?;
             if batch.is_full() {
                 let next = Batch::new(&batch.live);
                 self.publish(std::mem::replace(&mut batch, next)).await?;

@@ -26,6 +26,7 @@ impl Dispatcher {
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
         self.processes.check_copy_may_answer(&request)?;
+        self.cx.check_history_permits(&request)?;
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.is_to_member_slot());
         let result = self.guard(Guarded::of(&request), || self.route_request(request, by)).await;
@@ -94,6 +95,10 @@ impl Dispatcher {
         let until = self.cx.clock.now() + request.time_left();
         match request {
             ClientRequest::Status => Ok(self.diagnostics.status()),
+            ClientRequest::Standing => Ok(Answer::Standing(Box::pin(self.diagnostics.standing()).await)),
+            ClientRequest::ConflictReport => {
+                Ok(Answer::ConflictReport(Box::pin(self.diagnostics.conflict_report()).await?.map(Box::new)))
+            }
             ClientRequest::StatusAtReadIndex => {
                 self.quorum.wait_read_index_with_retry().await.map(|_| self.diagnostics.status())
             }

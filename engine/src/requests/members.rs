@@ -40,6 +40,7 @@ impl Dispatcher {
             let text = format!("{} does not know {from} yet", self.cx.named(self.cx.me));
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
+        self.cx.check_histories_permit(from, &request)?;
         Ok(match request {
             MemberRequest::Raft { call, body } => {
                 let body =
@@ -120,6 +121,9 @@ impl Dispatcher {
             MemberRequest::Compare(index) => MemberAnswer::Compared(self.own_slot.compare_here(index).await?),
             MemberRequest::ResolveLocalChanges => {
                 MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().await)
+            }
+            MemberRequest::Conflict(request) => {
+                MemberAnswer::Conflict(self.diagnostics.answer_conflict_request(request).await?)
             }
             MemberRequest::Roster => MemberAnswer::Roster(self.cx.roster()),
             MemberRequest::HealthReport => {

@@ -70,6 +70,9 @@ impl Service {
             (_, Request::Member(_) | Request::Join(_)) if self.0.processes.check_not_copy().is_err() => {
                 Err(ApiError::new(FailureKind::NotInSync, "this process is a copy of a member"))
             }
+            (_, Request::Join(_)) if self.0.cx.check_own_history().is_err() => {
+                Err(ApiError::new(FailureKind::NotInSync, "this member's history conflicts with the group's"))
+            }
             // A recovering member may only ask for its readmission. The transport enforces this.
             (Caller::Member(from) | Caller::Recovering(from), Request::Member(request)) => {
                 self.0.processes.note_older_process(from);

@@ -84,6 +84,7 @@ impl Rotation {
         reason: RotationReason,
         new: Option<(LockedSmk, AnswerId)>,
     ) -> ApiResult<()> {
+        self.cx.check_no_conflicts()?;
         let next = if new.is_some() { state.next_ceremony_generation() } else { state.next_generation() };
         let generation = next.map_err(|rejection| rejection_failure(&rejection))?;
         // After a restore, the token may have an SMK that the state does not know. Its number must not be reused.

@@ -140,6 +140,8 @@ impl Rotation {
             state.smks().map(|smk| smk.generation).find(|generation| state.can_retire(*generation))
         });
         let Some(generation) = unused else { return Ok(()) };
+        // A member in conflict may have no newer one, and could not connect any more.
+        self.cx.check_no_conflicts()?;
         failpoints::point("rotation.unused").await;
         self.propose_rotation(RotationChange::Retire(generation)).await?;
         info!(code = Event::GenerationRetired.code(), %generation, "a generation of the SMK was retired");

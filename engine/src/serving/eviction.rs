@@ -22,7 +22,8 @@ impl Serving {
         }
         let text = format!(
             "the other members refuse {}, so its keys may be outdated. If it was removed, let it join \
-             again. If its release is too old, upgrade it",
+             again. If its release is too old, upgrade it. If the others were restored from snapshots, it may have \
+             the only copy of some keys: first run 'keyraft backup create' on its machine",
             self.cx.named(self.cx.me)
         );
         Err(ApiError::new(FailureKind::NotInSync, text))

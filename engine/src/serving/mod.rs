@@ -52,6 +52,7 @@ impl Serving {
     /// Checks whether this member may use keys now.
     pub fn check_may_use_keys(&self) -> ApiResult<()> {
         self.processes.check_not_copy()?;
+        self.cx.check_own_history()?;
         self.check_token_works()?;
         self.check_lease()?;
         self.check_not_evicted()?;

@@ -100,6 +100,8 @@ pub struct GaugeValues {
     pub token_healthy: bool,
     /// True if its audit log can be written.
     pub audit_healthy: bool,
+    /// True if the history of this member or of another one conflicts with the group's.
+    pub has_conflict: bool,
     /// Raft's term.
     pub term: u64,
     /// The last applied entry.
@@ -114,7 +116,7 @@ pub struct GaugeValues {
     pub token_calls: u64,
 }
 
-const GAUGES: usize = 11;
+const GAUGES: usize = 12;
 
 impl GaugeValues {
     /// The name, help text and value of each gauge.
@@ -126,6 +128,11 @@ impl GaugeValues {
             ("serving", "1 if this member may use keys", self.serves.into()),
             ("token_healthy", "1 if this member's token works", self.token_healthy.into()),
             ("audit_healthy", "1 if this member can write its audit log", self.audit_healthy.into()),
+            (
+                "history_conflict",
+                "1 if a member's history conflicts with the group's",
+                self.has_conflict.into(),
+            ),
             ("term", "Raft's term", self.term),
             ("applied_index", "The last log entry that this member has applied", self.applied),
             ("objects", "Objects of the group that are completely created", self.objects),

@@ -127,6 +127,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::ReplaceAuthority(authority) => state.replace_authority(authority),
         Command::ChangeKmipAuthority(change) => state.change_kmip_authority(change),
         Command::Lock(change) => state.change_lock(*change),
+        Command::MarkTerm(_) => Ok(Effects::default()),
         Command::RaiseFeatureLevel(level) => state.raise_feature_level(level),
         Command::RecordBackup(point) => state.record_backup(point),
         Command::RecordOrigins(origins) => Ok(state.record_origins(origins)),

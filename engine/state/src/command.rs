@@ -297,6 +297,8 @@ pub enum Command {
     ChangeKmipAuthority(super::KmipAuthorityChange),
     /// A change to a locked group.
     Lock(Box<super::LockChange>),
+    /// Random bytes, with which a primary begins its term. They change only the digest of the history.
+    MarkTerm([u8; 16]),
 }
 
 /// Who changes objects or PINs, and in which partition. Its role is checked when the change is applied.
@@ -441,6 +443,7 @@ impl fmt::Display for Command {
             Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),
             Self::ChangeKmipAuthority(change) => write!(f, "ChangeKmipAuthority {change}"),
             Self::Lock(change) => write!(f, "Lock {change}"),
+            Self::MarkTerm(_) => f.write_str("MarkTerm"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
             Self::SetPriority { member, priority } => write!(f, "SetPriority {member} {priority}"),
             Self::ConfirmFence { member, since } => write!(f, "ConfirmFence {member} since {since}"),

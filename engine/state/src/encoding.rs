@@ -1,6 +1,6 @@
 //! How the state is encoded in checkpoints, snapshots and backups. Its feature level selects the format: from level 3
 //! on, the vacant places follow the fields of the earlier levels, from level 4 on the partitions, from level 6 on what
-//! KMIP clients need, and from level 7 on the lock.
+//! KMIP clients need, from level 7 on the lock, and from level 8 on the digest of the history.
 
 use super::State;
 use keyraft_core::domain::FeatureLevel;
@@ -24,7 +24,9 @@ impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fourth = (&self.partitions, &self.backups, &self.deleted);
         let sixth = (&self.clients, &self.kmip_authorities);
-        if self.feature_level >= FeatureLevel::LOCKED_GROUPS {
+        if self.feature_level >= FeatureLevel::EIGHTH {
+            (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock, &self.history).serialize(serializer)
+        } else if self.feature_level >= FeatureLevel::LOCKED_GROUPS {
             (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock).serialize(serializer)
         } else if self.feature_level >= FeatureLevel::SIXTH {
             (Writing(self), &*self.vacancies, fourth, sixth).serialize(serializer)
@@ -41,7 +43,7 @@ impl Serialize for State {
 impl<'de> Deserialize<'de> for State {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // A tuple has no length in the encoding, so its later parts can be absent.
-        deserializer.deserialize_tuple(5, Parts)
+        deserializer.deserialize_tuple(6, Parts)
     }
 }
 
@@ -69,6 +71,9 @@ impl<'de> Visitor<'de> for Parts {
         }
         if state.feature_level >= FeatureLevel::LOCKED_GROUPS {
             state.lock = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?);
+        }
+        if state.feature_level >= FeatureLevel::EIGHTH {
+            state.history = parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
         }
         Ok(state)
     }

@@ -2,7 +2,7 @@
 
 use super::apply::Applied;
 use super::{Author, Command, Effects, ObjectChange, PinChange, Rejection, RequestContext, State};
-use keyraft_core::domain::{FeatureLevel, ManagementChange, PartitionChange, Release, Role};
+use keyraft_core::domain::{FeatureLevel, LeaveReason, ManagementChange, PartitionChange, Release, Role};
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
 
 impl State {
@@ -104,6 +104,9 @@ impl Command {
             }
             Self::ChangeKmipAuthority(_) => FeatureLevel::SIXTH,
             Self::Lock(_) => FeatureLevel::LOCKED_GROUPS,
+            Self::MarkTerm(_) | Self::LeaveInSync { reason: LeaveReason::HistoryDiffers, .. } => {
+                FeatureLevel::EIGHTH
+            }
             Self::Bootstrap(_)
             | Self::Invite { .. }
             | Self::RemoveMember { .. }

@@ -82,6 +82,7 @@ impl State {
         next.next_object += FORCED_GAP;
         next.reserved = OrdMap::new();
         next.invites = OrdMap::new();
+        next.history = Default::default();
         if let Some(fence) = &mut next.fence {
             fence.unconfirmed = BTreeSet::new();
         }

@@ -17,6 +17,7 @@ mod certification; // new TLS keys of clients and operators
 mod clients; // the settings and certificates of clients
 mod cloning; // groups without an SMK
 pub mod command; // commands and their results
+mod conflict; // members with another history
 mod deleted; // restores, purges and expires deleted objects
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
@@ -27,6 +28,7 @@ mod fips; // keys that members in FIPS mode may not hold
 #[cfg(test)]
 mod fixtures; // what tests start from
 mod grants; // the roles of clients in partitions
+mod history; // the digest of the applied entries
 mod kept; // the bounds of the deleted objects that are kept
 mod kmip_authority; // the CA of the KMIP ports
 mod lock; // locked groups
@@ -64,6 +66,7 @@ pub use command::{
 pub use deleted::KeptMarks;
 pub use fencing::Fence;
 pub use grants::Grants;
+pub use history::{EntryDigest, Position, Relation};
 pub use kept::KeptObject;
 pub use kmip_authority::KmipAuthorityChange;
 pub use lock::{Lock, ReportedToken};
@@ -252,6 +255,8 @@ pub struct State {
     kmip_authorities: kmip_authority::KmipAuthorities,
     #[serde(skip)]
     lock: Arc<Lock>,
+    #[serde(skip)]
+    history: history::History,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

@@ -170,7 +170,10 @@ impl State {
     pub(super) fn leave_in_sync(&mut self, index: LogIndex, id: MemberId, reason: LeaveReason) -> Applied {
         self.check_not_last(id)?;
         let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
-        if matches!(member.sync_state, SyncState::OutOfSync(_)) {
+        // A conflict is usually found when a member returns, and replaces the reason for which it has left.
+        let is_new_conflict = reason == LeaveReason::HistoryDiffers
+            && member.sync_state != SyncState::OutOfSync(Some(LeaveReason::HistoryDiffers));
+        if matches!(member.sync_state, SyncState::OutOfSync(_)) && !is_new_conflict {
             return Err(Rejection::WrongSyncState(id));
         }
         member.sync_state = SyncState::OutOfSync(Some(truncate_reason(reason)));

@@ -38,6 +38,11 @@ struct Row {
 }
 
 impl RequestTable {
+    /// The clients that have results in the table.
+    pub(super) fn clients(&self) -> Vec<ClientId> {
+        self.clients.keys().copied().collect()
+    }
+
     /// The state of a request, if its result is still in the table.
     pub fn get(&self, id: RequestId) -> Option<RequestState> {
         let row = self.clients.get(&id.client)?.outcomes.get(&id.sequence)?;

@@ -12,6 +12,7 @@ mod isolation; // members without a quorum, and leases
 mod login; // PINs and tickets
 mod members; // joins and removals
 mod regressions; // defects that were found once
+mod rollback; // a majority that comes back from snapshots
 mod rotation; // the rotation of the SMK
 mod service_modes; // active-passive and distributed
 mod sites; // clusters of members

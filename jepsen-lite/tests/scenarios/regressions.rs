@@ -10,7 +10,7 @@ use keyraft_protocol::{CreateMethod, FailureKind, KeyRef, Persistence, SlotReque
 use std::time::Duration;
 
 /// Runs a script that must pass, and that must fail with this message once its defect is put back.
-fn regression(members: usize, defect: Mutant, message: &str, script: fn(&mut Group)) {
+pub fn regression(members: usize, defect: Mutant, message: &str, script: fn(&mut Group)) {
     scenario(members, script);
     let with_defect = |group: &mut Group| {
         let _defect = MutantGuard::begin(defect);

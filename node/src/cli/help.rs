@@ -26,7 +26,11 @@ const TASKS: &[(&str, &str, &str)] = &[
     ("keyraft client", "Everyday commands", "list show add renew config authority"),
     ("keyraft client", "Manage access", "grant revoke set quota"),
     ("keyraft client", DANGEROUS, "remove"),
-    ("keyraft member", "Commands", "list standby activate readmit set-address set-priority set-weight"),
+    (
+        "keyraft member",
+        "Commands",
+        "list can-stop standby activate readmit set-address set-priority set-weight",
+    ),
     ("keyraft member", DANGEROUS, "remove forget"),
     ("keyraft host-config", "Everyday commands", "list show create set"),
     (

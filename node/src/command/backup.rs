@@ -12,7 +12,9 @@ use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::member::VerifiedBackup;
-use keyraft_protocol::{BackupId, BackupRequest, BackupSummary, ClientRequest, OpenedBackup, typed};
+use keyraft_protocol::{
+    BackupId, BackupRequest, BackupSummary, ClientRequest, FailureKind, OpenedBackup, typed,
+};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Write};
@@ -48,6 +50,9 @@ pub(super) async fn create(
     };
     let mut view = CommandOutput::line(text, summary_json(&summary));
     let warnings = output::backup_created(&mut view, &opened, recorded);
+    if !opened.has_quorum {
+        add_conflict(client, &mut view).await;
+    }
     // Scripts compare the line on standard output.
     if !json {
         for warning in warnings {
@@ -95,6 +100,17 @@ async fn download(
     // If this is lost, the member closes the backup by itself later.
     let _ = client.member.call(ClientRequest::Backup(BackupRequest::End(opened.id)), limits::ATTEMPT).await;
     copied.map(|()| opened)
+}
+
+/// The file is complete, so nothing here fails the command.
+async fn add_conflict(client: Requests<'_>, view: &mut CommandOutput) {
+    match client.request(typed::conflict_report()).await {
+        Ok(Some(report)) => output::backup_in_conflict(view, Ok(&report)),
+        Err(failure) if failure.kind == FailureKind::Refused => {
+            output::backup_in_conflict(view, Err(failure.message))
+        }
+        Ok(None) | Err(_) => {}
+    }
 }
 
 async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup, CommandError> {

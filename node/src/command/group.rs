@@ -91,13 +91,21 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
         let (is_copy, copies) =
             client.request_if_allowed(group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
         // A copy refuses the other requests, which would be repeated until their deadline.
-        if is_copy { Err(Ok(Risks { is_copy, copies, ..Risks::default() })) } else { Ok(copies) }
+        if is_copy {
+            return Err(Ok(Risks { is_copy, copies, ..Risks::default() }));
+        }
+        let standing = client.standing().await.map_err(Err)?;
+        // All other findings of such a member are about a history that is not the group's.
+        if standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&group.answered_by)) {
+            return Err(Ok(Risks { standing, copies, ..Risks::default() }));
+        }
+        Ok((copies, standing))
     };
     let dependents = client.request_if_allowed(group, typed::dependent_applications());
     // One after the other, because a command has five connections.
     let in_turn = async { (client.places(group).await, dependencies(client, group).await) };
     let others = async { Ok(tokio::join!(dependents, in_turn)) };
-    let (copies, (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
+    let ((copies, standing), (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
         Ok(all) => all,
         Err(result) => return result,
     };
@@ -119,6 +127,7 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
         dependents,
         copies,
         is_copy: false,
+        standing,
     })
 }
 
@@ -197,6 +206,7 @@ pub(super) async fn member(
             }
             Ok(output::members(&output::with_refused_keys(group, &reports.unwrap_or_default())))
         }
+        Member::CanStop(one) => super::status::can_stop(client, &one.member, global.json).await,
         Member::Remove { member } => remove_member(client, member, should_ask(global.yes, global.json)).await,
         Member::Forget { member } => forget_member(client, member).await,
         Member::SetPriority { member, priority } => {

@@ -1,7 +1,8 @@
-//! `status` and `status --watch`.
+//! `status`, `status --watch` and `member can-stop`.
 
-use super::group::status_view;
-use crate::cli::Global;
+use super::group::{risks, status_view};
+use super::member_lookup::find_member;
+use crate::cli::{Global, MemberName};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{MemberClient, Requests};
 use crate::output::{self, CommandOutput};
@@ -35,6 +36,27 @@ pub(super) async fn show(client: Requests<'_>, global: &Global, with_keys: bool)
         Exit::Done => Ok(()),
         exit => Err(CommandError::new(exit, exit.meaning(), "")),
     }
+}
+
+/// An error if the group would lose its quorum, a key or an application while the member is stopped.
+pub(super) async fn can_stop(
+    client: Requests<'_>,
+    member: &MemberName,
+    json: bool,
+) -> Result<CommandOutput, CommandError> {
+    let (member, group) = (find_member(client, member).await?, client.status().await?);
+    if group.members.iter().all(|row| row.member != member) {
+        let remedy = "'keyraft member list' shows the names and ids of the members";
+        return Err(CommandError::new(Exit::NotFound, format!("there is no member {member}"), remedy));
+    }
+    let reports = async { Ok(client.request(typed::health_reports()).await?) };
+    let (reports, risks) = tokio::try_join!(reports, risks(client, &group))?;
+    let view = output::can_stop(member, &group, &reports, &client.request(typed::addresses()).await?, &risks);
+    if view.json["can_stop"] == true {
+        return Ok(view);
+    }
+    super::print(&view, json)?;
+    Err(CommandError::new(Exit::CheckFailed, format!("{member} cannot stop now"), "see 'keyraft status'"))
 }
 
 /// Prints the status again and again, until a signal ends the process or the reader closes the output.

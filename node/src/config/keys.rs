@@ -135,7 +135,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Text,
         OPTIONAL,
         r#""127.0.0.1:9464""#,
-        "IP address and port for monitoring: /metrics (Prometheus), /healthz and /ready, without TLS. Disabled by \
+        "IP address and port for monitoring: /metrics (Prometheus), /healthz, /ready and /in-sync, without TLS. Disabled by \
          default.",
     ),
     key(

@@ -32,6 +32,13 @@ pub(super) fn steps(
         let text = "Add members: a group needs three to tolerate the loss of one.";
         return if is_redundant { Vec::new() } else { vec![step(text, Some("keyraft invite"), None)] };
     }
+    let standing = snapshot.risks.as_ref().ok().and_then(|risks| risks.standing.as_ref());
+    if let Some(member) = standing.and_then(|standing| standing.conflicts.first()) {
+        let text = format!(
+            "Save the keys of {member} on its machine. The command lists what only that member knows."
+        );
+        return vec![step(text, Some("keyraft backup create conflict.backup"), Some(Event::HistoryConflict))];
+    }
     let mut steps = Vec::new();
     if !can_change {
         let text = "Restore the quorum: start the members that are down, or repair the network. The other members \

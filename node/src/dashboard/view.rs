@@ -18,7 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn view(snapshot: &Snapshot) -> Value {
     let Snapshot { now, status, reports, addresses, risks, .. } = snapshot;
     let known_addresses = addresses.as_deref().unwrap_or_default();
-    let (callers, known_risks) = (Callers::default(), risks.clone().unwrap_or_default());
+    let unconfirmed = |why| output::Risks {
+        standing: Some(keyraft_protocol::Standing { unconfirmed: Some(why), ..Default::default() }),
+        ..Default::default()
+    };
+    let (callers, known_risks) = (Callers::default(), risks.clone().unwrap_or_else(unconfirmed));
     let verdict =
         output::status_with_risks(status, Some(reports), known_addresses, &callers, &known_risks, *now).json;
     let can_change = verdict["can_change"] == true;

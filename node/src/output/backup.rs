@@ -5,7 +5,7 @@ use super::{CommandOutput, printable};
 use crate::encoding::hex;
 use crate::time_format::{format_duration, format_utc};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{AttributeType, FeatureLevel};
+use keyraft_core::domain::{AttributeType, ConflictReport, ConflictingObject, FeatureLevel};
 use keyraft_engine::member::BackupObject;
 use keyraft_protocol::{BackupStatus, OpenedBackup};
 use serde_json::{Value, json};
@@ -59,6 +59,32 @@ pub fn backup_created(
         view.json["warnings"] = json!(warnings);
     }
     warnings
+}
+
+/// Adds to the backup of a member in conflict what only that member knows. `report` has the reason if that is unknown.
+pub fn backup_in_conflict(view: &mut CommandOutput, report: Result<&ConflictReport, String>) {
+    let lines = report.as_ref().map_or_else(
+        |why| vec![format!("the differences cannot be listed ({why}): compare 'keyraft backup list' with 'keyraft key list'")],
+        |report| report.sentences(),
+    );
+    view.text += "\nThis member's history conflicts with the group's:";
+    view.text.extend(lines.iter().map(|line| format!("\n  - {}", printable(line))));
+    view.text += "\nRestore the missing keys with 'keyraft backup restore FILE --key id:N' at another member, and repeat \
+                  the deletions and revocations there.";
+    let object = |row: &ConflictingObject| {
+        json!({
+            "difference": row.difference.to_string(),
+            "object": row.object.0,
+            "class": row.class.to_string(),
+            "partition": row.partition,
+            "label": row.label,
+        })
+    };
+    view.json["conflict"] = json!({
+        "objects": report.as_ref().ok().map(|report| Vec::from_iter(report.objects.iter().map(object))),
+        "complete": report.is_ok_and(|report| report.is_exact && report.left_out == 0),
+        "findings": lines,
+    });
 }
 
 /// An object in `backup list`, without any value.

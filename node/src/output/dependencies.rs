@@ -42,6 +42,20 @@ impl<'a> DependencyView<'a> {
         self.counted().filter(|(row, _)| row.members == [member]).map(|(row, _)| sentence(row)).collect()
     }
 
+    /// What cannot be used or created while a member is stopped, one sentence each.
+    pub(super) fn only_served_by(&self, member: MemberId) -> Vec<String> {
+        let sentence = |row: &Dependency| {
+            let verb = if row.kind == Kind::Creation { "create" } else { "use" };
+            format!(
+                "no other member can {verb} {} now: {}",
+                counted_noun(row),
+                examples(row.names.iter(), row.count)
+            )
+        };
+        let rows = self.counted().filter(|(_, serving)| *serving == [member]);
+        rows.map(|(row, _)| sentence(row)).chain(self.uncertainty()).collect()
+    }
+
     /// The keys that no member holds, and those that hold up a rotation.
     pub(super) fn problems(&self, is_rotating: bool) -> Vec<String> {
         let problem = |row: &Dependency| {

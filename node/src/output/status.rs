@@ -1,12 +1,15 @@
 //! `status`: first the state of the group and its problems, then the group and its members.
 
+mod can_stop; // `member can-stop`
 mod causes; // why a member stays out of sync: a name, or a ceremony
 mod certificates; // when certificates expire
 mod dependent_applications; // applications that could use no other member
 mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
 mod service; // which mode, members, addresses and sites serve
+mod standing; // what the primary has just confirmed
 
+pub use can_stop::can_stop;
 pub use places::SingleMember;
 
 use super::addresses::AddressRow;
@@ -20,7 +23,7 @@ use certificates::CertificateView;
 use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
 use keyraft_core::domain::{
-    Generation, IsolatedService, LeaveReason, MemberId, Places, RecoveryCopy, VirtualAddress,
+    Generation, IsolatedService, LeaveReason, MemberId, Places, RecoveryCopy, VirtualAddress, conflict_advice,
 };
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
@@ -96,6 +99,9 @@ impl MemberRow<'_> {
     /// The problem of this member, and since when it exists.
     fn problem(&self) -> Option<String> {
         let named = self.display_name();
+        if self.member.reason == Some(LeaveReason::HistoryDiffers) {
+            return Some(conflict_advice(self.member.member, &named));
+        }
         let since = self.health.zip(self.state_age());
         let since = since
             .map_or(String::new(), |(health, ago)| format!(" since {} ({ago})", format_utc(health.since)));
@@ -136,6 +142,7 @@ impl MemberRow<'_> {
     /// True if the member does not count for a quorum, as far as is known.
     fn is_lost(&self) -> bool {
         match self.health {
+            _ if self.member.reason == Some(LeaveReason::HistoryDiffers) => true,
             Some(health) => health.report.is_none(),
             None => self.member.reason == Some(LeaveReason::Unreachable),
         }
@@ -225,6 +232,8 @@ pub struct Risks {
     pub lock: Option<keyraft_protocol::LockStatus>,
     /// The names of members that others cannot look up.
     pub failed_lookups: Vec<keyraft_protocol::FailedLookup>,
+    /// What a primary has just confirmed. None if the member's release cannot tell.
+    pub standing: Option<keyraft_protocol::Standing>,
 }
 
 /// `status` of a group without [`Risks`].
@@ -265,11 +274,19 @@ pub fn status_with_risks(
     notes.extend(certificates.notes);
     let service = service::describe(status, reports, &addresses, callers);
     let list = |lines: &[String]| lines.iter().map(|line| format!("\n  - {line}")).collect::<String>();
-    // At a copy, all other findings follow from that.
+    let conflicts = risks.standing.as_ref().map(|standing| standing.conflicts.as_slice()).unwrap_or_default();
+    let is_in_conflict = conflicts.contains(&status.answered_by);
+    // At a copy and in a conflict, all other findings follow from that.
     let (summary, details) = if *is_copy {
         ("DOWN: this process is a copy of a member, and serves nothing".to_string(), String::new())
+    } else if is_in_conflict {
+        problems.extend(
+            risks.standing.iter().flat_map(|standing| &standing.unconfirmed).map(|why| printable(why)),
+        );
+        ("DOWN: this member's history conflicts with the group's, so it serves nothing".into(), String::new())
     } else {
         problems.extend(findings(status, &rows, risks));
+        problems.extend(risks.standing.iter().flat_map(|standing| standing::problems(status, standing)));
         problems.extend([lock.problems, certificates.problems].concat());
         problems.extend(dependencies.problems(status.smk.is_rotating()));
         problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
@@ -295,6 +312,8 @@ pub fn status_with_risks(
     }
     let mut json = json(status, &rows, &summary, &problems, &notes, members);
     json["can_change"] = (json["can_change"] == true && !is_copy).into();
+    json["confirmed"] = risks.standing.as_ref().map(|standing| standing.unconfirmed.is_none()).into();
+    json["conflicts"] = conflicts.iter().map(MemberId::to_string).collect();
     json["dependent_applications"] = dependents.iter().map(dependent_applications::json).collect();
     json["single_member_host_configs"] = singles.iter().map(SingleMember::json).collect();
     json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();

@@ -258,6 +258,7 @@ pub fn commands() -> Vec<Command> {
         Command::AgeKept { since: LogIndex(0), elapsed_ms: 9 },
     ];
     commands.extend(crate::ceremonies::commands());
+    commands.extend(crate::standing::commands());
     commands.extend(of_objects.map(|change| Command::ChangeObjects { request, author: author(), change }));
     commands.extend(of_pins.map(|change| Command::ChangePin { author: author(), role: Role::User, change }));
     commands.extend(management_changes().map(|change| Command::Manage { request, change: Box::new(change) }));

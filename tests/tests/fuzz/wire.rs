@@ -378,6 +378,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(members.map(Request::Member));
     requests.extend(rotation_requests());
     requests.extend(crate::processes::requests());
+    requests.extend(crate::standing::requests());
     requests.extend(crate::partitions::requests().into_iter().map(Request::Client));
     requests.extend(crate::certificates::requests().map(Request::Client));
     requests.extend(crate::ceremonies::requests(info()));
@@ -516,6 +517,7 @@ pub fn responses() -> Vec<Response> {
         Response::Failed(ApiError::new(FailureKind::Refused, "a reason")),
     ]);
     responses.extend(crate::processes::responses());
+    responses.extend(crate::standing::responses());
     responses.extend(crate::ceremonies::responses());
     responses
 }

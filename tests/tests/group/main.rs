@@ -53,6 +53,7 @@ mod recovery; // the offline recovery key
 mod released_backups;
 mod replacement; // members that take the places of others
 mod restricted_tokens;
+mod rollback; // a majority that comes back from snapshots
 mod rotation; // the rotation of the SMK
 mod secrets; // no plaintext keys
 mod service_modes; // active-passive and distributed

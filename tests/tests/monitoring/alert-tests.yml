@@ -144,6 +144,23 @@ tests:
               summary: "The token of the member at a has failed"
               description: "The member rejoins once its token works. Run 'keyraft check' there (KR1201)."
 
+  - name: a member has another history
+    interval: 1m
+    input_series:
+      - series: 'keyraft_history_conflict{job="keyraft",instance="a"}'
+        values: 0x2 1x4
+      - series: 'keyraft_history_conflict{job="keyraft",instance="b"}'
+        values: 0x9
+    alert_rule_test:
+      - { eval_time: 3m, alertname: KeyraftHistoryConflict, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: KeyraftHistoryConflict
+        exp_alerts:
+          - exp_labels: { severity: critical, job: keyraft }
+            exp_annotations:
+              summary: "A member of keyraft has another history than the group, which may lack its keys"
+              description: "'keyraft status' names it. Run 'keyraft backup create' there before you remove it (KR1012)."
+
   - name: an audit log cannot be written
     interval: 1m
     input_series:

@@ -27,6 +27,9 @@ pub enum LeaveReason {
     /// It was shut down.
     #[display("stopped")]
     Stopped,
+    /// It has applied other entries than the group. Needs feature level 8.
+    #[display("its history conflicts with the group's")]
+    HistoryDiffers,
 }
 
 impl LeaveReason {

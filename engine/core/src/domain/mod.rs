@@ -10,6 +10,7 @@ pub mod ceremony; // the ceremonies of a locked group
 pub mod client; // the settings and certificates of clients
 mod cloning; // replication without a shared SMK
 pub mod cloning_domain; // names of cloning domains
+pub mod conflict; // what a member with another history knows
 pub mod digest_info; // hashes as RSA signs them
 pub mod fips; // what is approved in FIPS mode
 pub mod group; // a group and its members
@@ -49,6 +50,7 @@ pub use ceremony::{CeremonyId, CeremonyPurpose, Receiver, TokenReport, list_ways
 pub use client::{CertificateUse, ClientCertificate, ClientChange, ClientDetails, KeyDefaults, NewClient};
 pub use cloning::{CloneRecipients, ClonedKey, CloningKey, Replication};
 pub use cloning_domain::DomainId;
+pub use conflict::{ConflictReport, ConflictingObject, ObjectDifference, Permission, conflict_advice};
 pub use digest_info::digest_info;
 pub use group::{InviteId, LeaveReason, RecoveryCopy};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};

@@ -262,7 +262,10 @@ impl RaftTransport for Link {
         body: Vec<u8>,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Vec<u8>, LinkFailure>> {
-        if call == RaftCall::Snapshot {
+        let compared = crate::raft::message::decode::<crate::raft::message::ComparedRequest>(&body);
+        if compared.ok().filter(|_| call == RaftCall::Compared).map_or(call, |inner| inner.call)
+            == RaftCall::Snapshot
+        {
             self.network.snapshot_chunks.fetch_add(1, Ordering::Relaxed);
         }
         Box::pin(async move {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// A host configuration whose applications fail with one member.
 pub struct SingleMember<'a> {
     host_config: &'a Name,
-    member: &'a MemberStatus,
+    pub(super) member: &'a MemberStatus,
     /// Its last cluster with a server. Plain servers are unused while there is one.
     cluster: Option<&'a Name>,
 }

@@ -10,7 +10,7 @@ use keyraft_protocol::GroupStatus;
 pub(super) struct Quorum {
     voters: usize,
     reachable: usize,
-    needed: usize,
+    pub needed: usize,
 }
 
 impl Quorum {

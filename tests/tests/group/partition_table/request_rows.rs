@@ -79,6 +79,8 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::Slot(_) => [(R::Slot(SlotCall::new(SlotRequest::Partitions).into()), [Yes, Yes, Forbidden, Yes, Yes])];
         R::Operator(_) => [(R::Operator(call.into()), LISTS)];
         R::Status => [(R::Status, [Yes; 5])];
+        R::Standing => [(R::Standing, [Yes; 5])];
+        R::ConflictReport => [(R::ConflictReport, LISTS)];
         R::Topology { .. } => [(R::Topology { application: None, host_config: None, renew: None }, CERTIFICATES)];
         R::FixedMember => [(R::FixedMember, CERTIFICATES)];
         R::StatusAtReadIndex => [(R::StatusAtReadIndex, LISTS)];

@@ -1,0 +1,69 @@
+//! What a member refuses while a history conflicts with the group's.
+
+use super::Context;
+use keyraft_core::domain::{MemberId, conflict_advice};
+use keyraft_protocol::{ApiError, ApiResult, BackupRequest, ClientRequest, FailureKind, MemberRequest};
+
+impl Context {
+    /// What has happened to a member in conflict, and the way out.
+    pub fn conflict_advice(&self, member: MemberId) -> String {
+        conflict_advice(member, &self.named(member))
+    }
+
+    /// Fails while this member's history conflicts with the group's.
+    pub fn check_own_history(&self) -> ApiResult<()> {
+        match self.consensus.conflict() {
+            Some(_) => Err(ApiError::new(FailureKind::NotInSync, self.conflict_advice(self.me))),
+            None => Ok(()),
+        }
+    }
+
+    /// The members that the log records as in conflict, and those that this primary is about to record.
+    pub fn members_in_conflict(&self) -> Vec<MemberId> {
+        let mut found = if self.leads() { self.consensus.diverged_members() } else { Default::default() };
+        self.state.read(|state| {
+            found.retain(|member| state.member(*member).is_some());
+            found.extend(state.members_in_conflict());
+        });
+        found.into_iter().collect()
+    }
+
+    /// Fails while any member is in conflict. What cannot be undone waits until an operator has seen both histories.
+    pub fn check_no_conflicts(&self) -> ApiResult<()> {
+        match self.members_in_conflict().first() {
+            Some(member) => Err(ApiError::new(FailureKind::Refused, self.conflict_advice(*member))),
+            None => Ok(()),
+        }
+    }
+
+    /// A member in conflict answers only diagnostics, and writes backups.
+    pub fn check_history_permits(&self, request: &ClientRequest) -> ApiResult<()> {
+        self.check_own_history().or_else(|failure| if is_harmless(request) { Ok(()) } else { Err(failure) })
+    }
+
+    /// Between members with different histories, the same ids name different objects and generations.
+    pub fn check_histories_permit(&self, from: MemberId, request: &MemberRequest) -> ApiResult<()> {
+        use MemberRequest as R;
+        match request {
+            R::Raft { .. } | R::Conflict(_) | R::ServiceState | R::Roster | R::AuditHead(_) => Ok(()),
+            R::HealthReport | R::Activity | R::Operations { .. } | R::Callers => Ok(()),
+            R::DependentApplications | R::Certificates | R::FailedLookups => Ok(()),
+            R::Forward(request) if is_harmless(request) => Ok(()),
+            _ if self.leads() && self.consensus.diverged_members().contains(&from) => {
+                let text = format!("{} has another history than {}", self.named(from), self.named(self.me));
+                Err(ApiError::new(FailureKind::NotInSync, text))
+            }
+            _ => self.check_own_history(),
+        }
+    }
+}
+
+fn is_harmless(request: &ClientRequest) -> bool {
+    match request {
+        // Applications would take it for newer than the group's.
+        ClientRequest::Topology { .. } => false,
+        ClientRequest::Backup(BackupRequest::Begin | BackupRequest::LeftOut) => true,
+        ClientRequest::SetMemberAddress { .. } => true,
+        other => other.info().works_without_quorum,
+    }
+}

@@ -1,0 +1,205 @@
+//! Two of three machines come back from snapshots, and the third has applied what they have forgotten.
+
+use crate::harness::*;
+use crate::regressions::regression;
+use keyraft_core::domain::{Generation, LeaveReason, ObjectDifference, ObjectId, PartitionChange};
+use keyraft_core::events::Event;
+use keyraft_core::limits::*;
+use keyraft_core::mutant::Mutant;
+use keyraft_jepsen_lite::sim::parts::{MemberCommand, SYNC};
+use keyraft_protocol::{Answer, ClientRequest, FailureKind, Standing};
+
+/// The intact member.
+const INTACT: usize = 2;
+
+fn standing(group: &mut Group, at: usize) -> Standing {
+    match group.call(at, ClientRequest::Standing) {
+        Ok(Answer::Standing(standing)) => standing,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Starts the members 0 and 1, and lets them hand the leadership to each other until they have reached a term.
+fn start_majority(group: &mut Group, term: u64) {
+    (0..INTACT).for_each(|member| group.restart(member));
+    group.wait_until(|group| {
+        standing(group, 0).unconfirmed.is_none() && standing(group, 0).in_sync.len() == 2
+    });
+    while group.status(0).term < term {
+        group.advance(MEMBER_DEAD);
+        let follower = 1 - group.primary(0).expect("is elected");
+        group.make_primary(follower);
+    }
+    group.advance(MEMBER_DEAD);
+}
+
+/// Lets the group create one key and delete another in the term `lost`, and then rolls the members 0 and 1 back. They
+/// continue in the term `new`. Returns the created and the deleted key.
+fn roll_majority_back(
+    group: &mut Group,
+    (lost, new): (u64, u64),
+    keeps_running: bool,
+) -> (ObjectId, ObjectId) {
+    let deleted = group.create(0, "deleted");
+    group.advance(MEMBER_DEAD);
+    (0..3).for_each(|member| group.kill(member));
+    let snapshots = [0, 1].map(|member| group.machine(member).disk.copy());
+    start_majority(group, lost);
+    group.restart(INTACT);
+    group.wait_in_sync();
+    if keeps_running {
+        group.make_primary(INTACT);
+    }
+    let created = group.create(0, "lost");
+    group.delete(0, deleted);
+    group.advance(MEMBER_DEAD);
+    if keeps_running {
+        group.isolate(INTACT);
+    } else {
+        group.kill(INTACT);
+    }
+    for (member, disk) in snapshots.into_iter().enumerate() {
+        group.kill(member);
+        disk.set_sync_time(SYNC);
+        group.machine(member).disk = disk;
+    }
+    start_majority(group, new);
+    assert_eq!(group.create(0, "later"), created, "both histories hand out the same id");
+    (created, deleted)
+}
+
+/// Lets the intact member return, and asserts that it stops, keeps what it has, and is named everywhere.
+fn assert_conflict(group: &mut Group, (created, deleted): (ObjectId, ObjectId)) {
+    if !group.machine(INTACT).is_running() {
+        group.isolate(INTACT);
+        group.restart(INTACT);
+    }
+    let before = (group.status(INTACT).applied, group.machine(INTACT).token.copies());
+    group.heal();
+    group.advance(3 * MEMBER_DEAD);
+    let intact = group.id(INTACT);
+    for at in 0..3 {
+        assert_eq!(standing(group, at).conflicts, [intact], "the conflict is not named at {at}");
+    }
+    assert_eq!(group.member_status(0, INTACT).reason, Some(LeaveReason::HistoryDiffers));
+    assert!(group.logged(Event::HistoryConflict.code()) >= 2);
+    assert_eq!(group.use_at(INTACT, created), Err(FailureKind::NotInSync));
+    assert_eq!(group.use_at(0, created), group.use_at(1, created));
+    group.create(1, "still works");
+    assert_eq!((group.status(INTACT).applied, group.machine(INTACT).token.copies()), before);
+
+    let Ok(Answer::ConflictReport(Some(report))) = group.call(INTACT, ClientRequest::ConflictReport) else {
+        panic!("it has no report")
+    };
+    let rows =
+        Vec::from_iter(report.objects.iter().map(|row| (row.difference, row.object, row.label.as_deref())));
+    let expected = [
+        (ObjectDifference::Created, created, Some("lost")),
+        (ObjectDifference::Deleted, deleted, Some("deleted")),
+    ];
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn intact_member_stops_and_keeps_its_keys_if_the_terms_are_equal() {
+    regression(3, Mutant::TrustLogIds, "the conflict is not named", |group| {
+        let keys = roll_majority_back(group, (6, 6), false);
+        (0..20).for_each(|number| _ = group.create(0, &format!("later-{number}")));
+        assert_conflict(group, keys);
+    });
+}
+
+#[test]
+fn intact_member_stops_and_keeps_its_keys_if_the_terms_differ() {
+    for terms in [(5, 8), (8, 5)] {
+        scenario(3, |group| {
+            let keys = roll_majority_back(group, terms, false);
+            assert_conflict(group, keys);
+        });
+    }
+}
+
+#[test]
+fn intact_primary_that_kept_running_does_not_stop_the_majority() {
+    for terms in [(5, 6), (8, 5)] {
+        scenario(3, |group| {
+            let keys = roll_majority_back(group, terms, true);
+            assert_conflict(group, keys);
+        });
+    }
+}
+
+#[test]
+fn snapshot_of_another_history_is_refused() {
+    scenario(3, |group| {
+        let keys = roll_majority_back(group, (5, 8), false);
+        (0..20).for_each(|number| _ = group.create(0, &format!("later-{number}")));
+        (0..INTACT).for_each(|member| group.machine(member).send_command(MemberCommand::Snapshot));
+        group.advance(MEMBER_DEAD);
+        assert_conflict(group, keys);
+    });
+}
+
+#[test]
+fn conflict_outlasts_restarts_and_holds_up_rotations_and_purges_until_the_removal() {
+    scenario(3, |group| {
+        let keys = roll_majority_back(group, (6, 6), false);
+        assert_conflict(group, keys);
+        group.kill(INTACT);
+        group.isolate(INTACT);
+        group.restart(INTACT);
+        group.advance(ISOLATION_GRACE + MEMBER_DEAD);
+        assert_eq!(group.use_at(INTACT, keys.0), Err(FailureKind::NotInSync));
+
+        let follower = 1 - group.primary(0).expect("is elected");
+        group.make_primary(follower);
+        let rotation = group.call(0, ClientRequest::RotateSmk { after: Generation(1) }).expect_err("waits");
+        let (objects, name) = (group.socket(0).objects(), "default".parse().expect("is a name"));
+        let purge = PartitionChange::Purge(vec![keys.1]);
+        let purge =
+            group.run(async move { objects.change_partition(&name, purge).await }).expect_err("waits");
+        for failure in [rotation, purge] {
+            assert!(failure.message.contains("'keyraft backup create FILE' saves its keys"), "{failure}");
+        }
+        group.call(0, ClientRequest::RemoveMember(group.id(INTACT))).expect("is removed");
+        group.wait_until(|group| group.status(0).smk.current == Generation(2));
+        assert_eq!(standing(group, 0).conflicts, []);
+    });
+}
+
+/// Nothing is lost if the intact member is there before the others have applied anything new.
+#[test]
+fn rolled_back_member_catches_up_from_the_intact_one() {
+    scenario(3, |group| {
+        group.kill(0);
+        let snapshot = group.machine(0).disk.copy();
+        group.restart(0);
+        group.wait_in_sync();
+        let key = group.create(0, "kept");
+        (0..3).for_each(|member| group.kill(member));
+        snapshot.set_sync_time(SYNC);
+        group.machine(0).disk = snapshot;
+        [0, INTACT].into_iter().for_each(|member| group.restart(member));
+        group.wait_until(|group| standing(group, 0).unconfirmed.is_none());
+        group.restart(1);
+        group.wait_in_sync();
+        group.assert_usable(&[key]);
+        assert_eq!(group.logged(Event::HistoryConflict.code()), 0);
+    });
+}
+
+#[test]
+fn restarted_member_that_no_primary_reaches_is_not_confirmed() {
+    regression(3, Mutant::TrustOwnState, "trusts its own state", |group| {
+        assert_eq!(standing(group, INTACT).unconfirmed, None);
+        group.kill(INTACT);
+        group.isolate(INTACT);
+        group.restart(INTACT);
+        group.advance(ISOLATION_GRACE + MEMBER_DEAD);
+        assert!(group.member_status(INTACT, INTACT).in_sync && !group.member_status(0, INTACT).in_sync);
+        assert!(standing(group, INTACT).unconfirmed.is_some(), "it trusts its own state");
+        group.heal();
+        group.wait_in_sync();
+        assert_eq!(standing(group, INTACT).unconfirmed, None);
+    });
+}

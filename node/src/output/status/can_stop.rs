@@ -1,0 +1,59 @@
+//! `member can-stop`: whether the group would lose anything while one member is down.
+
+use super::super::dependencies::DependencyView;
+use super::super::{CommandOutput, printable};
+use super::redundancy::Quorum;
+use super::{MemberRow, Risks, SingleMember, dependent_applications, member_rows, standing};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{MemberId, VirtualAddress};
+use keyraft_protocol::{GroupStatus, MemberHealth};
+use serde_json::json;
+
+/// The verdict and its reasons. Only members that the primary has just confirmed as in sync count.
+pub fn can_stop(
+    member: MemberId,
+    status: &GroupStatus,
+    reports: &[MemberHealth],
+    addresses: &[VirtualAddress],
+    risks: &Risks,
+) -> CommandOutput {
+    let rows = member_rows(status, Some(reports), risks.dependencies.keys, UnixMillis(0));
+    let named = rows.iter().find(|row| row.member.member == member).map(MemberRow::display_name);
+    let named = named.unwrap_or_else(|| member.to_string());
+    let is_confirmed = |id| risks.standing.as_ref().is_some_and(|standing| standing.in_sync.contains(&id));
+    let serves = |id| is_confirmed(id) && rows.iter().any(|row| row.member.member == id && row.serves());
+    let remaining: Vec<_> =
+        rows.iter().filter(|row| row.member.member != member && serves(row.member.member)).collect();
+
+    let mut reasons: Vec<String> = risks.copies.iter().map(|copy| printable(copy)).collect();
+    match &risks.standing {
+        Some(standing) => reasons.extend(standing::unconfirmed(status, standing)),
+        None => reasons
+            .push(format!("{} runs a release that cannot tell: ask an upgraded member", status.answered_by)),
+    }
+    let (voters, needed) =
+        (remaining.iter().filter(|row| row.member.voter).count(), Quorum::of(&rows).needed);
+    if remaining.is_empty() {
+        reasons.push("no other member serves, so no key could be used".into());
+    }
+    if voters < needed {
+        reasons.push(format!("the quorum needs {needed} voters that are in sync, and {voters} would remain"));
+    }
+    if serves(member) {
+        reasons.extend(DependencyView::new(&risks.dependencies, serves).only_served_by(member));
+        let singles = SingleMember::find(status, addresses, &risks.places);
+        reasons
+            .extend(singles.iter().filter(|single| single.member.member == member).map(SingleMember::effect));
+        let dependents = risks.dependents.iter().filter(|application| application.member == member);
+        reasons
+            .extend(dependents.filter_map(|one| dependent_applications::effect(std::slice::from_ref(one))));
+    }
+    let text = match reasons.is_empty() {
+        true => {
+            format!("{named} can stop: {} other members are in sync, and keep the quorum", remaining.len())
+        }
+        false => format!("{named} cannot stop now:\n  - {}", reasons.join("\n  - ")),
+    };
+    let json = json!({"member": member.to_string(), "can_stop": reasons.is_empty(), "reasons": reasons});
+    CommandOutput { text, json }
+}

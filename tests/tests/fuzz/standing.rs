@@ -1,0 +1,64 @@
+//! Samples of the messages about the histories of members.
+
+use crate::samples::{MEMBER, OBJECT};
+use keyraft_core::domain::{
+    ClientRole, ConflictReport, ConflictingObject, LeaveReason, LogIndex, Name, ObjectClass,
+    ObjectDifference, Permission, Principal, Role,
+};
+use keyraft_protocol::{
+    Answer, ClientRequest, ConflictAnswer, ConflictRequest, MemberAnswer, MemberRequest, RaftCall, Request,
+    Response, Standing,
+};
+use keyraft_state::Command;
+
+pub fn requests() -> [Request; 5] {
+    [
+        Request::Client(ClientRequest::Standing),
+        Request::Client(ClientRequest::ConflictReport),
+        Request::Member(MemberRequest::Raft { call: RaftCall::Compared, body: vec![1; 20] }),
+        Request::Member(MemberRequest::Conflict(ConflictRequest::State { next: Some((LogIndex(9), 7)) })),
+        Request::Member(MemberRequest::Conflict(ConflictRequest::Labels(vec![OBJECT]))),
+    ]
+}
+
+pub fn responses() -> [Response; 4] {
+    let name = || "web".parse::<Name>().expect("a name");
+    let object = |difference| ConflictingObject {
+        difference,
+        object: OBJECT,
+        class: ObjectClass::SecretKey,
+        partition: name(),
+        label: Some("ca".into()),
+    };
+    let report = ConflictReport {
+        objects: [ObjectDifference::Created, ObjectDifference::Deleted, ObjectDifference::Changed]
+            .map(object)
+            .into(),
+        permissions: vec![
+            Permission::Member(MEMBER),
+            Permission::Client(name()),
+            Permission::Operator(name()),
+            Permission::Grant(Principal::of_application(&name()), name(), ClientRole::User),
+            Permission::Pin(name(), Role::User),
+        ],
+        left_out: 1,
+        is_exact: true,
+    };
+    let members = || vec![MEMBER];
+    let standing = Standing {
+        unconfirmed: Some("no quorum".into()),
+        in_sync: members(),
+        conflicts: members(),
+        diverged: members(),
+    };
+    [
+        Response::Client(Answer::Standing(standing)),
+        Response::Client(Answer::ConflictReport(Some(Box::new(report)))),
+        Response::Member(MemberAnswer::Conflict(ConflictAnswer::State { bytes: vec![1; 9], next: None })),
+        Response::Member(MemberAnswer::Conflict(ConflictAnswer::Labels(vec![Some("ca".into()), None]))),
+    ]
+}
+
+pub fn commands() -> [Command; 2] {
+    [Command::MarkTerm([7; 16]), Command::LeaveInSync { member: MEMBER, reason: LeaveReason::HistoryDiffers }]
+}
