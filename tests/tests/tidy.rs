@@ -16,6 +16,10 @@ mod docs; // documentation
 mod documented_commands; // the commands in the documentation
 #[path = "tidy/event_sentences.rs"]
 mod event_sentences; // the events on the dashboard
+#[path = "tidy/interface_listing.rs"]
+mod interface_listing; // reads the library's interface
+#[path = "tidy/library_interface.rs"]
+mod library_interface; // the library of earlier releases
 #[path = "tidy/licences.rs"]
 mod licences; // licences of dependencies
 #[path = "tidy/released_commands.rs"]

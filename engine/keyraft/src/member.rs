@@ -176,7 +176,7 @@ impl MemberOptions {
         spawn(start(config, self.recovery_key.is_some())).await
     }
 
-    fn config(&self) -> Result<MemberConfig, Error> {
+    pub(crate) fn config(&self) -> Result<MemberConfig, Error> {
         let (name, secret) = &self.domain;
         let domain = Domain::new(name.clone(), Zeroizing::new(secret.as_bytes().to_vec()))
             .map_err(|error| Error::Refused(format!("MemberOptions::domain: {error}")))?;

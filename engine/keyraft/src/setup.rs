@@ -1,14 +1,38 @@
 //! Creates members from a complete configuration. After an error or a crash, the same call continues with what already
 //! exists. Programs with their own configuration use this, for example the command line program. Others use
-//! [`MemberOptions`](crate::MemberOptions).
+//! [`MemberOptions`].
+//!
+//! The structs that a caller fills in keep the fields of release 0.2.0. A later setting becomes a method of
+//! [`MemberOptions`], or an argument of a new function. Start from [`member_config`] and `InitGroup::default()`:
+//!
+//! ```no_run
+//! # async fn example(options: keyraft::MemberOptions, key: Vec<u8>) -> Result<(), keyraft::Error> {
+//! use keyraft::setup::{self, InitGroup};
+//!
+//! let mut member = setup::member_config(&options)?;
+//! member.socket_users.push(1000);
+//! let group = InitGroup { label: "shop".into(), recovery_key: Some(key), ..InitGroup::default() };
+//! setup::create_group(&member, None, group).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Types that this crate does not export, such as the reports and the causes within [`SetupError`], belong to keyraft's
+//! inner crates. They can get further fields and variants.
 
-use keyraft_engine::admission::Invitation;
+pub use keyraft_engine::admission::{Domain, Invitation};
+pub use keyraft_engine::member::{InitGroup, MemberConfig};
+pub use keyraft_engine::raft::Timings;
+pub use keyraft_engine::transport::KmipConfig;
+pub use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig};
+
+use crate::{Error, MemberOptions};
 use keyraft_engine::member::{
-    self, DataDirError, InitGroup, InitReport, JoinReport, MemberConfig, RestoreReport, SetupAttempt,
-    StartError, VerifiedBackup, data_dir, setup_attempt,
+    self, DataDirError, InitReport, JoinReport, RestoreReport, SetupAttempt, StartError, VerifiedBackup,
+    data_dir, setup_attempt,
 };
 use keyraft_storage::{Storage, StorageError};
-use keyraft_token::{ModuleSource, Pin, TokenConfig, finish_initialize, refuse_existing};
+use keyraft_token::{finish_initialize, refuse_existing};
 use std::path::{Path, PathBuf};
 
 /// Why a member cannot be created or started.
@@ -38,6 +62,14 @@ pub struct NewToken {
     pub label: String,
     /// The security officer's PIN.
     pub so_pin: Pin,
+}
+
+/// The configuration that these options describe, with the defaults of everything else.
+///
+/// # Errors
+/// An option is missing or wrong.
+pub fn member_config(options: &MemberOptions) -> Result<MemberConfig, Error> {
+    options.config()
 }
 
 /// Creates a group with this member. `new_token` creates its token first.

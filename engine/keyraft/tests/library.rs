@@ -9,6 +9,8 @@ mod ports;
 mod post_quantum;
 #[path = "library/recovery_key.rs"]
 mod recovery_key;
+#[path = "library/released_callers.rs"]
+mod released_callers;
 
 use keyraft::{
     ConnectOptions, Error, Group, HostSettings, KeySpec, Mechanism, Member, MemberOptions, Signature,

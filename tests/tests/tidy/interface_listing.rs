@@ -1,0 +1,212 @@
+//! Lists the library's public interface from its source, with the types of other crates that it exports. Each line is
+//! one thing that a caller can rely on, so a compatible change only adds lines.
+
+use super::source::{files, text};
+use quote::ToTokens;
+use std::collections::BTreeSet;
+use syn::{Attribute, Fields, FnArg, ImplItem, Item, ItemImpl, Signature, Type, UseTree, Visibility};
+
+/// Begins the line of a type that callers can build or match completely, so that it cannot grow.
+pub const EXHAUSTIVE: &str = "exhaustive ";
+
+const LIBRARY: &str = "engine/keyraft/src/";
+/// Where the types of each crate are defined. All of them also export some of `engine/core`.
+const CRATES: [(&str, &str); 3] = [
+    ("keyraft_client", "engine/client/src/"),
+    ("keyraft_engine", "engine/src/"),
+    ("keyraft_token", "engine/token/src/"),
+];
+
+pub fn listing() -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    let mut exports = Vec::new();
+    for module in ["", "blocking", "setup"] {
+        let is_in_module = |path: &str| {
+            let first = path[LIBRARY.len()..].split(['/', '.']).next().unwrap_or_default();
+            module == if ["blocking", "setup"].contains(&first) { first } else { "" }
+        };
+        let items = items_in(&[LIBRARY], is_in_module);
+        let mut own: Vec<String> = items.iter().flat_map(|item| describe_own(item, &mut exports)).collect();
+        let types: BTreeSet<String> = items.iter().filter_map(type_name).collect();
+        own.extend(types.iter().flat_map(|name| describe_type(name, &items)));
+        let prefix = if module.is_empty() { String::new() } else { format!("{module}: ") };
+        lines.extend(own.into_iter().map(|line| format!("{prefix}{line}")));
+    }
+    for (name, dir) in CRATES {
+        let items = items_in(&[dir, "engine/core/src/"], |_| true);
+        for (_, exported) in exports.iter().filter(|(from, _)| from == name) {
+            let described = describe_type(exported, &items);
+            assert!(!described.is_empty(), "{exported} is not defined in {dir}");
+            lines.extend(described);
+        }
+    }
+    let is_known = |from: &str| !from.starts_with("keyraft_") || CRATES.iter().any(|(name, _)| *name == from);
+    assert!(exports.iter().all(|(from, _)| is_known(from)), "add the crate to CRATES: {exports:?}");
+    lines
+}
+
+fn items_in(dirs: &[&str], is_wanted: impl Fn(&str) -> bool) -> Vec<Item> {
+    let paths = files(&[".rs"]).into_iter().filter(|path| dirs.iter().any(|dir| path.starts_with(dir)));
+    paths
+        .filter(|path| is_wanted(path))
+        .flat_map(|path| syn::parse_file(&text(&path)).expect(&path).items)
+        .collect()
+}
+
+/// What is not part of a type. Adds the crates and names of `pub use` to `exports`.
+fn describe_own(item: &Item, exports: &mut Vec<(String, String)>) -> Vec<String> {
+    match item {
+        Item::Use(item) if is_public(&item.vis) => {
+            let from = code(&item.tree).split("::").next().unwrap_or_default().to_string();
+            let names = used_names(&item.tree);
+            exports.extend(names.iter().map(|name| (from.clone(), name.clone())));
+            names.iter().map(|name| format!("{}use {name}", conditions(&item.attrs))).collect()
+        }
+        Item::Mod(item) if is_public(&item.vis) => {
+            vec![format!("{}mod {}", conditions(&item.attrs), item.ident)]
+        }
+        Item::Fn(item) if is_public(&item.vis) => vec![conditions(&item.attrs) + &signature(&item.sig)],
+        Item::Const(item) if is_public(&item.vis) => {
+            vec![format!("const {}: {}", item.ident, code(&item.ty))]
+        }
+        Item::Type(item) if is_public(&item.vis) => vec![format!("type {} = {}", item.ident, code(&item.ty))],
+        Item::Trait(item) if is_public(&item.vis) => panic!("list the methods of the trait {}", item.ident),
+        // The variants of an enum that a macro defines.
+        Item::Macro(item) if item.ident.is_none() => vec![format!("{EXHAUSTIVE}{}", code(&item.mac))],
+        _ => Vec::new(),
+    }
+}
+
+fn used_names(tree: &UseTree) -> Vec<String> {
+    match tree {
+        UseTree::Path(path) => used_names(&path.tree),
+        UseTree::Group(group) => group.items.iter().flat_map(used_names).collect(),
+        UseTree::Name(name) => vec![name.ident.to_string()],
+        other => panic!("export each item by its own name, and not as {}", code(other)),
+    }
+}
+
+/// The public type that an item defines or implements something for.
+fn type_name(item: &Item) -> Option<String> {
+    match item {
+        Item::Struct(item) if is_public(&item.vis) => Some(item.ident.to_string()),
+        Item::Enum(item) if is_public(&item.vis) => Some(item.ident.to_string()),
+        // A macro defines this one.
+        Item::Impl(item) => implemented_for(item).filter(|name| name == "Mechanism"),
+        _ => None,
+    }
+}
+
+fn implemented_for(item: &ItemImpl) -> Option<String> {
+    let Type::Path(path) = &*item.self_ty else { return None };
+    Some(path.path.segments.last()?.ident.to_string())
+}
+
+fn describe_type(name: &str, items: &[Item]) -> Vec<String> {
+    let describe = |item: &Item| match item {
+        Item::Struct(item) if item.ident == name && is_public(&item.vis) => {
+            let is_open = item.fields.iter().any(|field| !is_public(&field.vis));
+            let head = format!("struct {name}{}", code(&item.generics));
+            describe_definition(name, &head, &item.attrs, fields(&item.fields, is_public), is_open)
+        }
+        Item::Enum(item) if item.ident == name && is_public(&item.vis) => {
+            let variants = item.variants.iter().map(|variant| {
+                let fields = fields(&variant.fields, |_| true).join(", ");
+                format!("{}{}({fields})", conditions(&variant.attrs), variant.ident).replace("()", "")
+            });
+            let head = format!("enum {name}{}", code(&item.generics));
+            describe_definition(name, &head, &item.attrs, variants.collect(), false)
+        }
+        Item::Impl(item) if implemented_for(item).as_deref() == Some(name) => describe_impl(name, item),
+        _ => Vec::new(),
+    };
+    items.iter().flat_map(describe).collect()
+}
+
+fn fields(fields: &Fields, is_visible: fn(&Visibility) -> bool) -> Vec<String> {
+    let visible = fields.iter().enumerate().filter(|(_, field)| is_visible(&field.vis));
+    let name = |index: usize, field: &syn::Field| {
+        field.ident.as_ref().map_or(index.to_string(), ToString::to_string)
+    };
+    visible.map(|(index, field)| format!("{}: {}", name(index, field), code(&field.ty))).collect()
+}
+
+/// All parts of an exhaustive type are in one line, which a new part changes.
+fn describe_definition(
+    name: &str,
+    head: &str,
+    attrs: &[Attribute],
+    mut parts: Vec<String>,
+    is_open: bool,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    for derive in attrs.iter().filter(|attr| attr.path().is_ident("derive")) {
+        let traits = code(&derive.meta.require_list().expect("lists traits").tokens);
+        lines.extend(
+            traits
+                .split(',')
+                .filter_map(|path| path.rsplit("::").next())
+                .map(|derived| format!("{name}: impl {}", derived.trim())),
+        );
+    }
+    if is_open || attrs.iter().any(|attr| attr.path().is_ident("non_exhaustive")) {
+        lines.push(head.into());
+        lines.extend(parts.iter().map(|part| format!("{name}: {part}")));
+    } else {
+        parts.sort();
+        lines.push(format!("{EXHAUSTIVE}{head} {{ {} }}", parts.join(", ")));
+    }
+    lines
+}
+
+fn describe_impl(name: &str, item: &ItemImpl) -> Vec<String> {
+    let head = format!("{name}: {}", conditions(&item.attrs));
+    if head.contains("cfg(test)") {
+        return Vec::new();
+    }
+    if let Some((_, path, _)) = &item.trait_ {
+        let implemented = format!("{head}impl {}", code(&path.segments.last()));
+        let types = item.items.iter().filter_map(|part| match part {
+            ImplItem::Type(part) => Some(format!("{implemented} with {} = {}", part.ident, code(&part.ty))),
+            _ => None,
+        });
+        return types.chain([implemented.clone()]).collect();
+    }
+    let describe = |part: &ImplItem| match part {
+        ImplItem::Fn(part) if is_public(&part.vis) => Some(conditions(&part.attrs) + &signature(&part.sig)),
+        ImplItem::Const(part) if is_public(&part.vis) => {
+            Some(format!("const {}: {}", part.ident, code(&part.ty)))
+        }
+        _ => None,
+    };
+    item.items.iter().filter_map(describe).map(|part| format!("{head}{part}")).collect()
+}
+
+/// Without the names of its parameters, which callers do not see.
+fn signature(function: &Signature) -> String {
+    let parameter = |input: &FnArg| match input {
+        FnArg::Receiver(receiver) => format!("self: {}", code(&receiver.ty)),
+        FnArg::Typed(typed) => code(&typed.ty),
+    };
+    let parameters: Vec<String> = function.inputs.iter().map(parameter).collect();
+    let Signature { constness, asyncness, ident, generics, output, .. } = function;
+    let (head, bounds) =
+        (code(&quote::quote!(#constness #asyncness fn #ident #generics)), &generics.where_clause);
+    format!("{head}({}) {}", parameters.join(", "), code(&quote::quote!(#output #bounds))).trim_end().into()
+}
+
+/// The features that an item needs.
+fn conditions(attrs: &[Attribute]) -> String {
+    attrs.iter().filter(|attr| attr.path().is_ident("cfg")).map(|attr| code(&attr.meta) + " ").collect()
+}
+
+fn is_public(visibility: &Visibility) -> bool {
+    matches!(visibility, Visibility::Public(_))
+}
+
+/// Source text, with spaces about where rustfmt puts them.
+fn code(tokens: &impl ToTokens) -> String {
+    let spaced = [" :: ", " <", "< ", " >", " ,", "& ", " (", " !", " ;"];
+    let text = tokens.to_token_stream().to_string();
+    spaced.iter().fold(text, |text, spaced| text.replace(spaced, spaced.trim())).replace("->(", "-> (")
+}

@@ -1,0 +1,31 @@
+//! Programs that use the library of an earlier release still compile, and new types will not break those of this one.
+
+use super::interface_listing::{EXHAUSTIVE, listing};
+use super::source::{assert_none, root, text};
+use keyraft_tests::releases::{recorded, recording};
+use std::collections::BTreeSet;
+
+const FILE: &str = "library.txt";
+
+#[test]
+fn library_keeps_the_interface_of_all_releases_and_new_types_can_grow() {
+    let present = listing();
+    if let Some(path) = recording(FILE) {
+        std::fs::write(path, present.iter().flat_map(|line| [line, "\n"]).collect::<String>())
+            .expect("writes");
+    }
+    let files = recorded(FILE);
+    let script = text("dev/previous-release.sh");
+    let last = script.split_once("\ncommit=").and_then(|(before, _)| before.rsplit("# ").next());
+    let last = root().join("tests/releases").join(last.expect("names its version")).join(FILE);
+    assert!(files.contains(&last), "{} is not recorded", last.display());
+
+    let texts = files.iter().map(|path| std::fs::read_to_string(path).expect("is read"));
+    let released: BTreeSet<String> = texts.collect::<String>().lines().map(String::from).collect();
+    assert!(released.len() > 100, "only {} lines are recorded", released.len());
+    let broken: Vec<String> = released.difference(&present).cloned().collect();
+    assert_none(&broken, "this was released, and is now changed or missing:");
+    let closed: Vec<String> =
+        present.difference(&released).filter(|line| line.contains(EXHAUSTIVE)).cloned().collect();
+    assert_none(&closed, "a new public type needs #[non_exhaustive] or a private field:");
+}
