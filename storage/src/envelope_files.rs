@@ -4,6 +4,8 @@
 //! first record. If a key has several records, the last one is valid. A deletion only changes the index. The space
 //! is freed by copying the remaining records of a file to the end, and deleting the file.
 
+mod damage; // finds damage in the files, and removes it
+
 use crate::data_dir::DataDir;
 use crate::error::StorageError;
 use crate::limits::{ENVELOPE_BUFFER_BYTES, ENVELOPE_SEGMENT_BYTES, INDEX_SLICE_KEYS};
@@ -42,6 +44,8 @@ struct Index {
     written: u64,
     /// The records after that.
     buffer: Vec<u8>,
+    /// The files that a start would refuse, with their damage. None if it was that of a repaired envelope.
+    damaged: BTreeMap<u64, Option<String>>,
 }
 
 #[derive(Clone, Copy)]
@@ -71,6 +75,12 @@ impl Index {
         Ok(())
     }
 
+    fn note_damage(&mut self, start: u64, what: String) {
+        if self.segments.contains_key(&start) {
+            self.damaged.entry(start).or_insert(Some(what));
+        }
+    }
+
     /// The file that contains a position, or that is written next, and its first position.
     fn segment_at(&self, position: u64) -> (u64, Arc<File>) {
         let (start, file) =
@@ -93,7 +103,9 @@ impl EnvelopeFiles {
                 let (key, record) = match found {
                     Ok(found) => found,
                     Err(_) if Some(&start) == numbers.last() && index.written >= synced => break,
-                    Err(what) => return Err(damaged(&data_dir, start, index.written, &what)),
+                    Err(what) => {
+                        return Err(data_dir.damaged(describe_damage(start, index.written - start, &what)));
+                    }
                 };
                 locations.push((key, Location::new(index.written, record.bytes.len(), record.checksum)));
                 index.written += record.bytes.len() as u64;
@@ -147,14 +159,28 @@ impl EnvelopeFiles {
                 let (start, file) = index.segment_at(position);
                 drop(index);
                 let mut record = vec![0; bytes as usize];
-                self.data_dir
-                    .guard("read an envelope", || file.read_exact_at(&mut record, position - start))?;
-                decode(&record, key)
+                let read = || match file.read_exact_at(&mut record, position - start) {
+                    // The rest of a record that was cut off stays zero, so it is damaged like any other.
+                    Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(()),
+                    result => result,
+                };
+                self.data_dir.guard("read an envelope", read)?;
+                let note = |what: &String| {
+                    self.index.lock().note_damage(start, describe_damage(start, position - start, what));
+                };
+                decode(&record, key).inspect_err(note)
             }
         };
-        decoded
-            .map(Some)
-            .map_err(|what| self.data_dir.damaged(format!("the envelope of object {key}: {what}")))
+        decoded.map(Some).map_err(|what| self.needs_repair("read an envelope", key, &what))
+    }
+
+    /// The error for damage that a running member can repair, unlike that which it finds at its start.
+    fn needs_repair(&self, doing: &'static str, key: ContentKey, what: &str) -> StorageError {
+        let text = format!("that of object {key} is damaged: {what}. Run 'keyraft check --deep'");
+        StorageError::io(self.data_dir.path(), doing)(std::io::Error::new(
+            std::io::ErrorKind::InvalidData,
+            text,
+        ))
     }
 
     pub fn contains(&self, key: ContentKey) -> bool {
@@ -193,16 +219,17 @@ impl EnvelopeFiles {
         }
     }
 
-    /// Frees the space of deleted envelopes.
+    /// Frees the space of deleted envelopes. A file with a damaged envelope stays until that is repaired.
     pub fn compact(&self) -> Result<(), StorageError> {
-        let usage = self.usage()?;
-        segments_to_rewrite(&usage).into_iter().try_for_each(|start| self.rewrite(start, usage[&start].live))
+        segments_to_rewrite(&self.usage()?).into_iter().try_for_each(|start| self.rewrite(start).map(drop))
     }
 
     /// Rewrites every file that contains a deleted envelope.
     pub fn erase_deleted(&self) -> Result<(), StorageError> {
-        for (start, usage) in self.usage()?.into_iter().filter(|(_, usage)| usage.live < usage.total) {
-            self.rewrite(start, usage.live)?;
+        for (start, _) in self.usage()?.into_iter().filter(|(_, usage)| usage.live < usage.total) {
+            if let Some(key) = self.rewrite(start)?.first() {
+                return Err(self.needs_repair("copy an envelope", *key, "it cannot be read"));
+            }
         }
         self.data_dir.guard("delete envelopes", || self.dir.sync())
     }
@@ -226,37 +253,65 @@ impl EnvelopeFiles {
         Ok(usage)
     }
 
-    /// Copies the records that are in use from a file to the end, and deletes the file.
-    fn rewrite(&self, start: u64, live_bytes: u64) -> Result<(), StorageError> {
+    /// Copies the records that are in use from a file to the end, and deletes the file. They are found by the index, so
+    /// damage between them does not matter. If some of them are damaged, nothing is changed, and they are returned.
+    fn rewrite(&self, start: u64) -> Result<Vec<ContentKey>, StorageError> {
         let writing = self.writing.lock();
-        if !self.index.lock().segments.contains_key(&start) {
-            return Ok(());
+        let index = self.index.lock();
+        let Some(file) = index.segments.get(&start).cloned() else { return Ok(Vec::new()) };
+        let end = index.segments.range(start + 1..).next().map_or(index.written, |(next, _)| *next);
+        drop(index);
+        let mut used = Vec::new();
+        self.for_each_location(|key, at| {
+            used.extend((start..end).contains(&at.position).then_some((key, at)))
+        });
+        used.sort_unstable_by_key(|(_, at)| at.position);
+        let (mut records, mut unreadable) = (Vec::new(), Vec::new());
+        for (key, at) in used {
+            match damage::read_record(&file, start, at) {
+                Ok(bytes) => records.push((key, at.position, bytes)),
+                Err(what) => {
+                    self.index.lock().note_damage(start, describe_damage(start, at.position - start, &what));
+                    unreadable.push(key);
+                }
+            }
         }
-        if live_bytes > 0 {
-            self.data_dir.check_free_space(live_bytes as usize)?;
+        if !unreadable.is_empty() {
+            return Ok(unreadable);
+        }
+        if !records.is_empty() {
+            self.data_dir.check_free_space(records.iter().map(|(_, _, bytes)| bytes.len()).sum())?;
         }
         if self.last_segment().0 == start {
             self.begin_segment(&writing)?;
+            // An empty file has just been created again under its name.
+            if start == end {
+                self.index.lock().damaged.remove(&start);
+                return Ok(Vec::new());
+            }
         }
-        let bytes = self.data_dir.guard("read envelopes", || self.dir.read(start))?;
-        let mut position = start;
-        for found in records(&bytes) {
-            let (key, record) = found.map_err(|what| damaged(&self.data_dir, start, position, &what))?;
+        for (key, position, bytes) in records {
             let mut index = self.index.lock();
             let end = index.written + index.buffer.len() as u64;
             if let Some(location) = index.locations.get_mut(&key).filter(|at| at.position == position) {
                 location.position = end;
-                index.buffer.extend(record.bytes);
+                index.buffer.extend(bytes);
             }
-            position += record.bytes.len() as u64;
             if index.buffer.len() >= ENVELOPE_BUFFER_BYTES {
                 drop(index);
                 self.flush(&writing)?;
             }
         }
         self.sync_locked(&writing)?;
-        self.index.lock().segments.remove(&start);
-        self.data_dir.guard("delete envelopes", || self.dir.remove(start))
+        let mut index = self.index.lock();
+        index.segments.remove(&start);
+        index.damaged.remove(&start);
+        drop(index);
+        let remove = || match self.dir.remove(start) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        };
+        self.data_dir.guard("delete envelopes", remove).map(|()| Vec::new())
     }
 
     fn sync_locked(&self, writing: &Writing<'_>) -> Result<u64, StorageError> {
@@ -360,12 +415,8 @@ fn sealed_bytes(contents: &[(ContentKey, Envelope)]) -> usize {
     contents.iter().map(|(_, envelope)| envelope.sealed.len()).sum()
 }
 
-fn damaged(data_dir: &DataDir, start: u64, position: u64, what: &str) -> StorageError {
-    data_dir.damaged(format!(
-        "the record at byte {} of envelopes/{}: {what}",
-        position - start,
-        file_name(start)
-    ))
+fn describe_damage(start: u64, offset: u64, what: &str) -> String {
+    format!("the record at byte {offset} of envelopes/{}: {what}", file_name(start))
 }
 
 #[cfg(test)]

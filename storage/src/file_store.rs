@@ -5,7 +5,7 @@ use crate::envelope_files::EnvelopeFiles;
 use crate::log::SharedStorage;
 use crate::log_writer::Operation;
 use keyraft_state::domain::{ContentKey, Envelope};
-use keyraft_state::store::{Checkpoint, Store, is_disk_full};
+use keyraft_state::store::{Checkpoint, FileRepair, Inspection, Store, is_disk_full};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -53,6 +53,27 @@ impl Store for FileStore {
 
     fn content(&self, key: ContentKey) -> io::Result<Option<Envelope>> {
         Ok(self.envelopes.get(key)?)
+    }
+
+    fn inspect_content(&self, key: ContentKey) -> io::Result<Inspection> {
+        Ok(self.envelopes.inspect(key)?)
+    }
+
+    fn matches_checksum(&self, key: ContentKey, envelope: &Envelope) -> Option<bool> {
+        self.envelopes.matches_checksum(key, envelope)
+    }
+
+    fn repair_content(&self, key: ContentKey, envelope: &Envelope) -> io::Result<()> {
+        Ok(self.envelopes.repair(key, envelope)?)
+    }
+
+    fn scan_file(&self, from: u64) -> io::Result<Option<u64>> {
+        Ok(self.envelopes.scan(from)?)
+    }
+
+    fn rewrite_damaged_files(&self) -> io::Result<FileRepair> {
+        let Some(repair) = self.envelopes.rewrite_damaged()? else { return Ok(FileRepair::default()) };
+        self.sync().map(|()| repair)
     }
 
     /// After a restart, deleted envelopes may exist again until the next call.

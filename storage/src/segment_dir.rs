@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 /// The name of a file until it is complete.
@@ -49,6 +49,15 @@ impl SegmentDir {
 
     pub fn open_file(&self, number: u64) -> io::Result<File> {
         read_write().open(self.path(number))
+    }
+
+    /// False if an open file has been deleted, or another one has its name.
+    pub fn is_named(&self, number: u64, file: &File) -> io::Result<bool> {
+        let open = file.metadata()?;
+        match std::fs::metadata(self.path(number)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            named => named.map(|named| (named.dev(), named.ino()) == (open.dev(), open.ino())),
+        }
     }
 
     pub fn read(&self, number: u64) -> io::Result<Vec<u8>> {

@@ -1,5 +1,7 @@
 //! openraft's test suite for log storage, and further properties of this store.
 
+#[path = "suite/repair.rs"]
+mod repair; // damage to the envelopes of an open store
 mod support;
 
 use futures::executor::block_on;

@@ -24,6 +24,31 @@ pub fn is_disk_full(error: io::ErrorKind) -> bool {
     matches!(error, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// What is stored under the key of an envelope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Inspection {
+    /// An envelope with the right checksum. Only decrypting it shows whether it is authentic.
+    Intact(Envelope),
+    /// A description of the damage.
+    Damaged(String),
+}
+
+impl Inspection {
+    /// Nothing is stored.
+    pub fn missing() -> Self {
+        Self::Damaged("the store lacks it".into())
+    }
+}
+
+/// The result of [`Store::rewrite_damaged_files`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileRepair {
+    /// The damage of each replaced file in which no envelope had to be repaired.
+    pub removed_damage: Vec<String>,
+    /// The damaged envelopes. Their files stay until they are repaired or deleted.
+    pub unreadable: Vec<ContentKey>,
+}
+
 /// Stores envelopes and checkpoints. An envelope never changes under its key, so writing it twice is
 /// harmless. After an error of `sync` or `save_checkpoint`, all further calls fail and the member must stop.
 pub trait Store: Send + Sync + 'static {
@@ -37,6 +62,32 @@ pub trait Store: Send + Sync + 'static {
 
     /// Reads one envelope.
     fn content(&self, key: ContentKey) -> io::Result<Option<Envelope>>;
+
+    /// Like [`Store::content`], but damage is a result, and never stops the store.
+    fn inspect_content(&self, key: ContentKey) -> io::Result<Inspection> {
+        Ok(self.content(key)?.map_or_else(Inspection::missing, Inspection::Intact))
+    }
+
+    /// Whether an envelope has the checksum of the one that was stored under this key. None if that is unknown.
+    fn matches_checksum(&self, _key: ContentKey, _envelope: &Envelope) -> Option<bool> {
+        None
+    }
+
+    /// Replaces a damaged envelope. The next start accepts the store after [`Store::rewrite_damaged_files`].
+    fn repair_content(&self, key: ContentKey, envelope: &Envelope) -> io::Result<()> {
+        self.put_contents(&[(key, envelope.clone())]).and_then(|()| self.sync())
+    }
+
+    /// Reads the next file of envelopes from the disk, past all caches, and notes whether it is damaged. `from` is 0 at
+    /// first, and then the last result. None after the last file.
+    fn scan_file(&self, _from: u64) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
+    /// Durably replaces the files in which any call has found damage. Without such files, it does not use the disk.
+    fn rewrite_damaged_files(&self) -> io::Result<FileRepair> {
+        Ok(FileRepair::default())
+    }
 
     /// Deletes all envelopes for which `keep` returns false. Returns their number.
     fn retain_contents(&self, keep: &dyn Fn(ContentKey) -> bool) -> io::Result<u64>;
