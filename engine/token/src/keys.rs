@@ -219,7 +219,8 @@ impl TokenInner {
         result
     }
 
-    fn import_exclusively(
+    /// The same for a caller that holds the exclusive lock.
+    pub fn import_exclusively(
         &self,
         name: ContentKey,
         record: &AttributeRecord,
@@ -282,7 +283,7 @@ impl TokenInner {
         import_result.and(cleanup_result)
     }
 
-    fn is_on_demand(&self) -> bool {
+    pub fn is_on_demand(&self) -> bool {
         matches!(self.state.profile.residency, Residency::OnDemand { .. })
     }
 

@@ -155,7 +155,7 @@ impl TokenInner {
 
     /// Destroys the least recently used key if the cache is full. A key stays listed until the token has
     /// destroyed it, so that its deletion still finds it.
-    fn evict_if_full(&self) -> Result<()> {
+    pub fn evict_if_full(&self) -> Result<()> {
         let capacity = match self.state.profile.residency {
             Residency::OnDemand { keys } => keys.max(limits::ON_DEMAND_KEYS_MIN).into(),
             Residency::Token | Residency::Session => limits::SESSION_OBJECTS_MAX,

@@ -9,6 +9,7 @@ mod attribute; // reads attributes, and tells errors of the device from missing 
 mod cloning; // wraps and unwraps keys without an SMK
 mod cloning_key; // the key with which the token agrees on keys
 mod concurrent_import; // stores new keys with many sessions at once
+mod copy_check; // compares the copies of a key with its envelope
 mod creation; // creates tokens, and sets their PINs
 mod crypto_ops; // operations with keys
 mod delivery; // transport keys that are used once, or replaced
@@ -81,6 +82,7 @@ use model::backend;
 #[cfg(feature = "test-hooks")]
 pub use model::{ModelToken, TokenFault};
 
+pub use copy_check::CopyVerdict;
 pub use creation::{finish_initialize, initialize, refuse_existing, unlock};
 pub use delivery::Delivery;
 pub use dialect::{Adaptation, DialectOverrides, OaepHash};

@@ -81,6 +81,11 @@ impl SessionObjectCache {
         Some(object.handle)
     }
 
+    /// The same without counting as a use.
+    pub fn peek(&self, name: CachedObjectName) -> Option<Handle> {
+        self.objects.get(&name).map(|object| object.handle)
+    }
+
     /// The object that has to be destroyed before another one fits: the least recently used one.
     pub fn next_eviction(&self, capacity: usize) -> Option<(CachedObjectName, Handle)> {
         if self.objects.len() < capacity {

@@ -5,6 +5,7 @@ mod bench; // tokens for the tests
 mod by_value; // keys that SoftHSM cannot unwrap
 mod calls; // the number of calls, and which of them overlap
 mod cloning; // keys without an SMK
+mod copies; // copies that are compared with their envelope
 mod faults; // crashes and foreign objects
 mod keys; // keys of all types
 mod locked_smk; // the SMK of a locked group
