@@ -37,6 +37,7 @@ pub mod reconciler; // makes the token match the replicated state
 mod requests; // hands each request to its feature
 mod rotation; // replaces the SMK
 mod router; // passes a request on to other members
+mod scrub; // verifies and repairs envelopes and the token's copies
 mod serving; // whether this member may use its keys
 pub mod telemetry; // metrics and latencies
 mod timer; // the timer of periodic tasks

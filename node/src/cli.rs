@@ -40,7 +40,7 @@ pub use client_certificate::{CertificateOptions, ClientAdd};
 pub use csr::KeyCsr;
 pub use dashboard::Dashboard;
 pub use demo::Demo;
-pub use diagnostics::{Drill, Explain, Status};
+pub use diagnostics::{Check, Drill, Explain, Status};
 pub use domains::DomainCommand;
 pub use force_quorum::ForceQuorum;
 pub use host_config::{HostConfigCommand, HostServer, HostSettingsArgs};
@@ -266,7 +266,7 @@ pub enum Command {
     /// Show the status of the group. Exits with 0 if it is OK, 11 if it is degraded, and 12 if it is down
     Status(Status),
     /// Test the capabilities of the token with temporary keys, and look for problems
-    Check,
+    Check(Check),
     /// Create, use and delete keys
     Key(KeyCommand),
     /// Rotate the storage master key (SMK), which protects all keys of the group

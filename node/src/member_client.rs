@@ -129,6 +129,11 @@ impl<'a> Requests<'a> {
         if typed.request.check_level(group.feature_level).is_err() {
             return Ok(None);
         }
+        self.request_if_supported(typed).await
+    }
+
+    /// The same for a request that only the release of the answering member has to know.
+    pub async fn request_if_supported<T>(self, typed: TypedRequest<T>) -> Result<Option<T>, CommandError> {
         match self.request(typed).await {
             Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
                 Ok(None)

@@ -14,6 +14,7 @@ mod member_state; // roles and recovery of members
 mod operations; // `explain`
 mod partitions; // partitions, clients and their grants
 mod quotas; // quotas of clients
+mod scrub; // `check --deep`
 mod smk; // `smk show`
 mod status; // `status`
 mod table; // the layout of tables
@@ -39,6 +40,7 @@ pub use member_state::{leave_reason, recovery_json, recovery_text, synchronized,
 pub use operations::operations;
 pub use partitions::{changed_grants, client, clients, created_partition, partition, partitions, token_uri};
 pub use quotas::quotas;
+pub use scrub::scrub_report;
 pub use smk::smk;
 pub use status::{Risks, SingleMember, can_stop, status, status_exit, status_with_risks};
 

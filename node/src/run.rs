@@ -127,7 +127,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
             process::harden_process()?;
             print(cli, &command::backup_objects::inspect(file, matches!(action, BackupCommand::List(_)))?)
         }
-        Command::Check if !is_member_running(cli)? => check(cli),
+        Command::Check(options) if !is_member_running(cli)? => check(cli, options.deep),
         Command::Recover(options) | Command::ForceRestore(options) if !is_member_running(cli)? => {
             recover(cli, options)
         }
@@ -217,7 +217,9 @@ fn check_operator_options(cli: &Cli) -> Result<(), CommandError> {
         (
             Some(_),
             None,
-            Command::Check | Command::Recover(_) | Command::Key(KeyCommand { action: Key::Adopt { .. }, .. }),
+            Command::Check(_)
+            | Command::Recover(_)
+            | Command::Key(KeyCommand { action: Key::Adopt { .. }, .. }),
         ) => Err(CommandError::usage("this command concerns one member", "name its address with --via")),
         _ => Ok(()),
     }
@@ -545,9 +547,11 @@ fn answer(cli: &Cli, options: &AnswerOptions) -> Result<(), CommandError> {
     print(cli, &runtime(false)?.block_on(command::ceremony_answer::answer(options, cli.global.json))?)
 }
 
-fn check(cli: &Cli) -> Result<(), CommandError> {
+fn check(cli: &Cli, is_deep: bool) -> Result<(), CommandError> {
     let config = prepare_offline_command(cli)?;
-    let findings = runtime(true)?.block_on(engine::check_stopped(&config))?;
+    let mut findings = runtime(true)?.block_on(engine::check_stopped(&config))?;
+    let not_deep = "no key was compared, because --deep needs a running member: start it, and check again";
+    findings.errors.extend(is_deep.then(|| not_deep.into()));
     let notes = findings.notes.iter().map(|n| format!("note: {n}"));
     let lines: Vec<String> = findings.errors.iter().map(|e| format!("error: {e}")).chain(notes).collect();
     let mut output = output::findings(&lines);

@@ -77,6 +77,32 @@ groups:
           summary: "The member at {{ $labels.instance }} cannot write its audit log"
           description: "Free some space on its disk, or see the error in its log (KR2601)."
 
+      - alert: KeyraftDamageNotRepaired
+        expr: keyraft_scrub_unrepaired > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The member at {{ $labels.instance }} has damage that it cannot repair"
+          description: "Do not restart it. 'keyraft check' there names the objects, and what helps (KR1563)."
+
+      - alert: KeyraftDamageRepaired
+        expr: increase(keyraft_scrub_repairs_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The member at {{ $labels.instance }} has repaired damage"
+          description: "Its log names the objects. Check its disk and its token (KR1562)."
+
+      - alert: KeyraftScrubOverdue
+        expr: time() - keyraft_scrub_timestamp_seconds > 7 * 86400
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The member at {{ $labels.instance }} has not finished a scrub for a week"
+          description: "Run 'keyraft check --deep' there (KR1561)."
+
       - alert: KeyraftChangesPending
         expr: max by (job) (keyraft_objects_unsettled and keyraft_is_primary == 1) > 0
         for: 5m

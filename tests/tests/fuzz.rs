@@ -33,6 +33,8 @@ mod released; // the messages of earlier releases
 mod run; // runs a target
 #[path = "fuzz/samples.rs"]
 mod samples; // valid values
+#[path = "fuzz/scrubs.rs"]
+mod scrubs; // samples of messages about scrubs
 #[path = "fuzz/socket.rs"]
 mod socket; // the socket of a running member
 #[path = "fuzz/standing.rs"]

@@ -173,6 +173,14 @@ events! {
     LogTailTruncated = "1505";
     /// The data directory is full, read-only or hangs: another member should be the primary.
     DiskUnhealthy = "1506";
+    /// This member has verified all its envelopes, and the copies in its token.
+    ScrubFinished = "1560";
+    /// It cannot continue with that now.
+    ScrubInterrupted = "1561";
+    /// A damaged envelope, file or copy in the token was repaired.
+    DamageRepaired = "1562";
+    /// One could not be repaired.
+    DamageNotRepaired = "1563";
 
     // 16: connections
     /// Members cannot connect to this member.

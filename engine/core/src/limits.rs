@@ -9,6 +9,7 @@ mod history;
 mod kmip;
 mod partitions;
 mod rotation;
+mod scrub;
 mod streams;
 
 pub use audit::*;
@@ -20,6 +21,7 @@ pub use history::*;
 pub use kmip::*;
 pub use partitions::*;
 pub use rotation::*;
+pub use scrub::*;
 pub use streams::*;
 
 use std::time::Duration;

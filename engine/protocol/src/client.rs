@@ -200,6 +200,8 @@ pub enum ClientRequest {
     Standing,
     /// Asks a member whose history conflicts with the group's what only it knows. Needs feature level 8.
     ConflictReport,
+    /// Begins or observes the verification of envelopes and tokens. Needs feature level 8.
+    Scrub(super::ScrubRequest),
 }
 
 impl ClientRequest {
@@ -378,6 +380,8 @@ pub enum Answer {
     Standing(super::Standing),
     /// The answer to ConflictReport. None if the member is not in conflict.
     ConflictReport(Option<Box<keyraft_core::domain::ConflictReport>>),
+    /// The answer to Scrub.
+    Scrub(super::ScrubAnswer),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -30,6 +30,7 @@ mod partition; // how calls name their partition
 mod process; // which process runs a member, and where
 mod request_table; // who may send each request, and how it is routed, retried and recorded
 mod rotation; // the rotation of the SMK
+mod scrub; // the verification of envelopes and tokens
 mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
 mod slot; // requests to the virtual slot
@@ -78,6 +79,7 @@ pub use partition::{CallTarget, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use request_table::{RequestInfo, Route, Sender};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
+pub use scrub::{Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
 pub use secret_bytes::{SecretBytes, wipe};
 pub use service::{
     Callers, ClientProcesses, Dependence, DependentApplication, ElectionRank, SeenProcesses, ServiceState,

@@ -92,6 +92,10 @@ pub enum MemberRequest {
     FailedLookups,
     /// A member with another history reads the group's state. Needs feature level 8.
     Conflict(super::ConflictRequest),
+    /// Asks what this member knows about its scrubs. Needs feature level 8.
+    ScrubStatus,
+    /// Asks for an envelope that is damaged at the sender. Needs feature level 8.
+    Envelope(keyraft_core::domain::ContentKey),
 }
 
 /// The kinds of Raft requests.
@@ -236,4 +240,8 @@ pub enum MemberAnswer {
     FailedLookups(Vec<super::FailedLookup>),
     /// The answer to Conflict.
     Conflict(super::ConflictAnswer),
+    /// The answer to ScrubStatus.
+    ScrubStatus(Box<super::ScrubStatus>),
+    /// The answer to Envelope. None if this member has no intact one.
+    Envelope(Option<keyraft_core::domain::Envelope>),
 }

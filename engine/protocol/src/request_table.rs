@@ -223,6 +223,12 @@ impl ClientRequest {
             Self::OwnList(_) => listing().since(FeatureLevel::EIGHTH),
             Self::FailedLookups => diagnostic().since(FeatureLevel::EIGHTH),
             Self::Certificates => diagnostic().since(FeatureLevel::SIXTH),
+            Self::Scrub(request) => match request {
+                super::ScrubRequest::Status => diagnostic(),
+                super::ScrubRequest::Begin { .. } => read().without_quorum().audited("check --deep", ""),
+                super::ScrubRequest::Wait(_) => read().without_quorum(),
+            }
+            .since(FeatureLevel::EIGHTH),
             Self::KmipAuthority(request) => match request {
                 KmipAuthorityRequest::Show => diagnostic(),
                 KmipAuthorityRequest::Create => change().audited("kmip-ca create", ""),

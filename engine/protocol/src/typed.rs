@@ -10,6 +10,7 @@ use super::failure::ApiError;
 use super::join::DomainChange;
 use super::key_adoption::{AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest, QuotaRow};
+use super::scrub::{ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
 use super::service::{Callers, DependentApplication};
 use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
@@ -99,6 +100,12 @@ requests! {
     accept_token(name: String) -> () = R::Lock(LockRequest::AcceptToken(name)), A::Done => ();
 
     check() -> Vec<String> = R::Check, A::Findings(lines) => lines;
+    scrub_status() -> Vec<(MemberId, Option<ScrubStatus>)> =
+        R::Scrub(ScrubRequest::Status), A::Scrub(ScrubAnswer::Status(rows)) => rows;
+    begin_scrub(is_background: bool) -> u64 =
+        R::Scrub(ScrubRequest::Begin { is_background }), A::Scrub(ScrubAnswer::Begun(number)) => number;
+    wait_for_scrub(number: u64) -> Result<ScrubReport, ScrubProgress> = R::Scrub(ScrubRequest::Wait(number)),
+        A::Scrub(ScrubAnswer::Ended(report)) => Ok(*report), A::Scrub(ScrubAnswer::Running(at)) => Err(at);
     recover() -> Option<Vec<String>> = R::Recover, A::Findings(lines) => Some(lines), A::Done => None;
     synchronize() -> Synchronized = R::Synchronize, A::Synchronized { rows, totals, more } => (rows, totals, more);
     invite(life_seconds: u64) -> String = R::Invite { life_seconds }, A::Invitation(text) => text;

@@ -45,6 +45,8 @@ calls! {
     delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;
     dependents() -> Vec<DependentApplication>: Ask::DependentApplications, Got::DependentApplications(all) => all;
     failed_lookups() -> Vec<keyraft_protocol::FailedLookup>: Ask::FailedLookups, Got::FailedLookups(rows) => rows;
+    envelope(name: keyraft_core::domain::ContentKey) -> Option<keyraft_core::domain::Envelope>:
+        Ask::Envelope(name), Got::Envelope(envelope) => envelope;
     failures() -> Vec<(ObjectId, String, u32)>: Ask::Failures, Got::Failures(rows) => rows;
     forward(what: ClientRequest) -> Answer: Ask::Forward(Box::new(what)), Got::Forwarded(answer) => *answer;
     health_report() -> MemberHealthReport: Ask::HealthReport, Got::HealthReport(report) => *report;
@@ -54,6 +56,7 @@ calls! {
     resolve_local_changes() -> Vec<String>: Ask::ResolveLocalChanges, Got::LocalChangesResolved(left) => left;
     roster() -> Roster: Ask::Roster, Got::Roster(roster) => roster;
     rotation(what: RotationRequest) -> RotationAnswer: Ask::Rotation(Box::new(what)), Got::Rotation(done) => done;
+    scrub_status() -> keyraft_protocol::ScrubStatus: Ask::ScrubStatus, Got::ScrubStatus(status) => *status;
     selected_as_primary(term: u64) -> (): Ask::SelectedAsPrimary(term), Got::Acknowledged => ();
     sources(batch: SourceBatch) -> UnixMillis: Ask::Sources(batch), Got::SourcesStored { started } => started;
 }

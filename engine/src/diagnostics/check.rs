@@ -65,6 +65,7 @@ impl Diagnostics {
                 self.cx.named(*member)
             ));
         }
+        findings.extend(self.scrubber.findings());
         findings.extend(self.refused_keys_finding());
         for (id, failure) in self.unexpected_failures() {
             findings.push(format!("object {id}: {} (tried {} times)", failure.reason, failure.tries));

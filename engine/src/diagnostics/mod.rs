@@ -20,6 +20,7 @@ use crate::local_changes::LocalChanges;
 use crate::primary::Primary;
 use crate::quorum::Quorum;
 use crate::reconciler::{ObjectIndex, Progress};
+use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::telemetry::Ring;
 use crate::transport::KmipCertificate;
@@ -61,6 +62,7 @@ pub(crate) struct Diagnostics {
     serving: Arc<Serving>,
     addresses: Arc<Addresses>,
     operation_log: Arc<OperationLog>,
+    scrubber: Arc<Scrubber>,
     /// Operations per second over the last few seconds.
     #[new(default)]
     rate: Mutex<f64>,

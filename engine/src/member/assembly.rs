@@ -30,6 +30,7 @@ use crate::reconciler::{ObjectIndex, Progress, Reconciler, Replica, watch_token}
 use crate::requests::{Dispatcher, Service};
 use crate::rotation::Rotation;
 use crate::router::Router;
+use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::transport::KmipCertificate;
 use keyraft_client::tls::OwnCertificate;
@@ -84,6 +85,16 @@ pub(super) fn assemble(
 
     let quorum = feature!(Quorum, cx, progress);
     let keyring = feature!(Keyring, cx, keys);
+    let replica = Arc::new(Replica {
+        me: cx.me,
+        group: cx.group,
+        state: cx.state.clone(),
+        token: token.clone(),
+        keys: keys.clone(),
+        local_changes: local_changes.clone(),
+        index: index.clone(),
+    });
+    let scrubber = feature!(Scrubber, cx, replica, progress, quorum, comparisons, config.dir);
     let processes = feature!(Processes, cx, discovery, identity.roster);
     let audit = AuditLog::new(&cx, &index, &quorum, &config.dir);
     let quotas = feature!(Quotas, cx, quorum);
@@ -134,6 +145,7 @@ pub(super) fn assemble(
         serving,
         addresses,
         operation_log,
+        scrubber,
         shared_socket,
         parts.kmip_port
     );
@@ -183,9 +195,9 @@ pub(super) fn assemble(
         feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects, ceremonies);
 
     audit.audit_event("member start", format!("group {}, epoch {}", cx.group, cx.epoch));
-    let (me, group, state) = (cx.me, cx.group, cx.state.clone());
+    let me = cx.me;
     let reconciler = Reconciler {
-        replica: Arc::new(Replica { me, group, state, token: token.clone(), keys, local_changes, index }),
+        replica,
         state_at_start: Some(state_at_start),
         progress: progress.clone(),
         confirmed: quorum.confirmation(),
@@ -215,6 +227,7 @@ pub(super) fn assemble(
     tasks.spawn(own_slot.clone().undo_overruled_deletions_loop());
     tasks.spawn(distributor.clone().maintain_process_tables());
     tasks.spawn(diagnostics.clone().monitor_leader());
+    tasks.spawn(scrubber.clone().run());
     primary.spawn_tasks(tasks);
     serving.spawn_tasks(tasks);
     rotation.spawn_tasks(tasks);
@@ -245,6 +258,7 @@ pub(super) fn assemble(
         own_slot,
         key_copies,
         key_restores,
+        scrubber,
     };
     Service(Arc::new(dispatcher))
 }

@@ -5,7 +5,7 @@ use crate::access::partition_rows;
 use crate::backup::backup_status;
 use crate::keyring::lock_status;
 use crate::requests::Dispatcher;
-use crate::telemetry::group_metrics;
+use crate::telemetry::{group_metrics, scrub_metrics};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{FeatureLevel, MemberId};
 use keyraft_protocol::FailureKind;
@@ -68,6 +68,7 @@ impl Monitor {
     pub fn metrics(&self) -> Option<Result<String, std::fmt::Error>> {
         let member = self.0.upgrade()?;
         let own = member.operation_log.metrics().text(&member.diagnostics.gauge_values());
+        let own = own.and_then(|own| Ok(own + &scrub_metrics(&member.scrubber.status())?));
         let state = member.cx.state.read(Clone::clone);
         // Lower levels record no backups, which must not look as if there were none.
         if state.feature_level() < FeatureLevel::PARTITIONS {

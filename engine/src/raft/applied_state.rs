@@ -208,6 +208,11 @@ impl AppliedState {
         self.store.content(key)
     }
 
+    /// The store, for verifying and repairing it.
+    pub fn store(&self) -> Arc<dyn Store> {
+        self.store.clone()
+    }
+
     pub(super) fn live(&self) -> Arc<Checkpoint> {
         self.live.read().clone()
     }

@@ -129,7 +129,8 @@ impl SnapshotStore {
     /// Protects the envelopes of this checkpoint until its last handle is dropped.
     pub(super) fn use_snapshot(&self, checkpoint: &Arc<Checkpoint>) {
         let mut used = self.used.lock();
-        used.retain(|snapshot| snapshot.strong_count() > 0);
+        // The live state of an idle group may be pinned any number of times.
+        used.retain(|snapshot| snapshot.strong_count() > 0 && snapshot.as_ptr() != Arc::as_ptr(checkpoint));
         used.push(Arc::downgrade(checkpoint));
     }
 

@@ -82,6 +82,11 @@ impl Progress {
         self.inner.lock().reconcile_failures.clone()
     }
 
+    /// True if an object is among them.
+    pub fn has_failed(&self, object: ObjectId) -> bool {
+        self.inner.lock().reconcile_failures.contains_key(&object)
+    }
+
     /// The same with the refusals that the group allows, which may be many.
     pub fn all_failures(&self) -> BTreeMap<ObjectId, ReconcileFailure> {
         let inner = self.inner.lock();

@@ -140,6 +140,7 @@ impl Dispatcher {
                 Ok(Answer::Addresses(self.cx.state.read(|state| state.access().addresses().to_vec())))
             }
             ClientRequest::Check => self.diagnostics.check().await,
+            ClientRequest::Scrub(request) => self.scrubber.execute(request).boxed().await,
             ClientRequest::Slot(call) => self.objects.slot_here(&call).await,
             ClientRequest::Operator(call) => Box::pin(self.operator_call_here(*call)).await,
             ClientRequest::SetPin { role, pin } => {

@@ -125,6 +125,10 @@ impl Dispatcher {
             MemberRequest::Conflict(request) => {
                 MemberAnswer::Conflict(self.diagnostics.answer_conflict_request(request).await?)
             }
+            MemberRequest::ScrubStatus => MemberAnswer::ScrubStatus(Box::new(self.scrubber.status())),
+            MemberRequest::Envelope(name) => {
+                MemberAnswer::Envelope(self.scrubber.envelope_for_repair(name).await?)
+            }
             MemberRequest::Roster => MemberAnswer::Roster(self.cx.roster()),
             MemberRequest::HealthReport => {
                 MemberAnswer::HealthReport(Box::new(self.diagnostics.health_report()))

@@ -32,6 +32,7 @@ use crate::quorum::Quorum;
 use crate::quotas::Quotas;
 use crate::rotation::Rotation;
 use crate::router::Router;
+use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
@@ -276,4 +277,5 @@ pub(crate) struct Dispatcher {
     pub(crate) own_slot: Arc<OwnSlot>,
     pub(crate) key_copies: Arc<KeyCopies>,
     pub(crate) key_restores: Arc<KeyRestores>,
+    pub(crate) scrubber: Arc<Scrubber>,
 }

@@ -11,6 +11,7 @@ mod rate; // operations per second
 mod recent_events; // the latest log events
 mod repeats; // limits repeated log messages
 mod ring; // a ring buffer
+mod scrub_metrics; // metrics of scrubs
 mod steps; // the steps of a change
 
 pub use callers::{CallerTable, count_processes};
@@ -22,4 +23,5 @@ pub use rate::Rate;
 pub use recent_events::{recent_events, record_event};
 pub use repeats::LogThrottle;
 pub use ring::Ring;
+pub use scrub_metrics::scrub_metrics;
 pub use steps::step_ended;

@@ -18,6 +18,18 @@ pub struct Status {
     pub keys: bool,
 }
 
+/// Options of `check`.
+#[derive(Debug, Args)]
+pub struct Check {
+    /// Also let the running member read every envelope from its disk, compare every key in its token with it, and
+    /// repair what is damaged
+    #[arg(long)]
+    pub deep: bool,
+    /// Only begin that, at the slow pace of the daily scrub
+    #[arg(long, requires = "deep")]
+    pub background: bool,
+}
+
 /// Options of `explain`.
 #[derive(Debug, Args)]
 pub struct Explain {

@@ -9,7 +9,7 @@ use crate::confirmation::{confirm, should_ask};
 use crate::exit::CommandError;
 use crate::member_client::Requests;
 use crate::option_warning::option_warning;
-use crate::output::{self, CommandOutput, DependencyView, Risks};
+use crate::output::{self, CommandOutput, Risks};
 use crate::secret;
 use crate::time_format::format_utc;
 use keyraft_core::clock::{Clock, UnixMillis};
@@ -35,7 +35,7 @@ pub(super) async fn run(
             }
             Ok(member_roles::invitation(&client.request(member_roles::invite(options.life, *standby)).await?))
         }
-        Command::Check => check(client, json).await,
+        Command::Check(options) => super::check::run(client, options, json).await,
         Command::Synchronize => {
             let spinner = spinner("comparing the group's state with every member's token", json);
             let answer = client.request(typed::synchronize()).await;
@@ -112,12 +112,15 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
     // Every application depends on the only member.
     let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
     let backup = client.request_if_allowed(group, typed::backup_status()).await?;
-    let (certificates, lock, failed_lookups) = tokio::try_join!(
+    let (certificates, lock, failed_lookups, scrubs) = tokio::try_join!(
         client.request_if_allowed(group, typed::certificates()),
         client.lock_status(group),
-        async { Ok(failed_lookups(client).await) }
+        async { Ok(failed_lookups(client).await) },
+        // During an upgrade, the member answers for itself if its own release can.
+        client.request_if_supported(typed::scrub_status())
     )?;
     Ok(Risks {
+        scrubs: scrubs.unwrap_or_default(),
         places: places?,
         backup,
         lock,
@@ -139,25 +142,12 @@ async fn failed_lookups(client: Requests<'_>) -> Vec<keyraft_protocol::FailedLoo
     answer.and_then(typed.read).unwrap_or_default()
 }
 
-/// `check` of a running member. Dependencies are notes, and do not change its exit code.
-async fn check(client: Requests<'_>, json: bool) -> Result<CommandOutput, CommandError> {
-    let ask = async {
-        let group = client.status().await.ok()?;
-        Some((dependencies(client, &group).await.ok()?, group.members))
-    };
-    // A copy of a member refuses this until the deadline, and its finding must still be shown.
-    let notes = async { Ok(tokio::time::timeout(limits::ATTEMPT, ask).await.ok().flatten()) };
-    let (lines, notes) = tokio::try_join!(client.request(typed::check()), notes)?;
-    let mut view = output::findings(&lines);
-    if let Some((dependencies, members)) = notes {
-        let is_in_sync = |id| members.iter().any(|row| row.member == id && row.in_sync);
-        view = DependencyView::new(&dependencies, is_in_sync).append_to(view);
-    }
-    findings(&lines, view, json)
-}
-
 /// The problems that a member found: an error if there are any.
-fn findings(lines: &[String], view: CommandOutput, json: bool) -> Result<CommandOutput, CommandError> {
+pub(super) fn findings(
+    lines: &[String],
+    view: CommandOutput,
+    json: bool,
+) -> Result<CommandOutput, CommandError> {
     if lines.is_empty() {
         return Ok(view);
     }
@@ -166,7 +156,7 @@ fn findings(lines: &[String], view: CommandOutput, json: bool) -> Result<Command
 }
 
 /// Shows progress on a terminal.
-fn spinner(text: &str, json: bool) -> indicatif::ProgressBar {
+pub(super) fn spinner(text: &str, json: bool) -> indicatif::ProgressBar {
     if json || !std::io::stderr().is_terminal() {
         return indicatif::ProgressBar::hidden();
     }

@@ -7,6 +7,7 @@ pub(crate) mod backup_objects; // `backup verify`, `backup list` and `backup res
 mod backup_stream; // backups on standard input and output
 pub(crate) mod ceremony; // `ceremony`, `lock` and `token accept`
 pub(crate) mod ceremony_answer; // the steps of a ceremony that need no member
+mod check; // `check` of a running member
 mod client; // applications with a certificate
 mod client_enrollment; // `client renew`, and `client add` for KMIP
 mod client_files; // the requests, certificates and keys of clients

@@ -6,6 +6,7 @@ mod certificates; // when certificates expire
 mod dependent_applications; // applications that could use no other member
 mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
+mod scrubs; // when members last verified their keys
 mod service; // which mode, members, addresses and sites serve
 mod standing; // what the primary has just confirmed
 
@@ -234,6 +235,8 @@ pub struct Risks {
     pub failed_lookups: Vec<keyraft_protocol::FailedLookup>,
     /// What a primary has just confirmed. None if the member's release cannot tell.
     pub standing: Option<keyraft_protocol::Standing>,
+    /// The scrubs of the members that could be asked.
+    pub scrubs: Vec<(MemberId, Option<keyraft_protocol::ScrubStatus>)>,
 }
 
 /// `status` of a group without [`Risks`].
@@ -272,6 +275,8 @@ pub fn status_with_risks(
     notes.extend(dependencies.notes());
     let certificates = risks.certificates.as_ref().map(CertificateView::new).unwrap_or_default();
     notes.extend(certificates.notes);
+    let scrubs = scrubs::ScrubView::new(status, &risks.scrubs, now);
+    notes.extend(scrubs.notes);
     let service = service::describe(status, reports, &addresses, callers);
     let list = |lines: &[String]| lines.iter().map(|line| format!("\n  - {line}")).collect::<String>();
     let conflicts = risks.standing.as_ref().map(|standing| standing.conflicts.as_slice()).unwrap_or_default();
@@ -287,7 +292,7 @@ pub fn status_with_risks(
     } else {
         problems.extend(findings(status, &rows, risks));
         problems.extend(risks.standing.iter().flat_map(|standing| standing::problems(status, standing)));
-        problems.extend([lock.problems, certificates.problems].concat());
+        problems.extend([scrubs.problems, lock.problems, certificates.problems].concat());
         problems.extend(dependencies.problems(status.smk.is_rotating()));
         problems.extend(addresses.iter().filter(|row| row.holders.is_empty()).map(AddressRow::sentence));
         let outage =
@@ -296,7 +301,7 @@ pub fn status_with_risks(
             "{}\n\n{}\n\n{}{}\n\n{}\n\n{}",
             list(&notes),
             service.text,
-            group_summary(status) + &lock.text,
+            group_summary(status) + &scrubs.text + &lock.text,
             certificates.text,
             member_table(COLUMNS, &rows),
             member_table(DETAIL_COLUMNS, &rows)
@@ -308,6 +313,7 @@ pub fn status_with_risks(
     for (fields, row) in members.as_array_mut().into_iter().flatten().zip(&rows) {
         if let (Value::Object(fields), Value::Object(additional_fields)) = (fields, row.json()) {
             fields.extend(additional_fields);
+            fields.insert("scrub".into(), scrubs::json(&risks.scrubs, row.member.member));
         }
     }
     let mut json = json(status, &rows, &summary, &problems, &notes, members);

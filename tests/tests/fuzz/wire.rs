@@ -382,6 +382,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(crate::partitions::requests().into_iter().map(Request::Client));
     requests.extend(crate::certificates::requests().map(Request::Client));
     requests.extend(crate::ceremonies::requests(info()));
+    requests.extend(crate::scrubs::requests());
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
     requests
 }
@@ -519,6 +520,7 @@ pub fn responses() -> Vec<Response> {
     responses.extend(crate::processes::responses());
     responses.extend(crate::standing::responses());
     responses.extend(crate::ceremonies::responses());
+    responses.extend(crate::scrubs::responses());
     responses
 }
 

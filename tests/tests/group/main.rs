@@ -55,6 +55,7 @@ mod replacement; // members that take the places of others
 mod restricted_tokens;
 mod rollback; // a majority that comes back from snapshots
 mod rotation; // the rotation of the SMK
+mod scrub; // damaged envelopes and tokens
 mod secrets; // no plaintext keys
 mod service_modes; // active-passive and distributed
 mod standby; // standby members and recovery

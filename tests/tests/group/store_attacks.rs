@@ -57,6 +57,14 @@ async fn altered_and_swapped_records_are_never_used() {
     wait_logged(&group.members, &[Event::BackupFailed.code(), "altered"]).await;
     assert!(!group.path("keys.backup").exists());
     group.json(0, &["backup", "create", "keys.backup"]).await;
+
+    // The member may still be out of sync, so the exit code can be either.
+    let checked = group.run(2, &["check", "--deep"]).await;
+    assert_eq!(checked.stdout.matches("It was repaired from").count(), keys.len(), "{}", checked.text());
+    group.wait_in_sync().await;
+    for key in &keys {
+        check_usable(&attacked.socket, key, attacked.id, &[intact.id]).await;
+    }
 }
 
 #[tokio::test]

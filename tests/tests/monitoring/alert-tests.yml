@@ -178,6 +178,57 @@ tests:
               summary: "The member at a cannot write its audit log"
               description: "Free some space on its disk, or see the error in its log (KR2601)."
 
+  - name: a member has damage that it cannot repair
+    interval: 1m
+    input_series:
+      - series: 'keyraft_scrub_unrepaired{job="keyraft",instance="a"}'
+        values: 0 0 1x9
+      - series: 'keyraft_scrub_unrepaired{job="keyraft",instance="b"}'
+        values: 0x11
+    alert_rule_test:
+      - { eval_time: 5m, alertname: KeyraftDamageNotRepaired, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: KeyraftDamageNotRepaired
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a }
+            exp_annotations:
+              summary: "The member at a has damage that it cannot repair"
+              description: "Do not restart it. 'keyraft check' there names the objects, and what helps (KR1563)."
+
+  - name: a member has repaired damage
+    interval: 1m
+    input_series:
+      - series: 'keyraft_scrub_repairs_total{job="keyraft",instance="a"}'
+        values: 0x4 1x4
+      - series: 'keyraft_scrub_repairs_total{job="keyraft",instance="b"}'
+        values: 3x9
+    alert_rule_test:
+      - { eval_time: 3m, alertname: KeyraftDamageRepaired, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: KeyraftDamageRepaired
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a }
+            exp_annotations:
+              summary: "The member at a has repaired damage"
+              description: "Its log names the objects. Check its disk and its token (KR1562)."
+
+  - name: a member has not finished a scrub for a week
+    interval: 5m
+    input_series:
+      - series: 'keyraft_scrub_timestamp_seconds{job="keyraft",instance="a"}'
+        values: -700000x80
+      - series: 'keyraft_scrub_timestamp_seconds{job="keyraft",instance="b"}'
+        values: -500000x80
+    alert_rule_test:
+      - { eval_time: 5h, alertname: KeyraftScrubOverdue, exp_alerts: [] }
+      - eval_time: 6h10m
+        alertname: KeyraftScrubOverdue
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, instance: a }
+            exp_annotations:
+              summary: "The member at a has not finished a scrub for a week"
+              description: "Run 'keyraft check --deep' there (KR1561)."
+
   - name: changes that finish are normal
     interval: 1m
     input_series:

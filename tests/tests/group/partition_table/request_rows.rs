@@ -87,6 +87,11 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::Coverage { .. } => [(R::Coverage { after: None }, LISTS)];
         R::CoverageGaps => [(R::CoverageGaps, LISTS)];
         R::Check => [(R::Check, LISTS)];
+        R::Scrub(_) => [
+            (R::Scrub(keyraft_protocol::ScrubRequest::Status), LISTS),
+            (R::Scrub(keyraft_protocol::ScrubRequest::Begin { is_background: true }), MANAGES),
+            (R::Scrub(keyraft_protocol::ScrubRequest::Wait(0)), TRIES)
+        ];
         R::Clients => [(R::Clients, LISTS)];
         R::HealthReports => [(R::HealthReports, LISTS)];
         R::Explain { .. } => [(R::Explain { client: None, last: 1 }, LISTS)];

@@ -1,0 +1,227 @@
+//! Verifies envelopes and their files, and repairs them with the copies of other members.
+
+use super::Scrubber;
+use super::advice::{self, Obstacle};
+use super::task::{Interruption, Round};
+use crate::blocking::spawn_blocking;
+use crate::context::{calls, truncated};
+use crate::envelope;
+use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, FeatureLevel, MemberId};
+use keyraft_core::limits;
+use keyraft_protocol::DamagedPart;
+use keyraft_state::State;
+use keyraft_state::store::{Inspection, Store};
+use keyraft_token::CopyVerdict;
+use std::io;
+
+/// What is left of a damaged envelope.
+enum Remains {
+    /// The store still knows its checksum.
+    Checksum,
+    /// It was altered together with its checksum, or is missing.
+    Bytes(Option<Envelope>),
+}
+
+impl Scrubber {
+    pub(super) async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Store) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let store = self.cx.state.store();
+        spawn_blocking(move || work(&*store)).await?
+    }
+
+    fn open(&self, name: ContentKey, envelope: &Envelope) -> Option<EnvelopeContent> {
+        let key = self.replica.keys.get_even_if_retired(name.generation)?;
+        envelope::open(&key, self.cx.group, name, envelope).ok()
+    }
+
+    /// The content of an envelope, after a repair if it needs one. None if it stays damaged. The caller has pinned a
+    /// state that names it.
+    pub(super) async fn verify_envelope(
+        &self,
+        name: ContentKey,
+        round: &mut Round,
+    ) -> Result<Option<EnvelopeContent>, Interruption> {
+        let part = DamagedPart::Envelope(name.object);
+        let mut new_keys = self.replica.keys.changes();
+        let has_key = |(): &()| self.replica.keys.get_even_if_retired(name.generation).is_some();
+        if tokio::time::timeout(limits::ATTEMPT, new_keys.wait_for(has_key)).await.is_err() {
+            return Err(Interruption(format!(
+                "this member has not received the SMK {} yet",
+                name.generation
+            )));
+        }
+        let (problem, remains) = match self.with_store(move |store| store.inspect_content(name)).await? {
+            Inspection::Intact(envelope) => match self.open(name, &envelope) {
+                Some(content) => {
+                    self.ledger.lock().clear(part);
+                    return Ok(Some(content));
+                }
+                None => ("it was altered, and cannot be decrypted".into(), Remains::Bytes(Some(envelope))),
+            },
+            Inspection::Damaged(what) => (format!("it is damaged ({what})"), Remains::Checksum),
+        };
+        let repair = async {
+            let (from, envelope, content) = self.fetch(name, &remains, round).await?;
+            let stored = self.with_store(move |store| store.repair_content(name, &envelope)).await;
+            stored.map(|()| (from, content)).map_err(|error| Obstacle::Disk(truncated(&error.to_string())))
+        };
+        match repair.await {
+            Ok((from, content)) => {
+                self.note_repaired(part, problem, format!("It was repaired from {}", self.cx.named(from)));
+                round.has_repaired_envelopes = true;
+                Ok(Some(content))
+            }
+            Err(obstacle) => {
+                self.note_unrepaired(part, problem, advice::for_envelope(&obstacle), round);
+                Ok(None)
+            }
+        }
+    }
+
+    async fn fetch(
+        &self,
+        name: ContentKey,
+        remains: &Remains,
+        round: &mut Round,
+    ) -> Result<(MemberId, Envelope, EnvelopeContent), Obstacle> {
+        let members = self.cx.other_members();
+        if members.is_empty() {
+            return Err(Obstacle::OnlyMember);
+        }
+        if self.cx.feature_level() < FeatureLevel::EIGHTH {
+            return Err(Obstacle::UnfinishedUpgrade);
+        }
+        let (mut answers, mut may_change) = (Vec::new(), false);
+        for member in members {
+            let start = self.cx.clock.now();
+            let answer = match round.silent.contains(&member) {
+                true => None,
+                false => self.cx.call_member(member, calls::envelope(name), limits::ATTEMPT).await.ok(),
+            };
+            round.waited += self.cx.clock.now() - start;
+            let is_in_sync = self.cx.state.read(State::in_sync).contains(&member);
+            may_change |= answer.is_none() || !is_in_sync;
+            let why = match answer {
+                None => {
+                    round.silent.insert(member);
+                    "does not answer"
+                }
+                Some(None) => "has no intact copy",
+                Some(Some(envelope)) => match self.open(name, &envelope) {
+                    None => "has no intact copy",
+                    Some(content) => {
+                        match self.is_original(name, (&envelope, &content), remains, is_in_sync, round).await
+                        {
+                            Some(true) => return Ok((member, envelope, content)),
+                            Some(false) => "has another object under this id",
+                            None => {
+                                may_change = true;
+                                "is not known to have the same history"
+                            }
+                        }
+                    }
+                },
+            };
+            answers.push(format!("{member} {why}"));
+        }
+        Err(Obstacle::Members { answers, may_change })
+    }
+
+    /// Whether an authentic envelope is the one that this member has stored. A member with another history has other
+    /// envelopes under the same names, and they are authentic too. None if this cannot be decided now.
+    async fn is_original(
+        &self,
+        name: ContentKey,
+        (envelope, content): (&Envelope, &EnvelopeContent),
+        remains: &Remains,
+        is_from_in_sync_member: bool,
+        round: &mut Round,
+    ) -> Option<bool> {
+        match remains {
+            Remains::Checksum => {
+                if let Some(matches) = self.cx.state.store().matches_checksum(name, envelope) {
+                    return Some(matches);
+                }
+            }
+            Remains::Bytes(Some(altered)) if is_same_encryption(altered, envelope) => return Some(true),
+            Remains::Bytes(_) => {}
+        }
+        // The token may have the last copy of this member's own key, which the import of another one would destroy.
+        if content.record.class.is_resident()
+            && matches!(
+                self.replica.token.compare_copies(name, content).await.ok()?,
+                CopyVerdict::Different(_)
+            )
+        {
+            return Some(false);
+        }
+        (is_from_in_sync_member && self.follows_primary(round).await).then_some(true)
+    }
+
+    /// True if this member applies the log of the present primary, like the members in sync.
+    async fn follows_primary(&self, round: &mut Round) -> bool {
+        match round.follows_primary {
+            Some(known) => known,
+            None => *round.follows_primary.insert(self.quorum.catch_up(limits::ATTEMPT).await),
+        }
+    }
+
+    /// Replaces the files in which any read has found damage, so that the next start accepts them.
+    pub(super) async fn repair_files(&self, round: &mut Round) -> Result<(), Interruption> {
+        let mut unreadable = self.rewrite_files(round).await.unwrap_or_default();
+        let is_named = |name: &ContentKey| self.cx.state.read(|state| state.has_content(*name));
+        if unreadable.iter().any(is_named) {
+            for name in &unreadable {
+                let pinned = self.cx.consensus.pin_applied();
+                if pinned.state.has_content(*name) {
+                    self.verify_envelope(*name, round).await?;
+                }
+            }
+            unreadable = self.rewrite_files(round).await.unwrap_or_default();
+        }
+        if unreadable.is_empty() || unreadable.iter().any(is_named) {
+            return Ok(());
+        }
+        // Only the last checkpoint needs these envelopes, and no other member may have them any more.
+        let problem = format!("the old envelope of object {} is damaged", unreadable[0]);
+        let erased = self.cx.consensus.erase_up_to(self.cx.state.read(State::applied)).await;
+        if self.rewrite_files(round).await.is_some_and(|left| left.is_empty()) {
+            self.note_repaired(DamagedPart::File, problem, "It was deleted".into());
+        } else {
+            let why = erased
+                .err()
+                .map_or("a backup or a snapshot still reads it".into(), |error| error.to_string());
+            self.note_unrepaired(DamagedPart::File, problem, advice::for_disk(&truncated(&why)), round);
+        }
+        Ok(())
+    }
+
+    /// Returns the damaged envelopes that keep their files from being rewritten. None if the disk refuses.
+    async fn rewrite_files(&self, round: &Round) -> Option<Vec<ContentKey>> {
+        match self.with_store(|store| store.rewrite_damaged_files()).await {
+            Ok(repair) => {
+                if repair.unreadable.is_empty() {
+                    self.ledger.lock().clear(DamagedPart::File);
+                }
+                for what in repair.removed_damage {
+                    let outcome = "Its envelopes are intact, and were moved to a new file".into();
+                    self.note_repaired(DamagedPart::File, format!("it is damaged ({what})"), outcome);
+                }
+                Some(repair.unreadable)
+            }
+            Err(error) => {
+                let outcome = advice::for_disk(&truncated(&error.to_string()));
+                self.note_unrepaired(DamagedPart::File, "it is damaged".into(), outcome, round);
+                None
+            }
+        }
+    }
+}
+
+/// True if two envelopes come from the same encryption: they have the same random nonce, or the same GCM tag.
+fn is_same_encryption(one: &Envelope, other: &Envelope) -> bool {
+    let tag = |envelope: &Envelope| envelope.sealed.last_chunk::<16>().copied();
+    one.nonce == other.nonce || tag(one).is_some_and(|one| Some(one) == tag(other))
+}

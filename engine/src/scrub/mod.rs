@@ -1,0 +1,138 @@
+//! The scrub: reads every envelope from the disk, compares the token's copies with it, and repairs what is damaged. One task
+//! does all the work, slowly once a day, or at full speed for `check --deep`.
+
+mod advice; // what helps if a repair is impossible (pure)
+mod envelopes; // verifies envelopes and their files, and fetches good copies
+mod ledger; // the position and the findings (pure)
+mod task; // the loop, and its pace
+mod token_copies; // verifies the copies in the token
+
+use crate::context::{Context, calls, internal};
+use crate::quorum::Quorum;
+use crate::reconciler::{Progress, Replica};
+use crate::telemetry::Ring;
+use keyraft_core::domain::{ContentKey, Envelope, FeatureLevel};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, Comparison, FailureKind, ScrubAnswer, ScrubReport, ScrubRequest, ScrubStatus,
+};
+use keyraft_state::store::Inspection;
+use ledger::Ledger;
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+/// The file in the data directory that keeps the [`Ledger`] across restarts.
+const FILE: &str = "scrub";
+
+/// A member's scrubs.
+pub(crate) struct Scrubber {
+    cx: Arc<Context>,
+    replica: Arc<Replica>,
+    progress: Arc<Progress>,
+    quorum: Arc<Quorum>,
+    comparisons: mpsc::Sender<oneshot::Sender<Comparison>>,
+    file: PathBuf,
+    ledger: Mutex<Ledger>,
+    requests: Mutex<Requests>,
+    requested: Notify,
+    /// The latest reports, each with the last request that it answers.
+    reports: Ring<(u64, ScrubReport)>,
+    reported: watch::Sender<()>,
+}
+
+/// The requests to begin a scrub. One scrub answers all that came before its beginning.
+struct Requests {
+    /// Lower numbers are those of an earlier process.
+    first: u64,
+    next: u64,
+    /// True if a request waits for a scrub at full speed, false if all are content with a slow one.
+    is_urgent: Option<bool>,
+}
+
+impl Scrubber {
+    pub fn new(
+        cx: Arc<Context>,
+        replica: Arc<Replica>,
+        progress: Arc<Progress>,
+        quorum: Arc<Quorum>,
+        comparisons: mpsc::Sender<oneshot::Sender<Comparison>>,
+        dir: PathBuf,
+    ) -> Self {
+        let (file, owner, first) = (dir.join(FILE), (cx.group, cx.epoch, cx.me), cx.clock.unix().0);
+        // Without a readable file of its own, the member begins a scrub, which finds everything again.
+        let saved = keyraft_core::atomic_file::read(&file, limits::SCRUB_FILE_MAX_BYTES).ok().flatten();
+        let ledger =
+            saved.filter(|saved: &Ledger| saved.owner == owner).unwrap_or_else(|| Ledger::new(owner));
+        Self {
+            cx,
+            replica,
+            progress,
+            quorum,
+            comparisons,
+            file,
+            ledger: Mutex::new(ledger),
+            requests: Mutex::new(Requests { first, next: first, is_urgent: None }),
+            requested: Notify::new(),
+            reports: Ring::new(limits::SCRUB_REPORTS_MAX),
+            reported: watch::Sender::new(()),
+        }
+    }
+
+    pub async fn execute(&self, request: ScrubRequest) -> ApiResult<Answer> {
+        Ok(Answer::Scrub(match request {
+            ScrubRequest::Status if self.cx.feature_level() < FeatureLevel::EIGHTH => {
+                ScrubAnswer::Status(vec![(self.cx.me, Some(self.status()))])
+            }
+            ScrubRequest::Status => {
+                ScrubAnswer::Status(self.cx.ask_all(calls::scrub_status, || self.status()).await)
+            }
+            ScrubRequest::Begin { is_background } => {
+                let mut requests = self.requests.lock();
+                requests.is_urgent = requests.is_urgent.max(Some(!is_background));
+                requests.next += 1;
+                self.requested.notify_one();
+                ScrubAnswer::Begun(requests.next - 1)
+            }
+            ScrubRequest::Wait(number) => self.wait(number).await?,
+        }))
+    }
+
+    async fn wait(&self, number: u64) -> ApiResult<ScrubAnswer> {
+        let is_known = |requests: &Requests| (requests.first..requests.next).contains(&number);
+        if !is_known(&self.requests.lock()) {
+            let text =
+                format!("{} has restarted since the check began: run it again", self.cx.named(self.cx.me));
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
+        let find = || self.reports.last(usize::MAX, |(last, _)| *last >= number).into_iter().next();
+        let mut reported = self.reported.subscribe();
+        let _ = tokio::time::timeout(limits::SCRUB_WAIT, reported.wait_for(|()| find().is_some())).await;
+        Ok(match find() {
+            Some((_, report)) => ScrubAnswer::Ended(Box::new(report)),
+            None => ScrubAnswer::Running(self.status().running.unwrap_or_default()),
+        })
+    }
+
+    /// This member's status.
+    pub fn status(&self) -> ScrubStatus {
+        self.ledger.lock().status()
+    }
+
+    /// One line for each damage that is not repaired.
+    pub fn findings(&self) -> Vec<String> {
+        self.ledger.lock().findings()
+    }
+
+    /// An envelope for another member's repair. None unless this member's state names it, and it is intact.
+    pub async fn envelope_for_repair(&self, name: ContentKey) -> ApiResult<Option<Envelope>> {
+        if !self.cx.state.read(|state| state.has_content(name)) {
+            return Ok(None);
+        }
+        Ok(match self.with_store(move |store| store.inspect_content(name)).await.map_err(internal)? {
+            Inspection::Intact(envelope) => Some(envelope),
+            Inspection::Damaged(_) => None,
+        })
+    }
+}
