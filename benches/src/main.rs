@@ -24,6 +24,7 @@ mod partitions; // the cost of many partitions
 mod pauses; // pauses when a member is lost
 mod pkcs11; // the limit of a token
 mod scale; // status, dashboard and login in a large group
+mod scrub; // the cost of a scrub in the background
 mod shares; // the benefit of more members
 mod slot; // the module, SoftHSM and p11-kit
 mod slow_tokens; // tokens that take milliseconds for each call
@@ -86,6 +87,8 @@ enum Bench {
     Commands,
     /// Signing with and without recorded uses
     Audit,
+    /// Signing with and without a scrub in the background
+    Scrub,
     /// Signing with one key, resident compared with residency "on-demand"
     OnDemand,
     /// Signing in a group with 1,000 partitions, compared with one
@@ -194,6 +197,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Audit) {
         audit::run(options).await?;
+    }
+    if options.is_selected(Bench::Scrub) {
+        scrub::run(options).await?;
     }
     if options.is_selected(Bench::OnDemand) {
         on_demand::run(options).await?;
