@@ -109,8 +109,10 @@ impl SurvivingLog {
         let term = self.vote.map_or(0, |vote| vote.leader_id.term).max(last_term) + 1;
         let index = self.last.map_or(0, |last| last.index) + FORCED_GAP;
         let last = LogId::new(LeaderId { term }, index);
-        let state =
+        let mut state =
             self.state.survived_by(me, info, LogIndex(index)).ok_or(ConsensusError::NotAMember(me))?;
+        let no_random = |error| ConsensusError::stopped(format!("the system has no random bytes: {error}"));
+        state.skip_random_ids(getrandom::u64().map_err(no_random)?, getrandom::u32().map_err(no_random)?);
         let nodes = BTreeMap::from([(me.0, EmptyNode {})]);
         let voters = openraft::Membership::new(vec![BTreeSet::from([me.0])], nodes)
             .map_err(|error| ConsensusError::Settings(error.to_string()))?;

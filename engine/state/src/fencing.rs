@@ -46,8 +46,8 @@ impl State {
 
     /// The initial state of a new cluster epoch at its entry `applied`. It contains all objects, options,
     /// PINs and applications. `survivor` is the only member, with this record, active and in sync whatever it
-    /// was before. Ids that the lost members may have assigned are skipped. None if the survivor is not in
-    /// the member list.
+    /// was before. The next ids, which the lost members have probably assigned, are skipped, and
+    /// [`State::skip_random_ids`] has to follow. None if the survivor is not in the member list.
     pub fn survived_by(&self, survivor: MemberId, info: MemberInfo, applied: LogIndex) -> Option<Self> {
         let mut next = self.clone();
         let group = next.group.as_mut()?;

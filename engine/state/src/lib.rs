@@ -22,6 +22,7 @@ mod deleted; // restores, purges and expires deleted objects
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
 mod encoding; // the formats of checkpoints
+mod epoch_ids; // where the ids of a new epoch begin
 mod feature_level; // which commands the members may use
 mod fencing; // members without a quorum
 mod fips; // keys that members in FIPS mode may not hold

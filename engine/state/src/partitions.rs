@@ -68,7 +68,7 @@ pub(super) struct Partitions {
     #[serde(deserialize_with = "shared::map")]
     pub(super) all: OrdMap<PartitionId, Partition>,
     pub(super) pins: PartitionPins,
-    last: PartitionId,
+    pub(super) last: PartitionId,
     #[serde(deserialize_with = "shared::map")]
     placements: OrdMap<ObjectId, Placement>,
     pub(super) grants: Grants,

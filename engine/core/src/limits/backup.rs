@@ -1,4 +1,4 @@
-//! Limits of backups, and of the adoption of a token's keys.
+//! Limits of backups, of the ids after a restore, of fingerprints, and of the adoption of a token's keys.
 
 use std::time::Duration;
 
@@ -14,3 +14,18 @@ pub const BACKUP_RECORD_MAX_BYTES: usize = super::ENVELOPE_MAX_BYTES + 1024;
 pub const ADOPTED_OBJECTS_MAX: usize = 50_000;
 /// The characters of a label that name an object which a backup leaves out.
 pub const LEFT_OUT_LABEL_CHARS: usize = 64;
+/// The end of the object handles that fit into 32 bits.
+pub const NARROW_HANDLES_END: u64 = 1 << 32;
+/// A new epoch stays below that end while it can choose its first object id among this many.
+pub const NARROW_GAP_MIN: u64 = 1 << 26;
+/// The object ids that a new epoch skips at most after that. Thousands of epochs stay below 2^53, up to which all readers
+/// of JSON are exact, and far below the bits that mark session objects and those of a member's own slot.
+pub const WIDE_GAP_MAX: u64 = 1 << 40;
+/// A new epoch skips at most the remaining partition ids divided by this.
+pub const PARTITION_GAP_DIVISOR: u32 = 16;
+/// A shorter secret has no fingerprint, because trying all values would find it.
+pub const FINGERPRINT_SECRET_MIN_BYTES: u16 = 16;
+/// Objects whose fingerprints one request asks for.
+pub const FINGERPRINTS_PER_REQUEST_MAX: usize = 256;
+/// After this time, a member answers with the fingerprints that it has computed so far.
+pub const FINGERPRINTS_TIME: Duration = Duration::from_millis(250);
