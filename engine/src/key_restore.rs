@@ -20,7 +20,10 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Instant;
 
-const PURPOSE: &[u8] = b"keyraft restored objects";
+/// Objects that are sealed to be created.
+pub(crate) const TO_CREATE: &[u8] = b"keyraft restored objects";
+/// Objects that are sealed only to be found. Their private keys are left out, so they must never be created.
+pub(crate) const TO_FIND: &[u8] = b"keyraft objects to find";
 
 /// What the holder of the recovery key sends. If it were not authenticated, any operator could give a wrapped key other
 /// attributes.
@@ -32,12 +35,17 @@ pub(crate) struct RestoredObjects {
 }
 
 impl RestoredObjects {
-    pub fn seal(&self, key: &EnvelopeKey, nonce: [u8; 12]) -> Result<Envelope, EnvelopeError> {
-        seal_bytes(key, PURPOSE, &codec::encode_secret(self)?, nonce)
+    pub fn seal(
+        &self,
+        key: &EnvelopeKey,
+        purpose: &[u8],
+        nonce: [u8; 12],
+    ) -> Result<Envelope, EnvelopeError> {
+        seal_bytes(key, purpose, &codec::encode_secret(self)?, nonce)
     }
 
-    fn open(key: &EnvelopeKey, sealed: &Envelope) -> Result<Self, EnvelopeError> {
-        Ok(codec::decode(&open_bytes(key, PURPOSE, sealed)?, limits::ENVELOPE_MAX_BYTES)?)
+    fn open(key: &EnvelopeKey, purpose: &[u8], sealed: &Envelope) -> Result<Self, EnvelopeError> {
+        Ok(codec::decode(&open_bytes(key, purpose, sealed)?, limits::ENVELOPE_MAX_BYTES)?)
     }
 }
 
@@ -48,9 +56,6 @@ pub(crate) struct KeyRestores {
     quorum: Arc<Quorum>,
     keyring: Arc<Keyring>,
     objects: Arc<Objects>,
-    /// Two restores of the same object must not both find that it is missing.
-    #[new(default)]
-    running: tokio::sync::Mutex<()>,
 }
 
 impl KeyRestores {
@@ -63,6 +68,12 @@ impl KeyRestores {
             KeyRestoreRequest::Create { change, partition, generation, objects } => {
                 BackupAnswer::Restored(self.create(change, partition, generation, &objects, until).await?)
             }
+            KeyRestoreRequest::Find { partition, generation, objects } => {
+                let objects = self.open(generation, TO_FIND, &objects)?;
+                BackupAnswer::Found(
+                    self.cx.run_until(until, Box::pin(self.find(partition, generation, &objects))).await?,
+                )
+            }
             KeyRestoreRequest::LockedSmk(generation) => {
                 BackupAnswer::LockedSmk(self.cx.state.read(|state| state.locked_smk(generation).cloned()))
             }
@@ -70,6 +81,7 @@ impl KeyRestores {
     }
 
     async fn prepare(&self, origins: &[ObjectId]) -> ApiResult<RestoreTarget> {
+        check_count(origins.len())?;
         let generation = self.keyring.writable_generation().await?;
         let smk = self.cx.state.read(|state| state.smks().find(|smk| smk.generation == generation).cloned());
         let smk = smk.ok_or_else(rotated)?;
@@ -80,21 +92,34 @@ impl KeyRestores {
                 .ok_or_else(|| refused("this group has no recovery key, and so no backups"))?,
             self_blob: smk.self_blob,
             cloning: self.keyring.transfer_mode(generation)?.cloning,
-            existing: self.existing(origins)?,
+            // The commands of older releases would take any object with the origin for the key.
+            existing: vec![None; origins.len()],
         })
     }
 
-    fn existing(&self, origins: &[ObjectId]) -> ApiResult<Vec<Option<(ObjectId, PartitionId)>>> {
-        if !(1..=limits::OBJECTS_PER_REQUEST_MAX).contains(&origins.len()) {
-            return Err(ApiError::new(
-                FailureKind::BadRequest,
-                "a restore names one object, or both keys of a pair",
-            ));
+    fn open(&self, generation: Generation, purpose: &[u8], sealed: &Envelope) -> ApiResult<RestoredObjects> {
+        let key = self.keyring.envelope_key(generation).map_err(|_| rotated())?;
+        let opened = RestoredObjects::open(&key, purpose, sealed)
+            .map_err(|_| refused("the sender has not proved that it has the group's recovery key"))?;
+        check_count(opened.objects.len()).map(|()| opened)
+    }
+
+    /// For each object, the one of the group that is the same key.
+    async fn find(
+        &self,
+        partition: Option<PartitionId>,
+        generation: Generation,
+        sent: &RestoredObjects,
+    ) -> ApiResult<Vec<Option<(ObjectId, PartitionId)>>> {
+        // A removed member may know the envelope key of an older generation.
+        if generation != self.keyring.writable_generation().await? {
+            return Err(rotated());
         }
-        Ok(self.cx.state.read(|state| {
-            let found = origins.iter().map(|origin| state.object_with_origin(*origin));
-            found.map(|id| id.map(|id| (id, state.placement(id).partition))).collect()
-        }))
+        let mut found = Vec::new();
+        for (origin, content) in &sent.objects {
+            found.push(self.objects.find_same_key((generation, content), *origin, partition).await?);
+        }
+        Ok(found)
     }
 
     async fn create(
@@ -105,21 +130,18 @@ impl KeyRestores {
         sealed: &Envelope,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
-        let _running = self.running.lock().await;
+        let _running = self.objects.lock_restores().await;
         let context = self.keyring.request_context(change.request, change.watermark, &(partition, sealed))?;
-        let key = self.keyring.envelope_key(generation).map_err(|_| rotated())?;
-        let RestoredObjects { protected, objects } = RestoredObjects::open(&key, sealed)
-            .map_err(|_| refused("the sender has not proved that it has the group's recovery key"))?;
-        let (origins, contents): (Vec<_>, Vec<_>) = objects.into_iter().unzip();
+        let sent = self.open(generation, TO_CREATE, sealed)?;
         if self.cx.repeated(&context)?.is_none() {
-            // A removed member may know the envelope key of an older generation.
-            if generation != self.keyring.writable_generation().await? {
-                return Err(rotated());
-            }
-            if let Some((object, _)) = self.existing(&origins)?.into_iter().flatten().next() {
+            let found =
+                self.cx.run_until(until, Box::pin(self.find(Some(partition), generation, &sent))).await?;
+            if let Some((object, _)) = found.into_iter().flatten().next() {
                 return Err(refused(&format!("the key already exists as object {object}")));
             }
         }
+        let RestoredObjects { protected, objects } = sent;
+        let (origins, contents): (Vec<_>, Vec<_>) = objects.into_iter().unzip();
         let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
         let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
         let to = Destination { protected, ..Destination::of_operator(partition) };
@@ -152,6 +174,13 @@ impl KeyRestores {
 /// True for a key that is not locked, and that a locked group would lock.
 pub(crate) fn is_lockable(content: &EnvelopeContent) -> bool {
     key_lock::of(content) == Some(KeyLock::Unlocked(Unlocked::NotYet))
+}
+
+fn check_count(objects: usize) -> ApiResult<()> {
+    if (1..=limits::OBJECTS_PER_REQUEST_MAX).contains(&objects) {
+        return Ok(());
+    }
+    Err(ApiError::new(FailureKind::BadRequest, "a restore names one object, or both keys of a pair"))
 }
 
 fn refused(text: &str) -> ApiError {

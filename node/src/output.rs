@@ -6,6 +6,7 @@ mod backup; // `backup`, and the last one in `status`
 mod dependencies; // what depends on some of the members
 mod domains; // `domain list`
 mod enrolled_client; // `client add` and `client renew`
+mod fingerprint; // the fingerprints of keys
 mod host_config; // `host-config` and `settings push`
 mod key_adoption; // `key adopt`
 mod key_lists; // lists of existing and deleted objects
@@ -26,6 +27,7 @@ pub use backup::{backup_created, backup_in_conflict, backup_object, backup_statu
 pub use dependencies::DependencyView;
 pub use domains::{domain_warnings, domains};
 pub use enrolled_client::{EnrolledClient, enrolled_client};
+pub use fingerprint::describe_fingerprint;
 pub use host_config::{host_config, host_configs, settings_push};
 pub use key_adoption::adopted;
 pub use key_lists::{

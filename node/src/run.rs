@@ -124,8 +124,8 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Join(options) => join(cli, options),
         Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => restore_backup(cli, options),
         Command::Backup(action @ (BackupCommand::Verify(file) | BackupCommand::List(file))) => {
-            process::harden_process()?;
-            print(cli, &command::backup_objects::inspect(file, matches!(action, BackupCommand::List(_)))?)
+            let lists = matches!(action, BackupCommand::List(_));
+            print(cli, &runtime(false)?.block_on(command::backup_objects::inspect(file, lists))?)
         }
         Command::Check(options) if !is_member_running(cli)? => check(cli, options.deep),
         Command::Recover(options) | Command::ForceRestore(options) if !is_member_running(cli)? => {

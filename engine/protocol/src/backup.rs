@@ -76,6 +76,8 @@ pub enum BackupAnswer {
     Restored(Vec<ObjectId>),
     /// The answer to [`KeyRestoreRequest::LockedSmk`]. None in an ordinary group.
     LockedSmk(Option<LockedSmk>),
+    /// The answer to [`KeyRestoreRequest::Find`]: for each object, the one that is the same key, and its partition.
+    Found(Vec<Option<(ObjectId, PartitionId)>>),
 }
 
 /// A part of a backup file. The file is the concatenation of its pages.
@@ -130,7 +132,7 @@ pub struct BackupStatus {
 /// A step of a restore into the running group. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum KeyRestoreRequest {
-    /// Asks how keys have to be wrapped, and whether the one or two objects with these origins exist.
+    /// Asks how the one or two objects with these origins have to be wrapped.
     Prepare(Vec<ObjectId>),
     /// Creates one or two objects, once however often it is sent.
     Create {
@@ -145,6 +147,15 @@ pub enum KeyRestoreRequest {
     },
     /// Asks for the locked SMK of the generation in the answer to Prepare. Needs feature level 7.
     LockedSmk(Generation),
+    /// Asks whether the group has the keys themselves. Needs feature level 8.
+    Find {
+        /// Where they would go. None if that partition does not exist.
+        partition: Option<PartitionId>,
+        /// The generation in the answer to Prepare.
+        generation: Generation,
+        /// One or two objects under its envelope key, so that nobody without the recovery key can test guesses.
+        objects: Envelope,
+    },
 }
 
 /// The generation for new keys, as the holder of the recovery key needs it.
@@ -158,6 +169,7 @@ pub struct RestoreTarget {
     pub self_blob: Vec<u8>,
     /// The recipients in a group without an SMK.
     pub cloning: Option<CloneRecipients>,
-    /// For each origin in the request: the object that exists, and its partition.
+    /// None for each origin in the request. Members below feature level 8 name an object with that origin, and its
+    /// partition, but that may be another key.
     pub existing: Vec<Option<(ObjectId, PartitionId)>>,
 }

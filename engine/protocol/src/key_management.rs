@@ -22,6 +22,9 @@ pub enum KeyManagement {
     Destroy(Change, ObjectId),
     /// Which of up to `limits::READ_AHEAD_MAX` objects are locked. The answer is Locks. Needs feature level 7.
     ListLocks(Vec<ObjectId>),
+    /// The fingerprints of up to `limits::FINGERPRINTS_PER_REQUEST_MAX` existing or kept objects. The answer is
+    /// Fingerprints. Needs feature level 8.
+    ListFingerprints(Vec<ObjectId>),
 }
 
 /// A partition of a locked group, and some of its keys.

@@ -200,6 +200,7 @@ impl ClientRequest {
                     .audited("backup restore", "")
                     .in_partition(*partition)
                     .since(FeatureLevel::PARTITIONS),
+                KeyRestoreRequest::Find { .. } => row(Primary, Nothing).since(FeatureLevel::EIGHTH),
                 KeyRestoreRequest::LockedSmk(_) => row(Primary, Nothing).since(FeatureLevel::LOCKED_GROUPS),
             },
             Self::Backup(BackupRequest::Begin) => read().audited("backup create", ""),
@@ -355,6 +356,9 @@ fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
     if matches!(request, SlotRequest::Manage(KeyManagement::ListLocks(_))) {
         return row(Route::Here, request.in_doubt()).since(FeatureLevel::LOCKED_GROUPS);
     }
+    if matches!(request, SlotRequest::Manage(KeyManagement::ListFingerprints(_))) {
+        return row(Route::Here, request.in_doubt()).since(FeatureLevel::EIGHTH);
+    }
     let has_partitions = matches!(slot, SlotName::Partition(_))
         || matches!(
             request,
@@ -381,7 +385,10 @@ fn is_listing(request: &SlotRequest) -> bool {
             | SlotRequest::Read(_)
             | SlotRequest::ReadAhead { .. }
             | SlotRequest::Manage(
-                KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_) | KeyManagement::ListLocks(_)
+                KeyManagement::ListProtected(_)
+                    | KeyManagement::ListDeleted(_)
+                    | KeyManagement::ListLocks(_)
+                    | KeyManagement::ListFingerprints(_)
             )
     )
 }

@@ -348,7 +348,10 @@ impl SlotRequest {
             | Self::Reseal { .. }
             | Self::Partitions
             | Self::Manage(
-                KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_) | KeyManagement::ListLocks(_),
+                KeyManagement::ListProtected(_)
+                | KeyManagement::ListDeleted(_)
+                | KeyManagement::ListLocks(_)
+                | KeyManagement::ListFingerprints(_),
             )
             | Self::Random { .. } => InDoubt::Nothing,
         }
@@ -483,6 +486,8 @@ pub enum SlotAnswer {
     Stream(StreamId),
     /// The answer to [`KeyManagement::ListLocks`]. None unless the group is locked.
     Locks(Option<KeyLocks>),
+    /// The answer to [`KeyManagement::ListFingerprints`], in the same order. It may end after the first object.
+    Fingerprints(Vec<keyraft_core::domain::KeyFingerprint>),
 }
 
 /// A created object.

@@ -144,6 +144,13 @@ requests! {
     prepare_key_restore(origins: Vec<ObjectId>) -> super::RestoreTarget =
         R::KeyRestore(super::KeyRestoreRequest::Prepare(origins).into()),
         A::Backup(BackupAnswer::Prepared(target)) => *target;
+    find_restored_keys(
+        partition: Option<keyraft_core::domain::PartitionId>,
+        generation: keyraft_core::domain::Generation,
+        objects: keyraft_core::domain::Envelope
+    ) -> Vec<Option<(ObjectId, keyraft_core::domain::PartitionId)>> =
+        R::KeyRestore(super::KeyRestoreRequest::Find { partition, generation, objects }.into()),
+        A::Backup(BackupAnswer::Found(found)) => found;
     locked_smk(generation: keyraft_core::domain::Generation) -> Option<keyraft_core::domain::LockedSmk> =
         R::KeyRestore(super::KeyRestoreRequest::LockedSmk(generation).into()),
         A::Backup(BackupAnswer::LockedSmk(smk)) => smk;

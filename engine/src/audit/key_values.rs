@@ -121,6 +121,7 @@ impl ValueRequest {
             | SlotAnswer::Stream(_)
             | SlotAnswer::Partitions(_)
             | SlotAnswer::Locks(_)
+            | SlotAnswer::Fingerprints(_)
             | SlotAnswer::Deleted { .. }
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Resealed(_) => Vec::new(),

@@ -210,7 +210,10 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         SlotRequest::Info
         | SlotRequest::Partitions
         | SlotRequest::Manage(
-            KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_) | KeyManagement::ListLocks(_),
+            KeyManagement::ListProtected(_)
+            | KeyManagement::ListDeleted(_)
+            | KeyManagement::ListLocks(_)
+            | KeyManagement::ListFingerprints(_),
         )
         | SlotRequest::Renew
         | SlotRequest::Reseal { .. }

@@ -75,6 +75,12 @@ impl LocalChangeList {
         (self.group, self.member) == (group, member)
     }
 
+    /// Begins at a random id in the first half, for a member that continues another one.
+    #[must_use]
+    pub fn skipping_ids(self, random: u32) -> Self {
+        Self { last: random / 2, ..self }
+    }
+
     /// Allocates ids, which are never used again.
     pub fn next_ids(&mut self, count: u64) -> Result<Vec<ObjectId>, ListFull> {
         let member = self.member.0 & ((1 << MEMBER_BITS) - 1);

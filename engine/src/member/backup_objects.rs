@@ -4,7 +4,7 @@ use super::restore_backup::VerifiedBackup;
 use crate::backup::BackupError;
 use crate::ceremony_answer::{AnswerError, envelope_key};
 use crate::envelope::EnvelopeError;
-use crate::key_restore::{RestoredObjects, is_lockable};
+use crate::key_restore::{RestoredObjects, TO_CREATE, TO_FIND, is_lockable};
 use keyraft_core::domain::{
     AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, LockedSmk, Name,
     ObjectClass, ObjectId, WrapAlgorithm, WrappedKey,
@@ -18,7 +18,7 @@ use keyraft_token::{StoredSmk, Token, TokenError, TransferMode};
 pub struct BackupObject {
     /// Its id, and the generation that wraps it.
     pub name: ContentKey,
-    /// See [`State::origin`].
+    /// See [`State::origin`]. In the running group, another key can have it.
     pub origin: ObjectId,
     /// Its partition.
     pub partition: Name,
@@ -101,6 +101,34 @@ impl VerifiedBackup {
         locked: Option<&LockedTarget>,
         nonce: [u8; 12],
     ) -> Result<Envelope, RewrapError> {
+        self.seal_for(TO_CREATE, token, objects, target, locked, nonce).await
+    }
+
+    /// The same for the question whether the group has them. Only secret keys have to be wrapped for that.
+    pub async fn rewrap_to_find(
+        &self,
+        token: &Token,
+        objects: &[BackupObject],
+        target: &RestoreTarget,
+        locked: Option<&LockedTarget>,
+        nonce: [u8; 12],
+    ) -> Result<Envelope, RewrapError> {
+        let mut objects = objects.to_vec();
+        for BackupObject { content, .. } in &mut objects {
+            content.wrapped.take_if(|_| content.record.class != ObjectClass::SecretKey);
+        }
+        self.seal_for(TO_FIND, token, &objects, target, locked, nonce).await
+    }
+
+    async fn seal_for(
+        &self,
+        purpose: &[u8],
+        token: &Token,
+        objects: &[BackupObject],
+        target: &RestoreTarget,
+        locked: Option<&LockedTarget>,
+        nonce: [u8; 12],
+    ) -> Result<Envelope, RewrapError> {
         let key = envelope_key(&target.recovery, &self.recovery).map_err(|error| match error {
             AnswerError::Token(error) => error.into(),
             _ => RewrapError::OtherRecoveryKey,
@@ -139,7 +167,7 @@ impl VerifiedBackup {
             }
             restored.objects.push((object.origin, content));
         }
-        Ok(restored.seal(&key, nonce)?)
+        Ok(restored.seal(&key, purpose, nonce)?)
     }
 
     /// The key under the group's locked SMK. `ordinary` wraps it unless it is locked.

@@ -1,6 +1,7 @@
 //! A complete member: how it is created, recovered, checked and run.
 
 mod assembly; // connects the features
+mod backup_fingerprints; // the fingerprints of the keys in a backup
 mod backup_objects; // lists the objects of a backup, and wraps them for the running group
 mod check; // checks a member before it serves
 mod conflict_file; // records a conflict of histories

@@ -5,6 +5,7 @@ use super::restore::{RestoredMember, envelope_key};
 use super::{Identity, MemberConfig, StartError, data_dir, open_token};
 use crate::backup::{BackupError, BackupReader, Header};
 use crate::envelope::EnvelopeKey;
+use crate::local_changes::{LocalChangeList, LocalChanges};
 use crate::raft::{ConsensusError, SurvivingLog};
 use keyraft_core::domain::{
     ClusterEpoch, Generation, MemberInfo, ObjectId, Release, TokenReport, WrapAlgorithm,
@@ -12,8 +13,8 @@ use keyraft_core::domain::{
 use keyraft_protocol::{BackupSummary, Roster, RosterRow};
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
-use keyraft_token::{RecoveryKey, TokenError};
-use std::collections::BTreeMap;
+use keyraft_token::{RecoveryKey, Token, TokenError};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
 use std::sync::Arc;
@@ -99,6 +100,11 @@ impl VerifiedBackup {
             surviving_log.state.record_restored_token(member, report);
         }
         surviving_log.force_new_cluster(member, info, &mut log, &store).await?;
+        // The member that created the backup had the same id, and so the same handles in its own slot.
+        let random = u32::from_be_bytes(super::random()?);
+        let own_slot = LocalChanges::open(&config.dir, backup.group, member, Arc::default())?;
+        let empty = own_slot.list();
+        own_slot.save(&empty, LocalChangeList::new(backup.group, member).skipping_ids(random))?;
         let notice = format!("'keyraft backup restore', with a backup of log index {}", backup.index);
         data_dir::save_force_notice(&config.dir, &notice)?;
         data_dir::save(&config.dir, &identity)?;
@@ -106,7 +112,7 @@ impl VerifiedBackup {
     }
 
     async fn new_identity(
-        &self,
+        &mut self,
         config: &MemberConfig,
     ) -> Result<(Identity, MemberInfo, Option<TokenReport>), StartError> {
         let state = &self.reader.checkpoint().state;
@@ -120,15 +126,40 @@ impl VerifiedBackup {
         let token = open_token(config).await?;
         token.set_group(restored.group.id);
         // The member would destroy them when it starts, and they may be the last copies.
-        let has_other_keys = token.stored_smks().iter().any(|generation| !self.keys.contains_key(generation))
+        let smks = token.stored_smks();
+        let has_other_keys = smks.iter().any(|generation| !self.keys.contains_key(generation))
             || token.locked_smks().iter().any(|smk| !state.lock().smks.contains_key(smk))
             || token.imported_objects().iter().any(|object| state.object(*object).is_none());
-        let replaced = match has_other_keys {
+        let mut replaced = match has_other_keys {
             true => Err(StartError::TokenHasOtherKeys),
             false => restored.replace_identity(config, &token).await,
         };
+        if replaced.is_ok() {
+            replaced = self.check_stored_keys(&token, &smks).await.and(replaced);
+        }
         token.close().await;
         replaced
+    }
+
+    /// Refuses a token from another history of the group, in which an id of the backup means another key. Comparing
+    /// needs the backup's SMKs, so those that are not among the token's `own` are removed again.
+    async fn check_stored_keys(&mut self, token: &Token, own: &[Generation]) -> Result<(), StartError> {
+        let (stored, mut contents) = (BTreeSet::from_iter(token.imported_objects()), Vec::new());
+        if !stored.is_empty() {
+            self.reader.read_objects::<BackupError>(&self.keys, |name, _, content| {
+                contents.extend(stored.contains(&name.object).then(|| (name, content.clone())));
+                Ok(())
+            })?;
+        }
+        for (name, content) in contents {
+            if token.stores_other_key(name, content).await? {
+                for generation in self.keys.keys().filter(|generation| !own.contains(generation)) {
+                    token.retire_smk(*generation).await?;
+                }
+                return Err(StartError::TokenHasOtherKeys);
+            }
+        }
+        Ok(())
     }
 
     /// Copies the envelopes to the store. Returns the keys that the member's token does not support.

@@ -6,7 +6,7 @@ use crate::raft::ConsensusError;
 use crate::timer::next_tick;
 use crate::virtual_slot::{remove_secret_value, visible};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ContentKey, LogIndex, ObjectId, PartitionId};
+use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{
@@ -59,13 +59,19 @@ impl Objects {
         let context =
             self.keyring.request_context(change.request, change.watermark, &(partition, deleted))?;
         self.cx.run_until(until, Box::pin(self.quorum.wait_read_index_with_retry())).await?;
+        let _restoring = self
+            .cx
+            .run_until(until, Box::pin(async { Ok::<_, ApiError>(self.lock_restores().await) }))
+            .await?;
         // Read first: if an earlier attempt has used the objects up, the request table then has its result.
-        let source = self.kept_source(partition, deleted);
+        let kept = self.open_kept(partition, deleted);
         let ids = match self.cx.repeated(&context)? {
             Some(state) => self.created(self.wait_finished(context.id, state).await?)?,
             None => {
-                self.create_and_replicate(context, &source?, &Destination::of_operator(partition), until)
-                    .await?
+                let kept = kept?;
+                self.cx.run_until(until, Box::pin(self.check_not_restored(&kept))).await?;
+                let (source, to) = (ObjectSource::Kept(kept), Destination::of_operator(partition));
+                self.create_and_replicate(context, &source, &to, until).await?
             }
         };
         let created = |id| CreatedObject {
@@ -76,7 +82,11 @@ impl Objects {
         Ok(SlotAnswer::Created(ids.into_iter().map(created).collect()))
     }
 
-    fn kept_source(&self, partition: PartitionId, deleted: &[ObjectId]) -> ApiResult<ObjectSource> {
+    fn open_kept(
+        &self,
+        partition: PartitionId,
+        deleted: &[ObjectId],
+    ) -> ApiResult<Vec<(ContentKey, EnvelopeContent)>> {
         let pinned = self.cx.consensus.pin_applied();
         let open = |id: &ObjectId| {
             let name = pinned.state.kept_in(partition, *id).map_err(|why| rejection_failure(&why))?.content;
@@ -89,7 +99,7 @@ impl Objects {
         if BTreeSet::from_iter(keys.map(|record| record.algorithm)).len() > 1 {
             return Err(not_a_pair());
         }
-        Ok(ObjectSource::Kept(kept))
+        Ok(kept)
     }
 
     pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {

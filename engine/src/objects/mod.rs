@@ -14,6 +14,7 @@ mod encapsulation; // checks encapsulations
 mod fallback; // the result of a request that is tried at several members (pure)
 mod find; // searches and reads objects
 mod forwarding; // calls that this member cannot execute
+mod key_identity; // fingerprints, and whether a key exists
 mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
 mod replication; // replicates new objects
@@ -142,6 +143,9 @@ pub(crate) struct Objects {
     /// Held from the check of a condition until its objects are in the state.
     #[new(default)]
     conditional_creation: tokio::sync::Mutex<()>,
+    /// See [`Objects::lock_restores`].
+    #[new(default)]
+    restoring: tokio::sync::Mutex<()>,
     /// Recently decrypted session objects of applications.
     #[new(default)]
     session_objects: Mutex<DecryptedSessionObjects>,
@@ -228,6 +232,9 @@ impl Objects {
                     Ok(Box::pin(self.list_protected(caller.partition, *after)).await)
                 }
                 KeyManagement::ListLocks(objects) => self.list_locks(caller.partition, objects),
+                KeyManagement::ListFingerprints(objects) => {
+                    Box::pin(self.list_fingerprints(caller.partition, objects)).await
+                }
                 KeyManagement::ForceDestroy(change, object) => {
                     Box::pin(self.delete(*change, *object, &author_of(call), DeletionKind::Forced)).await
                 }

@@ -3,7 +3,8 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use keyraft_core::domain::{
-    AttributeRecord, AttributeValue, LeaveReason, ObjectClass, PartitionId, Principal, Role,
+    AttributeRecord, AttributeValue, KeyFingerprint, LeaveReason, NoFingerprint, ObjectClass, PartitionId,
+    Principal, Role,
 };
 use keyraft_protocol::{GroupStatus, Sender, SlotAnswer};
 use keyraft_state::State;
@@ -39,6 +40,10 @@ impl AnswerView<'_> {
             SlotAnswer::Records(records) => records.iter_mut().for_each(|(_, record)| remove_value(record)),
             SlotAnswer::Deleted { objects, .. } => {
                 objects.iter_mut().for_each(|kept| remove_value(&mut kept.record))
+            }
+            SlotAnswer::Fingerprints(all) => {
+                let revealing = all.iter_mut().filter(|one| matches!(one, KeyFingerprint::ConfirmsGuess(_)));
+                revealing.for_each(|one| *one = KeyFingerprint::Absent(NoFingerprint::Withheld));
             }
             SlotAnswer::Done
             | SlotAnswer::Info(_)

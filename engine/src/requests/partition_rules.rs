@@ -170,6 +170,7 @@ impl PartitionAccess {
             | SlotAnswer::Resealed(_)
             | SlotAnswer::Partitions(_)
             | SlotAnswer::Locks(_)
+            | SlotAnswer::Fingerprints(_)
             | SlotAnswer::Deleted { .. } => {}
         }
         Ok(())

@@ -64,12 +64,14 @@ impl State {
             .unwrap_or(object)
     }
 
-    /// The object with this [`State::origin`], unless it was deleted.
-    pub fn object_with_origin(&self, origin: ObjectId) -> Option<ObjectId> {
-        let restored = self.backups.origins.iter().filter(|(_, first)| **first == origin).map(|(id, _)| *id);
+    /// The objects with this id or [`State::origin`] that were not deleted. They may be different keys, because another
+    /// history of the group can have used the same id.
+    pub fn objects_with_origin(&self, origin: ObjectId) -> impl Iterator<Item = ObjectId> {
+        let restored =
+            self.backups.origins.iter().filter(move |(_, first)| **first == origin).map(|(id, _)| *id);
         let exists =
             |id: &ObjectId| self.object(*id).is_some_and(|row| !matches!(row.phase, Phase::Deleting(_)));
-        std::iter::once(origin).chain(restored).find(exists)
+        std::iter::once(origin).chain(restored).filter(exists)
     }
 
     pub(super) fn record_backup(&mut self, point: BackupPoint) -> Applied {

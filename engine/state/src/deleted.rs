@@ -10,7 +10,9 @@ use super::{
     Rejection, RequestContext, State,
 };
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ContentKey, LogIndex, ObjectId, PartitionId, QuotaUsage, RequestId};
+use keyraft_core::domain::{
+    ContentKey, FeatureLevel, LogIndex, ObjectId, PartitionId, QuotaUsage, RequestId,
+};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -170,7 +172,11 @@ impl State {
         for (old, new) in deleted.iter().zip(&objects) {
             match self.kept_in(author.partition, *old) {
                 Ok(row) if row.restoring.is_some() => return Err(PartitionRejection::KeptBusy(*old).into()),
-                Ok(row) if self.object_with_origin(row.origin).is_some() => {
+                // From level 8 on, the primary compares the keys themselves.
+                Ok(row)
+                    if self.feature_level < FeatureLevel::EIGHTH
+                        && self.objects_with_origin(row.origin).next().is_some() =>
+                {
                     return Err(malformed(
                         "the key was already restored from a backup: see 'keyraft key list'",
                     ));

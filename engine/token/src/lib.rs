@@ -24,7 +24,9 @@ mod ffi; // the interface to C
 mod finding; // the result of testing one thing that a token has to do
 mod fips; // FIPS mode
 mod foreign; // objects that keyraft did not create
+mod found_keys; // whether a stored key is the one that its tag names
 mod key_check; // verifies keys by using them
+mod key_fingerprint; // the fingerprints of keys
 mod key_import; // keys that applications unwrap or derive
 mod key_list; // the list of the group's keys
 pub mod key_math; // computations with key pairs outside of a token
@@ -89,6 +91,7 @@ pub use dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use error::{TokenError, TokenErrorCause};
 pub use finding::{Finding, RefusedCall, Verdict};
 pub use foreign::ForeignRecord;
+pub use key_fingerprint::{clear_secret, fingerprint_without_token};
 pub use key_uri::KeyUri;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use library::reconnect;

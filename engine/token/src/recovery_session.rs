@@ -3,6 +3,7 @@
 
 use super::backend::Handle;
 use super::dialect::{Dialect, OaepHash};
+use super::key_fingerprint::Secret;
 use super::key_wrap::{self, GeneratedKey};
 use super::known_key::generate_object_key;
 use super::public_key::{create_public, wrap_for};
@@ -20,8 +21,8 @@ use super::{
 };
 use cryptoki_sys::CKR_MECHANISM_PARAM_INVALID;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, Generation, KeyAlgorithm, LockedSmk, ObjectClass, Residency,
-    WrappedKey,
+    AttributeRecord, AttributeType as A, ClonedKey, EnvelopeContent, Generation, KeyAlgorithm,
+    KeyFingerprint, LockedSmk, NoFingerprint, ObjectClass, Residency, WrappedKey,
 };
 use keyraft_core::key_encoding::{PublicKey, trim};
 use keyraft_core::limits::WRAPPED_KEY_MAX_BYTES;
@@ -232,6 +233,43 @@ impl<'a> RecoverySession<'a> {
         let object_key = self.temporary.add(generate_object_key(self.session)?);
         let key = self.move_key(&StoredSmk::Locked(from.clone()), object_key, record, wrapped)?;
         Ok([self.wrap_for(object_key, transport_key, hash)?, key].concat())
+    }
+
+    /// The fingerprints of secret keys that are wrapped under an SMK, or without one are cloned for the recovery key.
+    ///
+    /// # Errors
+    /// The SMK was altered, or the token does not take it.
+    pub fn fingerprints(
+        &mut self,
+        smk: Option<&StoredSmk>,
+        keys: &[EnvelopeContent],
+    ) -> Result<Vec<KeyFingerprint>> {
+        let smk = smk.map(|smk| self.open(smk)).transpose()?;
+        let absent = |error: TokenError| KeyFingerprint::Absent(NoFingerprint::Token(error.to_string()));
+        Ok(keys.iter().map(|key| self.fingerprint(smk, key).unwrap_or_else(absent)).collect())
+    }
+
+    fn fingerprint(&mut self, smk: Option<Handle>, key: &EnvelopeContent) -> Result<KeyFingerprint> {
+        const MALFORMED: TokenError = TokenError::BadInput("a key that is not wrapped for the recovery key");
+        let (session, bytes) = (self.session, &key.wrapped.as_ref().ok_or(MALFORMED)?.bytes);
+        // A small token has no room for the objects of all keys.
+        let mut temporary = TempObjects::new(session);
+        let (wrapping, wrapped) = match smk {
+            Some(smk) => (smk, bytes.clone()),
+            None => {
+                let cloned = ClonedKey::decode(bytes).map_err(|_| MALFORMED)?;
+                let object_key = self.forward(cloned.recovery.as_ref().ok_or(MALFORMED)?)?;
+                (
+                    temporary.add(session.unwrap_by_oaep(self.key, &object_key, &smk_template(None))?),
+                    cloned.wrapped,
+                )
+            }
+        };
+        check_wrapped(&key.record, &wrapped)?;
+        let secret = Secret::of_wrapped(&key.record)?;
+        let template = key_wrap::checkable(secret.used_as, true, false);
+        let copy = temporary.add(session.unwrap(&session.rfc5649(), wrapping, &wrapped, &template)?);
+        secret.compute_in_token(session, copy)
     }
 
     fn with_key(session: &'a Session, recovery: &'a RecoveryKey, key: Handle) -> Self {

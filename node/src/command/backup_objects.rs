@@ -2,7 +2,7 @@
 
 use super::backup::{describe, summary_json, verify};
 use super::key_lookup::{KeyName, parse};
-use super::key_selection::is_one_key;
+use super::key_selection::{ids_of, is_one_key};
 use crate::cli::{BackupFile, BackupRestore};
 use crate::encoding::hex;
 use crate::exit::{CommandError, Exit};
@@ -11,14 +11,17 @@ use crate::output::{self, CommandOutput, printable};
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, FeatureLevel, Generation, Name, ObjectClass, ObjectId,
-    PartitionId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, FeatureLevel, Generation, KeyFingerprint, Name,
+    NoFingerprint, ObjectClass, ObjectId, PartitionId,
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
-use keyraft_protocol::{GrantedPartition, ObjectRow, typed};
-use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
+use keyraft_protocol::{GrantedPartition, ObjectRow, RestoreTarget, typed};
+use keyraft_token::{
+    ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings, fingerprint_without_token,
+};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -26,7 +29,10 @@ use std::path::Path;
 const CANDIDATES_SHOWN: usize = 8;
 
 /// Verifies a backup, and lists its objects if that is wanted.
-pub(crate) fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput, CommandError> {
+pub(crate) async fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput, CommandError> {
+    if lists {
+        process::apply_embedded_environment()?;
+    }
     process::harden_process()?;
     let mut backup = verify(&options.file, &options.recovery_key)?;
     let state = backup.state();
@@ -43,12 +49,47 @@ pub(crate) fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput
     text.extend(locked.iter().map(|smk| format!("\nthe group is locked, with the locked SMK {smk}")));
     json["locked_smk"] = locked.into();
     if lists {
-        let mut rows = Vec::new();
-        backup.for_each_object(|object| rows.push(output::backup_object(&object))).map_err(refused)?;
+        let rows = list_objects(&mut backup).await?;
         text = format!("{text}\n\n{}", output::backup_table(&rows));
         json["contents"] = rows.into();
     }
     Ok(CommandOutput { text, json })
+}
+
+/// Opens a temporary token only if a fingerprint needs one.
+async fn list_objects(backup: &mut VerifiedBackup) -> Result<Vec<Value>, CommandError> {
+    let (mut rows, mut wrapped) = (BTreeMap::new(), Vec::new());
+    let visit = |object: BackupObject| {
+        let row = rows.entry(object.name.object).or_insert(output::backup_object(&object));
+        match fingerprint_without_token(&object.content) {
+            Some(known) => drop(output::describe_fingerprint(&known, row)),
+            None => wrapped.push(object),
+        }
+    };
+    backup.for_each_object(visit).map_err(refused)?;
+    if !wrapped.is_empty() {
+        // A list without some fingerprints is still useful, for example on a read-only file system.
+        let computed = compute_fingerprints(backup, &wrapped).await.unwrap_or_else(|problem| {
+            let absent = KeyFingerprint::Absent(NoFingerprint::Token(problem.message));
+            wrapped.iter().map(|object| (object.name.object, absent.clone())).collect()
+        });
+        for (object, fingerprint) in computed {
+            rows.entry(object).and_modify(|row| drop(output::describe_fingerprint(&fingerprint, row)));
+        }
+    }
+    Ok(rows.into_values().collect())
+}
+
+async fn compute_fingerprints(
+    backup: &VerifiedBackup,
+    objects: &[BackupObject],
+) -> Result<BTreeMap<ObjectId, KeyFingerprint>, CommandError> {
+    let dir =
+        tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
+    let token = temporary_token(dir.path())?;
+    let computed = backup.fingerprints(&token, objects).await;
+    token.close().await;
+    Ok(computed)
 }
 
 /// Restores keys into the running group. All names are checked before anything is created.
@@ -144,32 +185,36 @@ impl<'a> KeyRestore<'a> {
     }
 
     async fn restore(&mut self, key: &[BackupObject], partition: &Name) -> Result<(), CommandError> {
-        let origins = key.iter().map(|object| object.origin).collect();
-        let target = self.client.request(typed::prepare_key_restore(origins)).await?;
         let mut missing = Vec::new();
-        for (object, existing) in key.iter().zip(&target.existing) {
-            let existing = match existing {
-                None => self.find_by_name(object, partition).await?,
-                known => *known,
-            };
+        for (object, existing) in key.iter().zip(self.find(key, partition).await?) {
             match existing {
                 Some(at) => self.report(object, at, false),
-                None => missing.push(object.clone()),
+                None => {
+                    self.check_label_is_free(object, partition).await?;
+                    missing.push(object.clone());
+                }
             }
         }
         let Some(first) = missing.first() else { return Ok(()) };
-        let mut nonce = [0; 12];
-        fill_random(&mut nonce)?;
-        let locked = self.locked_target(target.generation).await?;
-        let sealed = self.backup.rewrap(&self.token, &missing, &target, locked.as_ref(), nonce).await;
-        let sealed =
-            sealed.map_err(|error| refused(format!("{} was not restored: {error}", named(first))))?;
+        let (target, locked) = self.prepare(&missing).await?;
+        let sealed = self.backup.rewrap(&self.token, &missing, &target, locked.as_ref(), nonce()?).await;
+        let sealed = sealed.map_err(|error| not_restored(first, error, ""))?;
         let (partition, objects) = self.objects_of(partition)?;
         let created = objects.restore_from_backup(target.generation, &sealed).await?;
         for (object, new) in missing.iter().zip(created) {
             self.report(object, (new, partition), true);
         }
         Ok(())
+    }
+
+    async fn prepare(
+        &self,
+        key: &[BackupObject],
+    ) -> Result<(RestoreTarget, Option<LockedTarget>), CommandError> {
+        let origins = key.iter().map(|object| object.origin).collect();
+        let target = self.client.request(typed::prepare_key_restore(origins)).await?;
+        let locked = self.locked_target(target.generation).await?;
+        Ok((target, locked))
     }
 
     async fn locked_target(&self, generation: Generation) -> Result<Option<LockedTarget>, CommandError> {
@@ -196,45 +241,105 @@ impl<'a> KeyRestore<'a> {
         Ok((partition.id, self.client.objects()?.in_partition(partition.id)))
     }
 
-    /// Finds a key that was imported again. A newer key of the same name is an error, because applications would then
-    /// find two.
-    async fn find_by_name(
+    /// For each object, the one in the group that is the same key, and has its origin or its name.
+    async fn find(
+        &self,
+        key: &[BackupObject],
+        partition: &Name,
+    ) -> Result<Vec<Option<(ObjectId, PartitionId)>>, CommandError> {
+        let (target, locked) = self.prepare(key).await?;
+        let mut found = Vec::new();
+        if self.level >= FeatureLevel::EIGHTH {
+            let sealed =
+                self.backup.rewrap_to_find(&self.token, key, &target, locked.as_ref(), nonce()?).await;
+            let sealed = sealed.map_err(|error| not_restored(&key[0], error, ""))?;
+            let id = self.partitions.iter().find(|row| row.name == *partition).map(|row| row.id);
+            found = self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await?;
+        } else {
+            for (object, of_origin) in key.iter().zip(target.existing) {
+                found.push(self.find_in_older_group(object, of_origin, partition).await?);
+            }
+        }
+        match found.len() == key.len() {
+            true => Ok(found),
+            false => Err(keyraft_protocol::ApiError::unexpected_answer().into()),
+        }
+    }
+
+    /// The members of such a group compare no keys, so only readable attributes can show that a key exists.
+    async fn find_in_older_group(
+        &self,
+        object: &BackupObject,
+        of_origin: Option<(ObjectId, PartitionId)>,
+        name: &Name,
+    ) -> Result<Option<(ObjectId, PartitionId)>, CommandError> {
+        let record = &object.content.record;
+        let Some((id, partition)) = of_origin else {
+            let (partition, namesakes) = self.find_namesakes(object, name).await?;
+            let same = namesakes.iter().find(|row| {
+                row.bytes(A::ID).unwrap_or_default() == record.bytes(A::ID) && is_visibly_same(record, row)
+            });
+            return Ok(same.map(|row| (row.object, partition)));
+        };
+        if is_visibly_same(record, &self.client.objects()?.in_partition(partition).read(id).await?) {
+            return Ok(of_origin);
+        }
+        let why = format!(
+            "object {id} has its id but may be another key, and a group below feature level {} cannot tell",
+            FeatureLevel::EIGHTH
+        );
+        Err(not_restored(object, why, "upgrade all members, and run the command again"))
+    }
+
+    /// The objects in a partition that have the class and the label of this one.
+    async fn find_namesakes(
         &self,
         object: &BackupObject,
         name: &Name,
-    ) -> Result<Option<(ObjectId, PartitionId)>, CommandError> {
+    ) -> Result<(PartitionId, Vec<ObjectRow>), CommandError> {
         let (record, (partition, objects)) = (&object.content.record, self.objects_of(name)?);
         if record.bytes(A::LABEL).is_empty() {
-            return Ok(None);
+            return Ok((partition, Vec::new()));
         }
         let template = [
             (A::CLASS, V::Number(record.class.number())),
             (A::LABEL, V::Bytes(record.bytes(A::LABEL).to_vec())),
         ];
-        let mut namesakes = objects.list(&template.into(), usize::MAX).await?.0;
-        // Objects that existed side by side may do so again.
-        namesakes.retain(|row| {
-            (object.deleted || self.backup.state().object(row.object).is_none())
-                && !self.rows.iter().any(|done| done["object"] == row.object.0)
-        });
-        let identifying =
-            [A::VALUE, A::PUBLIC_KEY_INFO, A::CHECK_VALUE].into_iter().find(|a| !record.bytes(*a).is_empty());
-        let same = namesakes.iter().find(|row| {
-            row.bytes(A::ID).unwrap_or_default() == record.bytes(A::ID)
-                && identifying.is_some_and(|a| row.bytes(a) == Some(record.bytes(a)))
-        });
-        match (same, namesakes.first()) {
-            (None, Some(other)) if !self.allow_duplicate => Err(CommandError::new(
-                Exit::Refused,
-                format!(
-                    "{} was not restored: object {} in partition '{name}' now has its label",
-                    named(object),
-                    other.object
-                ),
-                "delete or move that object, choose another partition with --partition, or add --allow-duplicate",
-            )),
-            _ => Ok(same.map(|row| (row.object, partition))),
+        Ok((partition, objects.list(&template.into(), usize::MAX).await?.0))
+    }
+
+    /// Refuses an object whose label a newer one has taken, because applications would then find two.
+    async fn check_label_is_free(&mut self, object: &BackupObject, name: &Name) -> Result<(), CommandError> {
+        if self.allow_duplicate {
+            return Ok(());
         }
+        let (partition, namesakes) = self.find_namesakes(object, name).await?;
+        let mut others = ids_of(&namesakes);
+        others.retain(|id| !self.rows.iter().any(|done| done["object"] == id.0));
+        // Objects that existed side by side may do so again.
+        let mut beside = BTreeMap::new();
+        if !object.deleted && !others.is_empty() {
+            let visit = |old: BackupObject| {
+                if !old.deleted && others.contains(&old.name.object) {
+                    beside.insert(old.name.object, old);
+                }
+            };
+            self.backup.for_each_object(visit).map_err(refused)?;
+        }
+        for other in others {
+            let was_beside = match beside.remove(&other) {
+                Some(old) => self.find(&[old], name).await? == [Some((other, partition))],
+                None => false,
+            };
+            if !was_beside {
+                return Err(not_restored(
+                    object,
+                    format!("object {other} in partition '{name}' now has its label"),
+                    "delete or move that object, choose another partition with --partition, or add --allow-duplicate",
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn report(&mut self, object: &BackupObject, (id, partition): (ObjectId, PartitionId), is_new: bool) {
@@ -347,6 +452,26 @@ fn named(object: &BackupObject) -> String {
     format!("'{}' ({}, id:{})", printable(&record.label()), record.class, object.name.object)
 }
 
+fn not_restored(object: &BackupObject, why: impl Display, help: &str) -> CommandError {
+    CommandError::new(Exit::Refused, format!("{} was not restored: {why}", named(object)), help)
+}
+
+fn nonce() -> Result<[u8; 12], CommandError> {
+    let mut nonce = [0; 12];
+    fill_random(&mut nonce).map(|()| nonce)
+}
+
+/// True if the readable attributes of an object prove that it is this one. Three bytes of a check value do not.
+fn is_visibly_same(record: &AttributeRecord, row: &ObjectRow) -> bool {
+    let content = match record.class {
+        ObjectClass::PublicKey | ObjectClass::PrivateKey => A::PUBLIC_KEY_INFO,
+        _ => A::VALUE,
+    };
+    (record.class, record.algorithm) == (row.class, row.algorithm)
+        && !record.bytes(content).is_empty()
+        && row.bytes(content) == Some(record.bytes(content))
+}
+
 fn refused(error: impl Display) -> CommandError {
     CommandError::new(Exit::Refused, error.to_string(), "")
 }
@@ -355,7 +480,7 @@ fn refused(error: impl Display) -> CommandError {
 mod tests {
     use super::*;
     use ObjectClass::{Certificate, PrivateKey, PublicKey};
-    use keyraft_core::domain::{AttributeRecord, ContentKey, EnvelopeContent, Generation, Version};
+    use keyraft_core::domain::{ContentKey, EnvelopeContent, Generation, Version};
 
     /// The positions of the selected objects. Each has a class and a public key, and may be deleted.
     fn select(objects: &[(ObjectClass, u8, bool)]) -> Option<Vec<u64>> {

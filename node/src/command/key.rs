@@ -27,7 +27,10 @@ pub(super) async fn run(
         Key::Import(options) => key_creation::import(objects, options).await?,
         Key::Adopt { label } => super::key_adoption::run(client, label.as_deref()).await?,
         Key::List { label, limit: max, deleted } => {
-            let view = list(&objects, label.as_deref(), *max as usize, *deleted).await?;
+            let mut view = list(&objects, label.as_deref(), *max as usize, *deleted).await?;
+            if json {
+                super::key_fingerprint::add_to_list(&objects, &mut view).await?;
+            }
             // A label that exists is listed without a quorum, for which the note would wait.
             let has_found_label = label.is_some() && view.json["objects"] != json!([]);
             if command.partition.is_none()
@@ -119,6 +122,7 @@ pub(super) async fn list(
 
 async fn describe(objects: &Objects<'_>, row: &ObjectRow) -> Result<CommandOutput, CommandError> {
     let mut view = output::object(row, objects.protected().await?.contains(&row.object));
+    super::key_fingerprint::add_to_object(objects, row.object, &mut view).await?;
     if let Some(lock) =
         objects.locks(&[row.object]).await?.and_then(|mut locks| locks.keys.remove(&row.object))
     {

@@ -27,6 +27,7 @@ mod key_creation; // `key create` and `key import`
 mod key_csr; // `key csr`
 mod key_deletion; // `key delete`, `key restore` and `key purge`
 mod key_encapsulation; // `key encapsulate` and `key decapsulate`
+mod key_fingerprint; // the fingerprints in `key show` and `key list`
 mod key_lock; // `key lock`
 mod key_lookup; // finds a key by id or label
 pub(crate) mod key_operations; // operations with keys

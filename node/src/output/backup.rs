@@ -108,9 +108,11 @@ pub fn backup_table(objects: &[Value]) -> String {
         let texts = ["partition", "class", "kind", "label", "id"]
             .map(|name| printable(row[name].as_str().unwrap_or_default()));
         let states: Vec<_> = ["protected", "deleted"].into_iter().filter(|name| row[*name] == true).collect();
-        [row["object"].to_string()].into_iter().chain(texts).chain([states.join(", ")]).collect()
+        let reason = row["no_fingerprint_because"].as_str().map(|reason| format!("none, because {reason}"));
+        let fingerprint = reason.unwrap_or_else(|| row["fingerprint"].as_str().unwrap_or_default().into());
+        [row["object"].to_string()].into_iter().chain(texts).chain([states.join(", "), fingerprint]).collect()
     });
-    table(&["OBJECT", "PARTITION", "CLASS", "KIND", "LABEL", "ID", "STATE"], rows)
+    table(&["OBJECT", "PARTITION", "CLASS", "KIND", "LABEL", "ID", "STATE", "FINGERPRINT"], rows)
 }
 
 /// The line about the last backup in `status`.

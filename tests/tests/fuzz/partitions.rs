@@ -6,9 +6,9 @@ use keyraft_core::codec;
 use keyraft_core::domain::{
     AttributeType, BackupPoint, CertificateUse, Certification, ClientCertificate, ClientChange,
     ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId, KeyAlgorithm, KeyDefaults,
-    KeyLock, LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient, ObjectClass, ObjectId,
-    PartitionChange, PartitionId, PartitionSettings, Principal, QuotaUsage, RecoveryCopy, Resource, Role,
-    Unlocked,
+    KeyFingerprint, KeyLock, LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient,
+    NoFingerprint, ObjectClass, ObjectId, PartitionChange, PartitionId, PartitionSettings, Principal,
+    QuotaUsage, RecoveryCopy, Resource, Role, Unlocked,
 };
 use keyraft_protocol::{
     Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, Batch, BatchPart, CallTarget,
@@ -89,6 +89,11 @@ pub fn requests() -> Vec<ClientRequest> {
         ClientRequest::Backup(BackupRequest::LeftOut),
         ClientRequest::Backup(BackupRequest::Status),
         ClientRequest::KeyRestore(Box::new(restore)),
+        ClientRequest::KeyRestore(Box::new(KeyRestoreRequest::Find {
+            partition: Some(CA),
+            generation: GENERATION,
+            objects: envelope(),
+        })),
         ClientRequest::Management(Box::new(ManagementRequest::Partitions)),
     ];
     for slot in [SlotName::Member, SlotName::Partition(CA)] {
@@ -103,6 +108,7 @@ pub fn requests() -> Vec<ClientRequest> {
         (None, SlotRequest::Manage(KeyManagement::ListDeleted(Some(OBJECT)))),
         (None, SlotRequest::Manage(KeyManagement::Restore(change, vec![OBJECT]))),
         (None, SlotRequest::Manage(KeyManagement::ListLocks(vec![OBJECT]))),
+        (None, SlotRequest::Manage(KeyManagement::ListFingerprints(vec![OBJECT]))),
     ] {
         let at = CallTarget { member, partition: CA };
         let call = OperatorCall { at, seen: LogIndex(9), request, time_left_ms: 20_000 };
@@ -169,6 +175,11 @@ pub fn answers() -> Vec<Answer> {
         SlotAnswer::Partitions(vec![granted]),
         SlotAnswer::Deleted { objects: vec![deleted], more: true },
         SlotAnswer::Locks(Some(locks)),
+        SlotAnswer::Fingerprints(vec![
+            KeyFingerprint::Public(TLS),
+            KeyFingerprint::ConfirmsGuess(TLS),
+            KeyFingerprint::Absent(NoFingerprint::Token("failed".into())),
+        ]),
     ];
     let details = ClientDetails {
         keys: Some(KeyDefaults::Readable),
@@ -180,6 +191,7 @@ pub fn answers() -> Vec<Answer> {
     let mut answers = vec![Answer::Partitions(vec![row]), Answer::ClientDetails([(name(), details)].into())];
     answers.extend(of_slot.map(|answer| Answer::Slot(Box::new(SlotReply::new(LogIndex(9), answer)))));
     answers.extend(backup_answers().map(Answer::Backup));
+    answers.push(Answer::Backup(BackupAnswer::Found(vec![Some((OBJECT, CA)), None])));
     answers
 }
 

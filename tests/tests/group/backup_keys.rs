@@ -11,7 +11,7 @@ use serde_json::json;
 
 const FILE: &str = "keys.backup --recovery-key recovery.key";
 
-async fn run_lines(group: &Group, lines: &str) {
+pub async fn run_lines(group: &Group, lines: &str) {
     for line in lines.lines() {
         run(group, 0, line.trim(), Exit::Done).await;
     }

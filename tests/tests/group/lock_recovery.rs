@@ -67,6 +67,7 @@ async fn recovery_key_stays_in_its_token_for_ceremonies_and_restores() {
     group.create_group_with(&["--replication", "smk", "--recovery-key", "public.der"]).await;
 
     let early = create(&group, "early", AES).await;
+    let fingerprint = crate::fingerprints::fingerprint_of(&group, "early").await;
     run_json(&group, "backup create unlocked.backup").await;
     let (first, in_memory) = ceremony(&mut group, locked::LOCK, &key).await;
     assert!(!in_memory);
@@ -78,6 +79,10 @@ async fn recovery_key_stays_in_its_token_for_ceremonies_and_restores() {
     );
     for (file, original, lock) in [("unlocked", &early, "was_unlocked"), ("locked", &web, "locked")] {
         let label = &original.label;
+        let listed = run_json(&group, &format!("backup list {file}.backup --recovery-key {key}")).await;
+        assert_eq!(listed["contents"][0]["fingerprint"], fingerprint, "{file}");
+        let restore = format!("backup restore {file}.backup --recovery-key {key} --key early");
+        expect(&group, &restore, Done, "already exists").await;
         run_json(&group, &format!("key delete {label}")).await;
         run_json(&group, &format!("backup restore {file}.backup --recovery-key {key} --key {label}")).await;
         check_copy(&group, original).await;
@@ -88,6 +93,7 @@ async fn recovery_key_stays_in_its_token_for_ceremonies_and_restores() {
     group.members[0].set_token_faults("C_GenerateKey fail 0x54\nC_UnwrapKey fail 0x54\n");
     let (second, in_memory) = ceremony(&mut group, locked::ROTATE, &uri(&device.module)).await;
     assert!(in_memory);
+    assert_eq!(crate::fingerprints::fingerprint_of(&group, "early").await, fingerprint);
 
     run_json(&group, "key delete web").await;
     let restore = format!("backup restore locked.backup --recovery-key {key}");

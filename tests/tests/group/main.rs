@@ -11,6 +11,7 @@ mod crash; // members that are killed under load
 mod domains; // cloning domains
 mod failover; // an application while members fail
 mod faulty_token; // faulty tokens
+mod fingerprints; // what identifies a key
 mod fips; // members in FIPS mode
 mod full; // full tokens and disks
 mod imports; // certificates and check values
@@ -46,6 +47,7 @@ mod migrate; // data directories of commit b75852a
 mod mixed; // different tokens in one group
 mod moves; // new addresses, and copies of members
 mod on_demand; // small tokens
+mod other_histories; // backups in which the ids of the running group mean other keys
 mod partition_table; // every request against every role
 mod pin_key; // a PIN that a device seals
 mod post_quantum; // ML-DSA, ML-KEM and SLH-DSA

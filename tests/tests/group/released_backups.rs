@@ -95,6 +95,14 @@ async fn backups_and_client_folders_of_all_releases_work() {
         let mut group = Group::prepare(&[Embedded]);
         tar(&group, "--extract", &archive, &[]);
         start_and_check_keys(&mut group).await;
+        let shown = group.json(0, &["key", "list"]).await;
+        let listed =
+            group.json(0, &["backup", "list", "keys.backup", "--recovery-key", "recovery.key"]).await;
+        let fingerprints = crate::fingerprints::by_object(&shown["objects"]);
+        assert!(fingerprints.values().all(|value| value.is_string()), "{shown}");
+        let in_backup = crate::fingerprints::by_object(&listed["contents"]);
+        assert!(fingerprints.iter().all(|(object, value)| in_backup.get(object) == Some(value)), "{listed}");
+        // This creates a key that the backup lacks.
         check_client_folder(&group);
         let lines = "key delete kept
             backup verify keys.backup --recovery-key recovery.key

@@ -19,6 +19,7 @@ pub mod host_config_check; // limits of host configurations, and warnings
 pub mod host_config_edit; // changes to a host configuration
 pub mod ids; // identifiers and counters
 pub mod input_lengths; // the lengths that keys and mechanisms permit
+pub mod key_fingerprint; // what identifies a key itself
 pub mod key_state; // the life cycle of a key
 pub mod key_types; // key types
 pub mod lock; // the SMK of a locked group
@@ -60,6 +61,7 @@ pub use ids::{
     ClientId, ClusterEpoch, Fingerprint, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId,
     Version,
 };
+pub use key_fingerprint::{KeyFingerprint, NoFingerprint};
 pub use key_state::KeyState;
 pub use key_types::{
     Curve, HmacHash, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_MAX_BITS,

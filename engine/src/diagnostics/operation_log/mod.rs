@@ -93,7 +93,10 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
     let (kind, object) = match request {
         SlotRequest::Info | SlotRequest::Partitions => (Kind::Info, None),
         SlotRequest::Manage(
-            KeyManagement::ListProtected(_) | KeyManagement::ListDeleted(_) | KeyManagement::ListLocks(_),
+            KeyManagement::ListProtected(_)
+            | KeyManagement::ListDeleted(_)
+            | KeyManagement::ListLocks(_)
+            | KeyManagement::ListFingerprints(_),
         ) => (Kind::Find, None),
         SlotRequest::Manage(KeyManagement::ForceDestroy(_, object) | KeyManagement::Destroy(_, object)) => {
             (Kind::Delete, Some(*object))

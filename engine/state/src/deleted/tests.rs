@@ -204,6 +204,17 @@ fn busy_clients_leave_room_for_the_deletions_of_others() {
     assert!(state.kept_usage(CA).bytes <= limits::KEPT_EACH_PARTITION_MAX.bytes / 2 + 12 * LARGE as u64);
 }
 
+#[test]
+fn equal_origin_prevents_a_restore_only_below_level_8() {
+    for (level, is_restored) in [(FeatureLevel::LOCKED_GROUPS, false), (FeatureLevel::EIGHTH, true)] {
+        let state = &mut group();
+        state.feature_level = level;
+        let (kept, other) = (churn(state, 1, 3), create(state, 1, 3));
+        apply(state, Command::RecordOrigins(vec![(other, kept)]));
+        assert_eq!(restore(state, kept).is_ok(), is_restored);
+    }
+}
+
 #[cfg(feature = "test-hooks")]
 #[test]
 fn defect_revives_a_kept_key() {

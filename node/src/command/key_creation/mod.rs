@@ -14,7 +14,8 @@ use aws_lc_rs::{cipher, hmac};
 use entries::Entry;
 use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, FeatureLevel, KeyAlgorithm, ObjectClass, ObjectId, UseKind,
+    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, FeatureLevel, KeyAlgorithm,
+    ObjectClass, ObjectId, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, Condition, FailureKind, ObjectRow, SecretBytes};
@@ -173,6 +174,14 @@ impl Creation<'_> {
             _ => return Ok(Some(true)),
         };
         if let KeyAlgorithm::Aes { .. } = algorithm {
+            let attributes = [(A::VALUE, V::Bytes(value.to_vec()))].into();
+            let record =
+                AttributeRecord { class: ObjectClass::SecretKey, algorithm: Some(algorithm), attributes };
+            let ours = keyraft_token::fingerprint_without_token(&EnvelopeContent { record, wrapped: None });
+            let theirs = self.objects.fingerprints(&[row.object]).await?.pop();
+            if let [Some(ours), Some(theirs)] = [ours, theirs].map(|found| found?.value().ok()) {
+                return Ok(Some(ours == theirs));
+            }
             return Ok(row
                 .bytes(A::CHECK_VALUE)
                 .zip(encrypt_zeros(value))

@@ -229,6 +229,7 @@ fn key_restores(setup: &Setup) -> Vec<(KeyRestoreRequest, Row)> {
     rows! { K:
         K::Prepare(_) => [(K::Prepare(vec![UNUSED_HANDLE]), MANAGES)];
         K::LockedSmk(_) => [(K::LockedSmk(generation), MANAGES)];
+        K::Find { .. } => [(K::Find { partition: Some(CA), generation, objects: envelope() }, TRIES)];
         K::Create { .. } => [(K::Create { change, partition: CA, generation, objects: envelope() }, TRIES)];
     }
 }

@@ -183,6 +183,7 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
     let management = rows! { K:
         K::ListProtected(_) => [(K::ListProtected(None), OPERATORS_LIST)];
         K::ListLocks(_) => [(K::ListLocks(Vec::new()), OPERATORS_LIST)];
+        K::ListFingerprints(_) => [(K::ListFingerprints(Vec::new()), OPERATORS_LIST)];
         K::ForceDestroy(..) => [(K::ForceDestroy(change(), other_spare), OPERATORS_CHANGE)];
         K::Destroy(..) => [(K::Destroy(change(), third_spare), OPERATORS_CHANGE)];
         K::ListDeleted(_) => [(K::ListDeleted(None), OPERATORS_LIST)];
