@@ -142,15 +142,6 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// What a primary confirms to the member now. None if the member's release is too old. Its group's level does not
-    /// matter, because an upgrade is when this is needed most.
-    pub async fn standing(self) -> Result<Option<keyraft_protocol::Standing>, CommandError> {
-        match self.request(typed::standing()).await {
-            Err(failure) if failure.kind == FailureKind::Unsupported => Ok(None),
-            result => Ok(Some(result?)),
-        }
-    }
-
     /// The state of a locked group. None for an ordinary one, and as for [`Self::request_if_allowed`].
     pub async fn lock_status(self, group: &GroupStatus) -> Result<Option<LockStatus>, CommandError> {
         let lock = self.request_if_allowed(group, typed::lock_status()).await?.flatten();

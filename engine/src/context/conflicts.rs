@@ -47,7 +47,7 @@ impl Context {
         match request {
             R::Raft { .. } | R::Conflict(_) | R::ServiceState | R::Roster | R::AuditHead(_) => Ok(()),
             R::HealthReport | R::Activity | R::Operations { .. } | R::Callers => Ok(()),
-            R::DependentApplications | R::Certificates | R::FailedLookups => Ok(()),
+            R::DependentApplications | R::Certificates | R::FailedLookups | R::ScrubStatus => Ok(()),
             R::Forward(request) if is_harmless(request) => Ok(()),
             _ if self.leads() && self.consensus.diverged_members().contains(&from) => {
                 let text = format!("{} has another history than {}", self.named(from), self.named(self.me));

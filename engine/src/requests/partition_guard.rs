@@ -29,7 +29,10 @@ impl Guarded {
         };
         // These are answered by the member that receives them.
         let stays_here = matches!(call, Some(SlotRequest::Partitions))
-            || matches!(request, ClientRequest::OwnList(_) | ClientRequest::FailedLookups | ClientRequest::Scrub(_))
+            || matches!(
+                request,
+                ClientRequest::OwnList(_) | ClientRequest::FailedLookups | ClientRequest::Scrub(_)
+            )
             || matches!(request, ClientRequest::Standing | ClientRequest::ConflictReport);
         let level =
             Some(request.info().level).filter(|level| *level >= FeatureLevel::PARTITIONS && !stays_here);

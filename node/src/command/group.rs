@@ -94,7 +94,8 @@ pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<R
         if is_copy {
             return Err(Ok(Risks { is_copy, copies, ..Risks::default() }));
         }
-        let standing = client.standing().await.map_err(Err)?;
+        // An upgrade is when this is needed most, so the group's level does not matter.
+        let standing = client.request_if_supported(typed::standing()).await.map_err(Err)?;
         // All other findings of such a member are about a history that is not the group's.
         if standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&group.answered_by)) {
             return Err(Ok(Risks { standing, copies, ..Risks::default() }));

@@ -4,6 +4,7 @@ mod can_stop; // `member can-stop`
 mod causes; // why a member stays out of sync: a name, or a ceremony
 mod certificates; // when certificates expire
 mod dependent_applications; // applications that could use no other member
+mod fields; // the JSON
 mod places; // host configurations that depend on one member
 mod redundancy; // the fault tolerance of a group
 mod scrubs; // when members last verified their keys
@@ -17,15 +18,12 @@ use super::addresses::AddressRow;
 use super::dependencies::DependencyView;
 use super::member_state::{awaits_ceremony, recovery_text, sync_state};
 use super::vacancies::Vacancy;
-use super::{CommandOutput, LockView, members, options, printable, smk, table};
+use super::{CommandOutput, LockView, members, printable, smk, table};
 use crate::exit::Exit;
 use crate::time_format::{format_duration, format_utc};
 use certificates::CertificateView;
-use data_encoding::BASE64;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
-use keyraft_core::domain::{
-    Generation, IsolatedService, LeaveReason, MemberId, Places, RecoveryCopy, VirtualAddress, conflict_advice,
-};
+use keyraft_core::domain::{IsolatedService, LeaveReason, MemberId, Places, VirtualAddress, conflict_advice};
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
 use keyraft_engine::member::{Dependencies, DependencyKind, SEALED_PIN_MARK};
@@ -316,7 +314,7 @@ pub fn status_with_risks(
             fields.insert("scrub".into(), scrubs::json(&risks.scrubs, row.member.member));
         }
     }
-    let mut json = json(status, &rows, &summary, &problems, &notes, members);
+    let mut json = fields::json(status, &rows, &summary, &problems, &notes, members);
     json["can_change"] = (json["can_change"] == true && !is_copy).into();
     json["confirmed"] = risks.standing.as_ref().map(|standing| standing.unconfirmed.is_none()).into();
     json["conflicts"] = conflicts.iter().map(MemberId::to_string).collect();
@@ -540,61 +538,6 @@ fn group_summary(status: &GroupStatus) -> String {
 
 fn set_or_not(set: bool) -> &'static str {
     if set { "set" } else { "not set" }
-}
-
-fn json(
-    status: &GroupStatus,
-    rows: &[MemberRow],
-    summary: &str,
-    findings: &[String],
-    notes: &[String],
-    members: Value,
-) -> Value {
-    let quorum = Quorum::of(rows);
-    json!({
-        // Consistent with the first line of the text: false if the loss of one more member would cause an
-        // outage.
-        "well": summary.starts_with("OK:"),
-        "summary": summary,
-        "findings": findings,
-        "notes": notes,
-        "can_change": quorum.missing_reason(status).is_none(),
-        "voters_to_spare": quorum.expendable_voters(),
-        "members_serving": serving(rows),
-        "leader_changes": status.leader_changes,
-        "answered_by": status.answered_by.to_string(),
-        "group": status.group.to_string(),
-        "epoch": status.epoch.0,
-        "lineage": status.epoch.0, // its name before 0.1.0
-        "feature_level": status.feature_level.0,
-        "label": status.label,
-        "primary": status.primary.map(|m| m.to_string()),
-        "term": status.term,
-        "applied": status.applied.0,
-        "objects": status.objects,
-        "pending_changes": status.pending,
-        "unsettled": status.pending, // its name before 0.1.0
-        "user_pin": status.user_pin,
-        "so_pin": status.so_pin,
-        "options": options(status).json,
-        "members": members,
-        "recovery": recovery_copies(status),
-        "smk": smk(&status.smk).json,
-    })
-}
-
-/// The keys that the offline recovery key can decrypt, in base64: RSA-OAEP with SHA-1 for hash and MGF,
-/// without a label.
-fn recovery_copies(status: &GroupStatus) -> Vec<Value> {
-    let row = |(generation, copy): &(Generation, RecoveryCopy)| {
-        json!({
-            "generation": generation.0,
-            "recipient": BASE64.encode(&copy.recipient),
-            "smk": BASE64.encode(&copy.smk),
-            "envelope_key": BASE64.encode(&copy.envelope_key),
-        })
-    };
-    status.recovery.iter().map(row).collect()
 }
 
 #[cfg(test)]
