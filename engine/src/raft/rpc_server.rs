@@ -212,12 +212,14 @@ impl RpcServer {
     }
 
     /// After a rollback, a term can have a second leader, which a follower of the first one would never accept. This vote
-    /// makes it begin the next term.
+    /// makes it begin a later term. It is for the id 0, which no member has, because openraft stops at a vote for itself
+    /// that it has not cast.
     fn vote_above_second_leader(&self, leader: &Vote) -> Option<Vote> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let is_second = metrics.vote.committed && metrics.vote.partial_cmp(leader).is_none();
-        is_second.then(|| Vote::new(leader.leader_id.term.saturating_add(1), metrics.id))
+        let follows_other = metrics.vote.committed && !metrics.state.is_leader();
+        (follows_other && metrics.vote.partial_cmp(leader).is_none())
+            .then(|| Vote::new(leader.leader_id.term.saturating_add(1), 0))
     }
 
     async fn vote(&self, from: MemberId, call: RaftCall, body: &[u8]) -> Result<VoteReply, ConsensusError> {
