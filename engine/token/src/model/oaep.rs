@@ -92,18 +92,25 @@ fn mask(target: &mut [u8], seed: &[u8]) {
     }
 }
 
-/// base ^ exponent mod modulus. Slow and not constant-time, which is acceptable because simulations contain
-/// no secrets.
+/// base ^ exponent mod modulus, for an odd modulus. Not constant-time, which is acceptable because
+/// simulations contain no secrets.
 fn power(base: &[u8], exponent: &[u8], modulus: &[u8]) -> Vec<u8> {
     let size = modulus.len().div_ceil(8);
-    let (base, modulus_limbs) = (limbs(base, size), limbs(modulus, size));
-    let mut result = limbs(&[1], size);
-    for bit in bits(exponent) {
+    let (mut base, modulus_limbs) = (limbs(base, size), limbs(modulus, size));
+    // Into Montgomery form. The product with 1 converts the result back.
+    for _ in 0..size * 64 {
+        let mut carry = 0;
+        base.iter_mut().for_each(|limb| (*limb, carry) = (*limb << 1 | carry, *limb >> 63));
+        reduce(&mut base, carry > 0, &modulus_limbs);
+    }
+    let mut result = base.clone();
+    for bit in bits(exponent).skip_while(|bit| !bit).skip(1) {
         result = product(&result, &result, &modulus_limbs);
         if bit {
             result = product(&result, &base, &modulus_limbs);
         }
     }
+    let result = product(&result, &limbs(&[1], size), &modulus_limbs);
     let bytes: Vec<u8> = result.iter().rev().flat_map(|limb| limb.to_be_bytes()).collect();
     bytes[bytes.len() - modulus.len()..].to_vec()
 }
@@ -122,25 +129,32 @@ fn limbs(number: &[u8], size: usize) -> Vec<u64> {
     out
 }
 
-/// a * b mod modulus, by doubling and adding.
+/// The Montgomery product a * b / 2 ^ (64 * limbs) mod modulus.
 fn product(a: &[u64], b: &[u64], modulus: &[u64]) -> Vec<u64> {
-    let mut result = vec![0; modulus.len()];
-    for bit in b.iter().rev().flat_map(|limb| (0..64).rev().map(move |bit| limb >> bit & 1 == 1)) {
-        let copy = result.clone();
-        add(&mut result, &copy, modulus);
-        if bit {
-            add(&mut result, a, modulus);
-        }
+    // Each step of Newton's iteration doubles the number of correct bits.
+    let inverse = (0..6).fold(1u64, |x, _| x.wrapping_mul(2u64.wrapping_sub(modulus[0].wrapping_mul(x))));
+    let size = modulus.len();
+    let mut sum = vec![0; 2 * size + 1];
+    for (at, limb) in b.iter().enumerate() {
+        add_multiple(&mut sum[at..], a, *limb);
+        let factor = sum[at].wrapping_mul(inverse).wrapping_neg();
+        add_multiple(&mut sum[at..], modulus, factor);
     }
+    let mut result = sum[size..2 * size].to_vec();
+    reduce(&mut result, sum[2 * size] > 0, modulus);
     result
 }
 
-/// target + other mod modulus. Both are less than the modulus.
-fn add(target: &mut [u64], other: &[u64], modulus: &[u64]) {
-    let mut carry = false;
-    for (limb, other) in target.iter_mut().zip(other) {
-        (*limb, carry) = limb.carrying_add(*other, carry);
+/// target + other * factor, which must fit.
+fn add_multiple(target: &mut [u64], other: &[u64], factor: u64) {
+    let mut carry = 0;
+    for (limb, other) in target.iter_mut().zip(other.iter().chain(std::iter::repeat(&0))) {
+        (*limb, carry) = other.carrying_mul_add(factor, carry, *limb);
     }
+}
+
+/// Reduces a number that is less than twice the modulus. `carry` is its bit above the limbs.
+fn reduce(target: &mut [u64], carry: bool, modulus: &[u64]) {
     if carry || target.iter().rev().ge(modulus.iter().rev()) {
         let mut borrow = false;
         for (limb, other) in target.iter_mut().zip(modulus) {
