@@ -7,7 +7,7 @@ use super::{MemberConfig, StartError, open_token};
 use crate::context::roster_of;
 use crate::discovery::SeedAddresses;
 use crate::raft::SurvivingLog;
-use crate::transport::{Links, Peers, pki};
+use crate::transport::{Directory, Links, Peers, pki};
 use crate::{envelope, raft};
 use futures::future::join_all;
 use keyraft_core::domain::{
@@ -59,10 +59,16 @@ pub struct RecoveryPlan<L> {
 impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
     /// Reads the store of a member that is not running, and asks the other members whether they are alive.
     /// Changes nothing. Refused if the members that answer form a quorum.
-    pub async fn examine(
+    pub async fn examine(config: &MemberConfig, log: L, store: Arc<dyn Store>) -> Result<Self, StartError> {
+        Self::examine_through(config, log, store, links).await
+    }
+
+    /// [`Self::examine`] over other connections to the members.
+    pub async fn examine_through(
         config: &MemberConfig,
         mut log: L,
         store: Arc<dyn Store>,
+        peers: impl FnOnce(&Identity, ClusterEpoch, Arc<dyn Directory>) -> Arc<dyn Peers>,
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let surviving_log = raft::read_surviving_log(&mut log, &store).await?;
@@ -81,7 +87,8 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         if same_epoch && surviving_log.voters == BTreeSet::from([me]) {
             return Err(StartError::OnlyVoter(me));
         }
-        let reachable = reachable_members(&identity, epoch, others).await;
+        let links = peers(&identity, epoch, Arc::new(SeedAddresses(Roster(others.clone()))));
+        let reachable = reachable_members(&*links, &others).await;
         let reachable_voters =
             surviving_log.voters.iter().filter(|m| **m == me || reachable.contains(m)).count();
         if same_epoch && reachable_voters * 2 > surviving_log.voters.len() {
@@ -221,19 +228,18 @@ async fn lacks_locked_smk(
     Ok(state.needs_locked_smk(|smk| !held.contains(&smk)))
 }
 
-/// The other members that answer as members of this group.
-async fn reachable_members(
-    identity: &Identity,
-    epoch: ClusterEpoch,
-    others: Vec<RosterRow>,
-) -> BTreeSet<MemberId> {
+/// Connections that only show who answers.
+fn links(identity: &Identity, epoch: ClusterEpoch, directory: Arc<dyn Directory>) -> Arc<dyn Peers> {
     // Members that would refuse this release as too old are alive too.
     let release = Release { newest_level: FeatureLevel(u16::MAX), ..Release::current() };
     let hello = Hello { epoch, release, ..transport_hello(identity) };
     // Only whether someone answers matters, so the token stays closed.
-    let tls = transport_identity(identity, None);
+    Arc::new(Links::new(transport_identity(identity, None), hello, directory))
+}
+
+/// The other members that answer as members of this group.
+async fn reachable_members(links: &dyn Peers, others: &[RosterRow]) -> BTreeSet<MemberId> {
     let members: Vec<MemberId> = others.iter().map(|row| row.member).collect();
-    let links = Links::new(tls, hello, Arc::new(SeedAddresses(Roster(others))));
     // A slow name server must not make a running member look lost.
     join_all(members.iter().map(|member| links.wait_for_lookup(*member))).await;
     let replies = members.into_iter().map(|member| {

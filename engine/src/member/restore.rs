@@ -40,8 +40,20 @@ impl<L: LogStorage> Restore<L> {
         config: &MemberConfig,
         recovery: RecoveryKey,
         discard_others: bool,
+        log: L,
+        store: Arc<dyn Store>,
+    ) -> Result<Self, StartError> {
+        Self::examine_through(config, recovery, discard_others, log, store, &Pinned).await
+    }
+
+    /// [`Self::examine`] over other connections to the members.
+    pub async fn examine_through(
+        config: &MemberConfig,
+        recovery: RecoveryKey,
+        discard_others: bool,
         mut log: L,
         store: Arc<dyn Store>,
+        connector: &dyn JoinConnector,
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let surviving_log = raft::read_surviving_log(&mut log, &store).await?;
@@ -53,7 +65,7 @@ impl<L: LogStorage> Restore<L> {
         for smk in surviving_log.state.smks() {
             envelope_key(smk, &recovery)?;
         }
-        let running = running_members(&surviving_log.state, identity.member).await;
+        let running = running_members(&surviving_log.state, identity.member, connector).await;
         if !running.is_empty() && !discard_others {
             return Err(StartError::OtherMembersRunning(running));
         }
@@ -212,11 +224,15 @@ pub(super) fn envelope_key(smk: &Smk, recovery: &RecoveryKey) -> Result<Envelope
 }
 
 /// The other members that answer with their TLS keys.
-async fn running_members(state: &State, me: MemberId) -> Vec<(MemberId, String)> {
+async fn running_members(
+    state: &State,
+    me: MemberId,
+    connector: &dyn JoinConnector,
+) -> Vec<(MemberId, String)> {
     let others = state.members().filter(|(id, _)| *id != me);
     let attempts = others.map(|(id, row)| async move {
         let address = &row.info.address;
-        let connected = tokio::time::timeout(limits::ATTEMPT, Pinned.connect(address, row.info.tls)).await;
+        let connected = tokio::time::timeout(limits::ATTEMPT, connector.connect(address, row.info.tls)).await;
         matches!(connected, Ok(Ok(_))).then(|| (id, address.clone()))
     });
     join_all(attempts).await.into_iter().flatten().collect()

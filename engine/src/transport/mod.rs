@@ -253,6 +253,11 @@ pub trait Peers: Send + Sync + 'static {
         None
     }
 
+    /// See [`Links::wait_for_lookup`].
+    fn wait_for_lookup(&self, _member: MemberId) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Changes whenever a member becomes absent.
     fn absences(&self) -> watch::Receiver<u64>;
 

@@ -104,6 +104,10 @@ impl Links {
 }
 
 impl Peers for Links {
+    fn wait_for_lookup(&self, member: MemberId) -> BoxFuture<'_, ()> {
+        Box::pin(Links::wait_for_lookup(self, member))
+    }
+
     fn call(&self, to: MemberId, channel: Channel, request: Request, deadline: Duration) -> PeerCall<'_> {
         let deadline = Instant::now() + deadline;
         async move {

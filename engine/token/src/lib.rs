@@ -171,6 +171,17 @@ pub enum ModuleSource {
     Model(std::sync::Arc<ModelToken>),
 }
 
+impl ModuleSource {
+    /// The token for the work of one command: an embedded one in this directory, or in a simulation a simulated one.
+    pub fn temporary(dir: PathBuf) -> Self {
+        #[cfg(feature = "test-hooks")]
+        if keyraft_core::simulation::is_on() {
+            return Self::Model(ModelToken::new(0));
+        }
+        Self::Embedded { dir }
+    }
+}
+
 /// Selects one of a library's tokens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum SlotChoice {

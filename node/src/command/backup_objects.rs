@@ -145,7 +145,7 @@ pub(super) async fn restore(
 pub(super) fn temporary_token(dir: &Path) -> Result<Token, CommandError> {
     let mut random = [0; 16];
     fill_random(&mut random)?;
-    let (source, pin) = (ModuleSource::Embedded { dir: dir.join("token") }, Pin::new(hex(&random)));
+    let (source, pin) = (ModuleSource::temporary(dir.join("token")), Pin::new(hex(&random)));
     let opened = keyraft_token::initialize(&source, "restore", &pin, &pin).and_then(|()| {
         let (slot, settings) = (SlotChoice::Only, TokenSettings::default());
         Token::open_throwaway(

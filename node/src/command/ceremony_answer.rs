@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// `ceremony answer`. The recovery key is used only after all fingerprints are confirmed.
-pub(crate) async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOutput, CommandError> {
+pub async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOutput, CommandError> {
     let request: RequestFile = ceremony_file::read(&options.request)?;
     check_creatable(&options.out)?;
     // A missing share is reported before anybody has typed a fingerprint.

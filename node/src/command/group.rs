@@ -65,7 +65,7 @@ pub(super) async fn run(
 }
 
 /// The output of `status`.
-pub(super) async fn status_view(client: Requests<'_>) -> Result<CommandOutput, CommandError> {
+pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput, CommandError> {
     let group = client.status().await?;
     // At the same time, because each waits for silent members.
     let (reports, callers, risks) = tokio::try_join!(

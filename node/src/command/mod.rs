@@ -46,6 +46,9 @@ mod smk; // `smk`
 pub(crate) mod status; // `status`
 mod streams; // reads and writes files
 
+pub use ceremony_answer::answer as answer_ceremony;
+pub use group::status_view;
+
 pub(crate) use client::{add as add_client, certify as certify_client};
 pub(crate) use client_enrollment::is_kmip_client;
 pub(crate) use key_lookup::with_label;

@@ -103,6 +103,10 @@ impl Release {
     /// claims to be the next release, with one more feature level. With $KEYRAFT_FIRST_RELEASE, it claims to
     /// support only the first level.
     pub fn current() -> Self {
+        #[cfg(feature = "test-hooks")]
+        if let Some(release) = crate::simulation::RELEASE.get() {
+            return release;
+        }
         if cfg!(feature = "test-hooks") && std::env::var_os("KEYRAFT_FIRST_RELEASE").is_some() {
             return Self { newest_level: FeatureLevel::FIRST, ..Self::BUILT };
         }

@@ -6,10 +6,17 @@ pub mod pace; // duration of simulated operations
 
 #[cfg(feature = "test-hooks")]
 mod on {
+    use crate::domain::Release;
+    use std::cell::Cell;
     use std::sync::OnceLock;
     use std::time::Duration;
 
     static ELAPSED: OnceLock<fn() -> Duration> = OnceLock::new();
+
+    thread_local! {
+        /// The release that the simulated process claims to be, while this thread executes it.
+        pub static RELEASE: Cell<Option<Release>> = const { Cell::new(None) };
+    }
 
     /// Turns this process into a simulation for the rest of its life. The monotonic clock is tokio's, which
     /// must be paused. The boot clock and the wall clock follow `elapsed`, the time since the simulation
@@ -31,7 +38,7 @@ mod on {
 }
 
 #[cfg(feature = "test-hooks")]
-pub use on::{begin, elapsed, is_on};
+pub use on::{RELEASE, begin, elapsed, is_on};
 
 /// Always false: this build cannot simulate.
 #[cfg(not(feature = "test-hooks"))]
