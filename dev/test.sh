@@ -37,7 +37,7 @@ case "${1:-}" in
         for module in "${modules[@]}"; do others+=(--skip "$module"); done
         run_groups --test monitoring --test programs -- "${others[@]}"
         run --test tokens -- nss::token_ nss::goes_ nss::replicates_ softhsm_2_6::lives_ dialects:: three_vendors
-        run --test sim
+        run --test sim --test life
         cargo test --workspace --doc || failed=1
         ;;
     tokens)

@@ -8,6 +8,7 @@ pub mod generator; // histories for measuring the linearizability checker
 pub mod history; // events of a run, and history files
 pub mod isolation; // periods with weaker guarantees for reads
 pub mod leaks; // search for plaintext keys
+pub mod life; // a group's whole life, compared with a model
 pub mod limits; // limits
 pub mod linearizability; // linearizability of a history
 pub mod model; // sequential models

@@ -1,6 +1,7 @@
 //! The program `jepsen-lite`, which causes faults in a group of keyraft members, and checks the results of
 //! its clients.
 
+mod lives; // whole lives of simulated groups
 mod simulated; // simulated runs
 mod terminal; // standard output
 mod year; // a simulated year
@@ -65,6 +66,9 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Simulate whole lives of groups, and compare them with a model after every step (exit code 0 if all pass,
+    /// otherwise 1). A failure is shrunk to a short script.
+    Life(lives::Options),
     /// Internal: simulate one seed, and print its result as JSON.
     #[command(hide = true)]
     SimOne {
@@ -251,6 +255,7 @@ fn main() -> ExitCode {
         Command::Year { service: Service { service_mode, access }, months, seed } => {
             year::run(YearOptions { seed, months, service_mode, access })
         }
+        Command::Life(options) => lives::run(&options),
         Command::SimOne { run, keep } => simulated::run_seed(&run, keep),
         Command::Generate { seed, stale_reads } => {
             let stdout = std::io::BufWriter::new(std::io::stdout());

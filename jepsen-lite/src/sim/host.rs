@@ -1,6 +1,8 @@
 //! Simulated machines. Each has its own runtime with tokio's paused clock, which is advanced one tick at a
 //! time. Within a tick, timers fire in their exact order. Messages between machines take at least one tick.
 
+use keyraft_core::domain::Release;
+use keyraft_core::simulation::RELEASE;
 use std::future::Future;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -15,6 +17,8 @@ pub struct Host {
     paused: bool,
     /// The ticks that have passed while it was paused.
     missed: u32,
+    /// The release that its processes claim to be, if it is not the built one.
+    pub release: Option<Release>,
 }
 
 impl Host {
@@ -62,11 +66,20 @@ impl Host {
             return;
         }
         let missed = std::mem::take(&mut self.missed);
+        let outside = RELEASE.replace(self.release);
         runtime.block_on(async {
             if missed > 0 {
                 tokio::time::advance(TICK * missed).await;
             }
             tokio::time::sleep(TICK).await;
         });
+        RELEASE.set(outside);
+    }
+
+    /// Advances the clock by one tick, in which a task of the caller runs. True if that has ended.
+    pub fn step_task(&mut self, task: &mut (impl Future<Output = ()> + Unpin)) -> bool {
+        let run =
+            |runtime: &Runtime| runtime.block_on(async { tokio::time::timeout(TICK, task).await.is_ok() });
+        self.runtime.as_ref().is_some_and(run)
     }
 }

@@ -58,6 +58,8 @@ pub struct Machine {
     pub host: Host,
     /// The configuration of its next process.
     pub config: MemberConfig,
+    /// True while a life has cut its links.
+    pub(super) is_isolated: bool,
     network: Network,
     segment: Segment,
     commands: Option<mpsc::UnboundedSender<MemberCommand>>,
@@ -74,6 +76,13 @@ pub struct Machine {
     moves: usize,
     root: PathBuf,
     search: Arc<PlaintextSearch>,
+}
+
+/// What a machine had at one moment.
+pub(super) struct SavedMachine {
+    dir: PathBuf,
+    disk: ModelDisk,
+    token: Arc<ModelToken>,
 }
 
 /// All members share it, so that its slow key derivations are not repeated at each start.
@@ -147,6 +156,7 @@ impl Machine {
             disk: disk(index, search),
             skew: Box::leak(Box::default()),
             host: Host::default(),
+            is_isolated: false,
             network: network.clone(),
             segment: segment.clone(),
             commands: None,
@@ -223,6 +233,24 @@ impl Machine {
         copy_files(&self.config.dir, &copy.config.dir)
             .map_err(|error| format!("copying a member: {error}"))?;
         Ok(copy)
+    }
+
+    /// Takes a snapshot, with its files in `dir`.
+    pub(super) fn save(&self, dir: PathBuf) -> std::io::Result<SavedMachine> {
+        copy_files(&self.config.dir, &dir)?;
+        Ok(SavedMachine { dir, disk: self.disk.copy(), token: self.token.copy() })
+    }
+
+    /// Kills the process, and returns to a snapshot.
+    pub(super) fn roll_back(&mut self, saved: &SavedMachine, with_token: bool) -> std::io::Result<()> {
+        self.kill();
+        self.disk = saved.disk.copy();
+        self.disk.set_sync_time(SYNC);
+        if with_token {
+            self.token = saved.token.copy();
+            self.config.token.source = ModuleSource::Model(self.token.clone());
+        }
+        copy_files(&saved.dir, &self.config.dir)
     }
 
     /// A task that creates a group with this machine as its first member.
@@ -380,7 +408,7 @@ fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn subject(config: &MemberConfig) -> Result<pki::MemberSubject, String> {
+pub(super) fn subject(config: &MemberConfig) -> Result<pki::MemberSubject, String> {
     let identity = data_dir::load(&config.dir).map_err(|error| error.to_string())?;
     pki::member_subject(&identity.certificate).map_err(|error| error.to_string())
 }

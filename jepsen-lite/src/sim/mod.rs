@@ -14,6 +14,7 @@ mod faults; // starts and ends faults
 mod host; // the clock and the tasks of a machine
 mod host_configs; // a host configuration that changes
 mod leaks; // searches for plaintext keys
+mod life_site; // the machines of a life
 mod machine; // the machine of a member
 mod member_logs; // the logs of the members
 mod network; // delivers requests between machines
@@ -30,6 +31,7 @@ mod tokens; // inspects the members' tokens
 mod year; // the availability during a year
 
 pub use access::Access;
+pub use life_site::SimulatedSite;
 pub use run::{BY_VALUE, Options, commits_by_fault, simulate};
 pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, simulate_seeds};
 pub use year::{Availability, Incident, YearOptions, simulate_year};

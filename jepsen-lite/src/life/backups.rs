@@ -1,0 +1,154 @@
+//! Backups, restores of keys, and the commands that begin a new cluster epoch.
+
+use super::model::{Outcome, Versions};
+use super::run::{Check, Checked, Life, NEW_TOKEN, RECOVERY_KEY, recovery_key};
+use super::site::{Action, MACHINES};
+use super::state::{Change, Key, Place};
+use keyraft_core::domain::ObjectId;
+use keyraft_engine::member::VerifiedBackup;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::path::Path;
+
+/// What the model knows about a backup.
+#[derive(Clone)]
+pub struct Backup {
+    /// What a restore of it may give.
+    versions: Versions,
+    /// Those whose keys it lists.
+    listed: Versions,
+    /// Its keys, except those whose value the model cannot tell.
+    pub keys: BTreeMap<ObjectId, Key>,
+    pub is_locked: bool,
+}
+
+impl Backup {
+    pub fn may_have(&self, values: &BTreeSet<u32>) -> bool {
+        self.listed.iter().any(|version| version.state.values().is_superset(values))
+    }
+}
+
+/// The keys in a file with the value 0, and whether its group is locked.
+fn list(path: &Path) -> Result<(BTreeMap<ObjectId, Key>, bool), Box<dyn Error>> {
+    let (mut backup, mut keys) =
+        (VerifiedBackup::open(std::fs::File::open(path)?, recovery_key())?, BTreeMap::new());
+    backup.for_each_object(|object| {
+        let place = Place { partition: object.partition.to_string(), label: object.content.record.label() };
+        let key = Key { place, value: 0, protected: object.protected };
+        keys.extend((!object.deleted).then_some((object.name.object, key)));
+    })?;
+    Ok((keys, backup.state().is_locked()))
+}
+
+impl Life<'_> {
+    /// Creates a backup, and compares it with the model. False if there is none.
+    pub fn back_up(&mut self, at: usize, number: u32) -> Checked<bool> {
+        let created = match self.command(at, &format!("backup create @backup-{number}")) {
+            Ok(created) => created,
+            Err(_) => return Ok(false),
+        };
+        let listed = list(&self.site.dir().join(format!("backup-{number}")));
+        let (mut keys, is_locked) =
+            listed.or_else(|error| Check::Effects.fails(format!("the backup: {error}")))?;
+        let has_quorum = created["quorum"] == true;
+        let possible = if has_quorum { self.model.possible() } else { self.model.possible_at(at) };
+        let mut sorted = Vec::from_iter(keys.values().cloned());
+        sorted.sort();
+        let mut versions = possible.clone();
+        versions.retain(|version| {
+            let mut own =
+                Vec::from_iter(version.state.keys.iter().map(|key| Key { value: 0, ..key.clone() }));
+            own.sort();
+            own == sorted
+        });
+        if versions.is_empty() {
+            return Check::Effects
+                .fails(format!("the backup has {sorted:?}, and the model {:?}", self.model.state()));
+        }
+        keys.retain(|_, key| {
+            let place = key.place.clone();
+            let mut values =
+                versions.iter().flat_map(|version| version.state.keys_at(&place)).map(|key| key.value);
+            key.value = values.next().unwrap_or_default();
+            values.all(|value| value == key.value)
+        });
+        // A change that is in progress in the backup may be finished or dropped after a restore.
+        let restored = if has_quorum && self.model.undecided() == 0 { versions.clone() } else { possible };
+        self.backups.insert(number, Backup { versions: restored, listed: versions, keys, is_locked });
+        Ok(true)
+    }
+
+    pub fn restore_key(&mut self, at: usize, number: u32, place: &Place) -> Checked {
+        let mut keys = self.backups.get(&number).into_iter().flat_map(|backup| &backup.keys);
+        let Some((object, key)) = keys.find(|(_, key)| key.place == *place) else { return Ok(()) };
+        let is_free = self.model.possible().iter().all(|version| {
+            version.state.partitions.contains_key(&place.partition)
+                && version.state.keys_at(place).next().is_none()
+        });
+        // An older group cannot tell whether it has the key, and says so.
+        let is_due = is_free
+            && self.compares_histories
+            && (!self.backups[&number].is_locked || self.locked_smk(at).is_some());
+        self.restore_object(at, (number, *object), key.clone(), is_due, "").map(drop)
+    }
+
+    /// Restores an object of a backup, which has to give `key`.
+    pub fn restore_object(
+        &mut self,
+        at: usize,
+        (number, object): (u32, ObjectId),
+        key: Key,
+        is_due: bool,
+        options: &str,
+    ) -> Checked<Outcome> {
+        let confirm = self.locked_smk(at).map(|smk| format!("--confirm {smk}")).unwrap_or_default();
+        let line =
+            format!("backup restore @backup-{number} {RECOVERY_KEY} {confirm} {options} --key id:{object}");
+        self.change_by(at, &Change::Restore(key), is_due, |life| life.command(at, &line).map(drop))
+    }
+
+    /// Gives up all members, and creates the group from a backup. False if there is no such backup.
+    pub fn restore(&mut self, machine: usize, number: u32) -> Checked<bool> {
+        let Some(backup) = self.backups.get(&number).cloned() else { return Ok(false) };
+        self.members().into_iter().for_each(|member| self.erase(member));
+        self.check_processes()?;
+        self.install_newest(machine);
+        let name = self.site.name(machine);
+        let line =
+            format!("backup restore @backup-{number} {RECOVERY_KEY} {NEW_TOKEN} --accept-token {name}");
+        let restored = self.command(machine, &line).or_else(|error| Check::Keys.fails(error))?;
+        self.machines[machine].member = restored["member"].as_str().map(Into::into);
+        self.is_damaged = false;
+        self.begin_epoch(machine, backup.versions).map(|()| true)
+    }
+
+    /// Continues with one member: with its token, or with a new one and the recovery key. False if that is refused.
+    pub fn force(&mut self, machine: usize, has_lost_token: bool) -> Checked<bool> {
+        self.act_on(&self.members(), Action::Kill)?;
+        self.check_processes()?;
+        let mut line = "force-quorum --discard-other-members".to_string();
+        if has_lost_token {
+            self.act(machine, Action::LoseToken);
+            (self.machines[machine].may_lack_token, self.is_damaged) = (true, true);
+            line = format!(
+                "force-restore {RECOVERY_KEY} {NEW_TOKEN} --accept-token {}",
+                self.site.name(machine)
+            );
+        }
+        let Ok(forced) = self.command(machine, &line) else { return Ok(false) };
+        (0..MACHINES).filter(|other| *other != machine).for_each(|other| self.erase(other));
+        self.machines[machine].may_lack_token &= !has_lost_token;
+        // The command has warned that this member cannot use all keys.
+        self.machines[machine].may_lack_token |= forced["warnings"].to_string().contains("lacks generation");
+        self.is_damaged = self.machines[machine].may_lack_token;
+        self.begin_epoch(machine, self.model.possible_at(machine)).map(|()| true)
+    }
+
+    fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
+        self.model.begin_epoch(versions);
+        // Members of an earlier epoch have to stay down.
+        self.snapshots.clear();
+        self.compares_histories = false;
+        self.start(&[machine])
+    }
+}

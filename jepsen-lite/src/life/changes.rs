@@ -1,0 +1,198 @@
+//! The steps that the model predicts.
+
+use super::model::Outcome;
+use super::run::{Check, Checked, Life};
+use super::script::Step;
+use super::site::block_on;
+use super::state::{Change, Client, Key, Place};
+use super::view::{Values, encrypt};
+use keyraft_client::objects::NewObject;
+use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ClientRole, KeyAlgorithm};
+use keyraft_core::limits::OVERALL;
+use keyraft_node::exit::{CommandError, Exit};
+use keyraft_node::member_client::Requests;
+use keyraft_protocol::SecretBytes;
+
+/// Each one can double the number of possible states.
+const UNDECIDED_MAX: usize = 4;
+
+/// What an error tells its reader.
+pub fn outcome<T>(result: &Result<T, CommandError>) -> Outcome {
+    match result.as_ref().map_err(ToString::to_string) {
+        Ok(_) => Outcome::Done,
+        Err(text) if text.contains("may still") || text.contains("may have happened") => Outcome::Undecided,
+        Err(_) => Outcome::Failed,
+    }
+}
+
+fn pin(number: u32) -> Vec<u8> {
+    format!("user-pin-{number}").into()
+}
+
+fn labelled(label: &str) -> Attributes {
+    [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into()
+}
+
+impl Life<'_> {
+    /// Runs a command, which has to make this change.
+    pub fn change(&mut self, at: usize, line: &str, change: &Change) -> Checked {
+        self.change_by(at, change, true, |life| life.command(at, line).map(drop)).map(drop)
+    }
+
+    /// With `is_due`, a group that is OK must not refuse what the model permits.
+    pub fn change_by(
+        &mut self,
+        at: usize,
+        change: &Change,
+        is_due: bool,
+        execute: impl FnOnce(&mut Self) -> Result<(), CommandError>,
+    ) -> Checked<Outcome> {
+        if self.model.undecided() >= UNDECIDED_MAX {
+            self.pause(OVERALL)?;
+            self.model.decide();
+        }
+        let is_due = is_due && self.is_ok && self.model.permits(change);
+        let result = execute(self);
+        let outcome = outcome(&result);
+        if !self.model.record(change, outcome, self.site.now()) {
+            return Check::Effects.fails(format!("the model refuses {change:?}, but it has succeeded"));
+        }
+        match result {
+            Ok(()) => self.answered = Some(at),
+            // Processes on a busy machine can be too slow.
+            Err(error) if is_due && (self.site.is_simulated() || error.exit != Exit::TryAgain) => {
+                return Check::Effects.fails(format!("the group is OK, but {change:?} fails: {error}"));
+            }
+            Err(_) => {
+                self.count(if outcome == Outcome::Failed { "failed changes" } else { "undecided changes" })
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// A command of `key`, for a step that begins with a machine and a place.
+    pub fn change_key(&mut self, step: &Step, command: &str, change: Change) -> Checked {
+        let Place { partition, label } = step.place(1);
+        self.change(step.machine(0), &format!("key {command} {label} --partition {partition}"), &change)
+    }
+
+    pub fn create(&mut self, at: usize, partition: &str, value: u32, protected: bool) -> Checked {
+        let place = Place { partition: partition.into(), label: self.values.generate(value) };
+        self.add_key(at, "create aes:256", Key { place, value, protected })
+    }
+
+    pub fn import(
+        &mut self,
+        at: usize,
+        partition: &str,
+        label: &str,
+        value: u32,
+        protected: bool,
+    ) -> Checked {
+        let (file, bytes) = (self.new_file(), self.values.import(value));
+        self.write(&file, &bytes);
+        let key = Key { place: Place { partition: partition.into(), label: label.into() }, value, protected };
+        self.add_key(at, &format!("import {file} --type aes:256 --encoding raw --unique"), key)
+    }
+
+    fn add_key(&mut self, at: usize, command: &str, key: Key) -> Checked {
+        let (Place { partition, label }, protect) =
+            (&key.place, if key.protected { "--protect" } else { "" });
+        let line = format!("key {command} --label {label} --partition {partition} {protect}");
+        self.change(at, &line, &Change::Create(key))
+    }
+
+    pub fn set_role(
+        &mut self,
+        at: usize,
+        client: &str,
+        partition: &str,
+        role: Option<ClientRole>,
+    ) -> Checked {
+        let (client, name) = match client {
+            "user" => (Client::User, format!("uid:{}", self.site.uid())),
+            name => (Client::Application, name.into()),
+        };
+        let command = role.map_or("revoke".into(), |role| format!("grant --role {role}"));
+        let line = format!("client {command} {name} --partition {partition}");
+        self.change(at, &line, &Change::SetRole(partition.into(), client, role))
+    }
+
+    pub fn set_pin(&mut self, at: usize, partition: &str, number: u32) -> Checked {
+        let file = self.new_file();
+        self.write(&file, &pin(number));
+        let line = format!("pin set --role user --pin-file {file} --partition {partition}");
+        self.change(at, &line, &Change::SetPin(partition.into(), number))
+    }
+
+    pub fn create_as_user(&mut self, at: usize, partition: &str, pin: u32, value: u32) -> Checked {
+        let place = Place { partition: partition.into(), label: self.values.generate(value) };
+        self.act_as_user(
+            at,
+            &place,
+            pin,
+            Change::Create(Key { place: place.clone(), value, protected: false }),
+        )
+    }
+
+    pub fn rename_as_user(&mut self, step: &Step) -> Checked {
+        let (from, label) = (step.place(1), step.word(3).to_string());
+        if from.label == label || self.values.is_unseen(&from.label) {
+            return Ok(());
+        }
+        self.change_as_user(step, Change::Move { to: Place { label, ..from.clone() }, from })
+    }
+
+    /// For a step that begins with a machine, a place and a PIN.
+    pub fn change_as_user(&mut self, step: &Step, change: Change) -> Checked {
+        self.act_as_user(step.machine(0), &step.place(1), step.number(2), change)
+    }
+
+    fn act_as_user(&mut self, at: usize, place: &Place, pin: u32, change: Change) -> Checked {
+        // Without a quorum, a member may answer from an old state.
+        if !self.confirmed.contains_key(&at) {
+            return Ok(());
+        }
+        let whole = Change::AsUser { partition: place.partition.clone(), pin, change: change.clone().into() };
+        let mut used = None;
+        self.change_by(at, &whole, true, |life| {
+            let socket = life.site.socket(at);
+            let member = Requests::new(&*socket, life.patience(3));
+            let result = block_on(life.site, call_as_user(member, place, pin, &change, &life.values));
+            life.note(format_args!("m{at}: the user calls the slot: {result:?}"));
+            result.map(|value| used = value)
+        })?;
+        let Some(used) = used else { return Ok(()) };
+        self.count("uses by the user");
+        match self.model.possible().iter().any(|one| one.state.keys_at(place).any(|key| key.value == used)) {
+            true => Ok(()),
+            false => Check::Effects.fails(format!("the user gets the value {used} for {place}")),
+        }
+    }
+}
+
+/// Makes a change as an application does. For a use, returns the value of the key.
+async fn call_as_user(
+    member: Requests<'_>,
+    place: &Place,
+    pin_number: u32,
+    change: &Change,
+    values: &Values,
+) -> Result<Option<u32>, CommandError> {
+    let partition = place.partition.parse().map_err(CommandError::unexpected)?;
+    let user = member.objects()?.with_pin(SecretBytes(pin(pin_number).into()));
+    let (user, label) = (user.in_partition_named(&partition).await?, labelled(&place.label));
+    if let Change::Create(_) = change {
+        user.create(&NewObject::Generated(KeyAlgorithm::Aes { bits: 256 }), &label).await?;
+        return Ok(None);
+    }
+    let [key] = user.find(&label, None).await?.0[..] else {
+        return Err(CommandError::new(Exit::NotFound, format!("{place} is not exactly one key"), ""));
+    };
+    match change {
+        Change::Delete { .. } => user.delete(key).await?,
+        Change::Move { to, .. } => user.set_attributes(key, &labelled(&to.label)).await?,
+        _ => return Ok(Some(values.number(&place.label, encrypt(&user, key).await?))),
+    }
+    Ok(None)
+}

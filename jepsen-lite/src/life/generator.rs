@@ -1,0 +1,184 @@
+//! Draws the next step. It looks at the model, so that most steps name something that exists.
+
+use super::operations::{OPERATIONS, Operation, Topic};
+use super::run::Life;
+use super::script::{Argument, Step};
+use super::site::MACHINES;
+use super::state::{DEFAULT, Key, State};
+use crate::rng::Rng;
+use std::collections::VecDeque;
+
+/// Stands for any operation of the seed on keys or access.
+const CHANGE: &str = "change";
+const ALL: &str = "m0,m1,m2,m3";
+/// Draws that may find nothing to name, before the life just waits.
+const TRIES: usize = 50;
+
+/// Sequences that single draws would rarely give. Missing arguments are drawn when the step is due. `SET` stands for
+/// the same machines each time, and `SERIAL` for the same new number.
+const EPISODES: &[(Topic, &[&str])] = &[
+    (
+        Topic::Rollbacks,
+        &[
+            "snapshot SERIAL",
+            "create",
+            CHANGE,
+            "kill ALL",
+            "roll-back SET SERIAL machine",
+            "start SET",
+            "create",
+            CHANGE,
+            "start ALL",
+        ],
+    ),
+    (Topic::Rollbacks, &["snapshot SERIAL", CHANGE, CHANGE, "roll-back SET SERIAL", "start SET"]),
+    (Topic::Rollbacks, &["kill ALL", "roll-back SET", "start SET", CHANGE, "compact SET", "start ALL"]),
+    (Topic::Backups, &["restore", "create", "backup", "restore", "import", "restore-key"]),
+    (Topic::Backups, &["backup", "delete", "rotate", "restore-key"]),
+    (Topic::Kills, &["kill SET", CHANGE, CHANGE, "compact", "start SET"]),
+    (Topic::Keys, &["keep-deleted", "delete", CHANGE, "undelete"]),
+];
+
+pub struct Generator {
+    rng: Rng,
+    topics: Vec<Topic>,
+    /// The beginnings of the next steps.
+    planned: VecDeque<String>,
+    serial: u32,
+}
+
+impl Generator {
+    pub fn new(seed: u64, is_simulated: bool) -> Self {
+        // The simulation's own generator begins with the seed.
+        let mut rng = Rng::new(!seed);
+        let mut topics = Vec::from_iter(OPERATIONS.iter().map(|operation| operation.topic));
+        topics.dedup();
+        topics.retain(|topic| match topic {
+            Topic::Keys => true,
+            Topic::SimulatedFaults if !is_simulated => false,
+            Topic::Locking => rng.below(3) == 0,
+            _ => !is_simulated || rng.below(3) > 0,
+        });
+        let mut sometimes = |topic, word, otherwise| {
+            if topics.contains(&topic) && rng.below(3) == 0 { word } else { otherwise }
+        };
+        let kind = sometimes(Topic::Locking, "locked", "ordinary");
+        let release =
+            sometimes(Topic::Upgrades, if is_simulated { "previous" } else { "current" }, "current");
+        let members = rng.choose(&[1, 2, 3, 3, 3, 3, 3, 4]).copied().unwrap_or(3);
+        let mut planned = VecDeque::from([format!("init {members} {kind} {release}")]);
+        planned.extend((rng.below(2) == 0).then(|| "keep-deleted m0 default 30d".into()));
+        planned.extend((rng.below(3) == 0).then(|| "set-pin m0 default".into()));
+        planned.extend(topics.contains(&Topic::Backups).then(|| "backup".into()));
+        Self { rng, topics, planned, serial: 0 }
+    }
+
+    pub fn next(&mut self, life: &Life<'_>) -> Step {
+        let drawn = (0..TRIES).find_map(|_| {
+            let beginning = self.planned.pop_front().unwrap_or_else(|| self.draw_beginning(life));
+            self.complete(&beginning, life)
+        });
+        drawn.unwrap_or_else(|| "wait 100".into()).parse().expect("drawn arguments are valid")
+    }
+
+    fn pick<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {
+        let mut all = Vec::from_iter(all);
+        (!all.is_empty()).then(|| all.swap_remove(self.rng.below(all.len() as u64) as usize))
+    }
+
+    fn draw_operation(&mut self, fits: impl Fn(&Operation) -> bool) -> String {
+        let all = OPERATIONS.iter().filter(|one| self.topics.contains(&one.topic) && fits(one));
+        let names = Vec::from_iter(all.flat_map(|one| (0..one.weight).map(|_| one.name)));
+        self.pick(names).unwrap_or("wait").into()
+    }
+
+    fn draw_beginning(&mut self, life: &Life<'_>) -> String {
+        // Little can be learnt from a group that stays down.
+        let percent = if life.confirmed.is_empty() {
+            50
+        } else if life.is_ok {
+            0
+        } else {
+            15
+        };
+        if self.rng.below(100) < percent {
+            let stopped = life.members().into_iter().any(|machine| !life.machines[machine].is_running);
+            return if stopped { format!("start {ALL}") } else { "repair".into() };
+        }
+        let episodes = Vec::from_iter(EPISODES.iter().filter(|(topic, _)| self.topics.contains(topic)));
+        if self.rng.below(12) == 0
+            && let Some((_, lines)) = self.pick(episodes)
+            && let Some(set) = self.draw(Argument::Members, "", life)
+        {
+            self.serial += 1;
+            let serial = self.serial.to_string();
+            let fill = |line: &&str| line.replace("SET", &set).replace("SERIAL", &serial).replace("ALL", ALL);
+            self.planned.extend(lines.iter().map(fill));
+        }
+        self.planned.pop_front().unwrap_or_else(|| self.draw_operation(|_| true))
+    }
+
+    fn complete(&mut self, beginning: &str, life: &Life<'_>) -> Option<String> {
+        let mut words = Vec::from_iter(beginning.split(' ').map(String::from));
+        if beginning == CHANGE {
+            words[0] = self.draw_operation(|one| matches!(one.topic, Topic::Keys | Topic::Access));
+        }
+        let operation = OPERATIONS.iter().find(|operation| operation.name == words[0])?;
+        if operation.topic == Topic::SimulatedFaults && !life.site.is_simulated() {
+            return None;
+        }
+        for argument in &operation.arguments[words.len() - 1..] {
+            words.push(self.draw(*argument, words.last()?, life)?);
+        }
+        Some(words.join(" "))
+    }
+
+    fn draw(&mut self, argument: Argument, previous: &str, life: &Life<'_>) -> Option<String> {
+        let initial = State::initial();
+        let state = life.model.state().unwrap_or(&initial);
+        let places = |keys: &[Key]| Vec::from_iter(keys.iter().map(|key| key.place.to_string()));
+        let names =
+            |machines: Vec<usize>| Vec::from_iter(machines.iter().map(|machine| format!("m{machine}")));
+        let is_wild = self.rng.below(10) == 0;
+        let choices = match argument {
+            Argument::Running if is_wild || life.confirmed.is_empty() => names(life.running()),
+            Argument::Running => names(life.confirmed.keys().copied().collect()),
+            Argument::Member => names(life.members()),
+            Argument::Empty => {
+                names((0..MACHINES).filter(|at| life.machines[*at].member.is_none()).collect())
+            }
+            Argument::Machine => names((0..MACHINES).collect()),
+            Argument::Members => {
+                let mut members = self.rng.shuffled(life.members());
+                members.truncate(self.pick([1, 1, 2, 2, 2, 3, MACHINES])?);
+                members.sort_unstable();
+                Vec::from_iter((!members.is_empty()).then(|| names(members).join(",")))
+            }
+            Argument::Key if is_wild => places(&state.deleted),
+            Argument::Key => places(&state.keys),
+            Argument::DeletedKey if is_wild => places(&state.keys),
+            Argument::DeletedKey => places(&state.deleted),
+            Argument::KeyOfBackup => {
+                let mut keys =
+                    Vec::from_iter(life.backups.get(&previous.parse().ok()?)?.keys.values().cloned());
+                keys.retain(|key| is_wild || !state.values().contains(&key.value));
+                places(&keys)
+            }
+            Argument::Partition if is_wild => vec!["p1".into(), "p2".into()],
+            Argument::Partition => state.partitions.keys().cloned().collect(),
+            Argument::Pin => {
+                let partition = state.partitions.get(previous.split('/').next().unwrap_or(DEFAULT));
+                vec![if is_wild { self.rng.below(3) as u32 } else { partition?.pin? }.to_string()]
+            }
+            Argument::Serial => {
+                self.serial += 1;
+                vec![self.serial.to_string()]
+            }
+            Argument::Backup => life.backups.keys().map(u32::to_string).collect(),
+            Argument::Snapshot => life.snapshots.keys().map(u32::to_string).collect(),
+            Argument::Below(bound) => vec![self.rng.below(bound).to_string()],
+            Argument::OneOf(words) => words.iter().map(ToString::to_string).collect(),
+        };
+        self.pick(choices)
+    }
+}

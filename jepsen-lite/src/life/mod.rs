@@ -1,0 +1,27 @@
+//! The test of a group's whole life: long sequences of all operations, compared with a model after every step. The
+//! steps are commands of the program `keyraft`, and events of machines. A [`Site`] executes them.
+
+mod backups; // backups, restores and new cluster epochs
+mod ceremonies; // locking and ceremonies
+mod changes; // the steps that the model predicts
+mod checks; // what must hold after every step
+pub mod coverage; // which commands and requests are drawn
+mod generator; // draws the next step
+mod machines; // kills, rollbacks, joins, removals and upgrades
+mod model; // the states that the group may be in (pure)
+mod operations; // the table of all operations
+mod repair; // does what docs/RECOVERY.md says
+mod run; // one life
+mod script; // steps as text (pure)
+mod site; // where the members run
+mod state; // keys, partitions and roles, and their changes (pure)
+mod view; // reads the state of one member by using it
+
+pub use run::{Check, Counts, Progress, Steps, Violation, live};
+pub use script::{Script, Step, shrink};
+pub use site::{Action, MACHINES, Site, block_on};
+
+/// The names of all operations.
+pub fn operation_names() -> impl Iterator<Item = &'static str> {
+    operations::OPERATIONS.iter().map(|operation| operation.name)
+}

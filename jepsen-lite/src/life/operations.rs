@@ -1,0 +1,161 @@
+//! All operations of a life. A new feature adds a row here and, if it changes what the model knows, a
+//! [`Change`](super::state::Change).
+
+use super::run::{Checked, Life};
+use super::script::Argument::{self, *};
+use super::script::Step;
+use super::site::Action;
+use super::state::{self, Change};
+use keyraft_core::domain::ClientRole;
+use std::time::Duration;
+
+/// A seed draws only from some topics, so that each of them also gets lives in which it is frequent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    Keys,
+    Access,
+    Rotation,
+    Locking,
+    Backups,
+    Members,
+    Upgrades,
+    Kills,
+    /// Faults that only the simulation has.
+    SimulatedFaults,
+    Rollbacks,
+}
+
+pub struct Operation {
+    pub name: &'static str,
+    pub topic: Topic,
+    /// How often it is drawn, relative to the others.
+    pub weight: u64,
+    pub arguments: &'static [Argument],
+    pub run: fn(&mut Life<'_>, &Step) -> Checked,
+}
+
+macro_rules! operations {
+    ($($topic:ident { $($weight:literal $name:literal [$($argument:expr),*] $run:expr;)* })*) => {
+        pub static OPERATIONS: &[Operation] = &[$($(
+            Operation { name: $name, topic: Topic::$topic, weight: $weight, arguments: &[$($argument),*], run: $run },
+        )*)*];
+    };
+}
+
+const PROTECTION: Argument = OneOf(&["plain", "plain", "protected"]);
+const CLIENT: Argument = OneOf(&["user", "user", "web"]);
+/// Imported keys share these labels. A generated key has a label of its own, by which its value is learnt.
+const LABEL: Argument = OneOf(&["a", "b", "c"]);
+const OPTION: Argument =
+    OneOf(&["isolated_service=fence", "isolated_service=serve", "primary_override=true"]);
+
+operations! {
+    Keys {
+        0 "init" [Below(5), OneOf(&["ordinary", "locked"]), OneOf(&["current", "previous"])]
+            |life, s| life.init(s.number(0) as usize, s.word(1) == "locked", s.word(2) == "previous");
+        8 "create" [Running, Partition, Serial, PROTECTION]
+            |life, s| life.create(s.machine(0), s.word(1), s.number(2), s.word(3) == "protected");
+        6 "import" [Running, Partition, LABEL, Serial, PROTECTION]
+            |life, s| life.import(s.machine(0), s.word(1), s.word(2), s.number(3), s.word(4) == "protected");
+        5 "delete" [Running, Key]
+            |life, s| life.change_key(s, "delete", Change::Delete { place: s.place(1), force: false });
+        2 "force-delete" [Running, Key]
+            |life, s| life.change_key(s, "delete --force", Change::Delete { place: s.place(1), force: true });
+        4 "undelete" [Running, DeletedKey] |life, s| life.change_key(s, "restore", Change::Undelete(s.place(1)));
+        2 "purge" [Running, DeletedKey] |life, s| life.change_key(s, "purge", Change::Purge(s.place(1)));
+        2 "protect" [Running, Key] |life, s| life.change_key(s, "protect", Change::Protect(s.place(1), true));
+        2 "unprotect" [Running, Key] |life, s| life.change_key(s, "unprotect", Change::Protect(s.place(1), false));
+        2 "keep-deleted" [Running, Partition, OneOf(&["30d", "30d", "off"])] |life, s| {
+            let line = format!("partition set {} --keep-deleted {}", s.word(1), s.word(2));
+            life.change(s.machine(0), &line, &Change::KeepDeleted(s.word(1).into(), s.word(2) != "off"))
+        };
+        1 "synchronize" [Running] |life, s| life.attempt(s.machine(0), "synchronize");
+        1 "check-deep" [Running] |life, s| life.attempt(s.machine(0), "check --deep");
+        1 "option" [Running, OPTION]
+            |life, s| life.attempt(s.machine(0), &format!("option set {}", s.word(1).replace('=', " ")));
+        1 "wait" [Below(3000)] |life, s| life.pause(Duration::from_millis(s.number(0).into()));
+        1 "repair" [] |life, _| life.repair();
+    }
+    Access {
+        4 "create-partition" [Running, OneOf(&["p1", "p2"])] |life, s| {
+            let line = format!("partition create {}", s.word(1));
+            life.change(s.machine(0), &line, &Change::CreatePartition(s.word(1).into()))
+        };
+        2 "delete-partition" [Running, Partition] |life, s| {
+            let line = format!("partition delete {}", s.word(1));
+            life.change(s.machine(0), &line, &Change::DeletePartition(s.word(1).into()))
+        };
+        3 "move" [Running, Key, Partition] |life, s| {
+            let to = state::Place { partition: s.word(2).into(), ..s.place(1) };
+            life.change_key(s, &format!("move --to {}", s.word(2)), Change::Move { from: s.place(1), to })
+        };
+        2 "add-client" [Running] |life, s| {
+            let line = format!("client add web --out {}", life.new_file());
+            life.change(s.machine(0), &line, &Change::AddApplication)
+        };
+        1 "remove-client" [Running]
+            |life, s| life.change(s.machine(0), "client remove web", &Change::RemoveApplication);
+        4 "grant" [Running, CLIENT, Partition, OneOf(&["user", "officer"])] |life, s| {
+            let role = if s.word(3) == "user" { ClientRole::User } else { ClientRole::Officer };
+            life.set_role(s.machine(0), s.word(1), s.word(2), Some(role))
+        };
+        2 "revoke" [Running, CLIENT, Partition] |life, s| life.set_role(s.machine(0), s.word(1), s.word(2), None);
+        2 "set-pin" [Running, Partition, Below(3)] |life, s| life.set_pin(s.machine(0), s.word(1), s.number(2));
+        1 "user-creates" [Running, Partition, Pin, Serial]
+            |life, s| life.create_as_user(s.machine(0), s.word(1), s.number(2), s.number(3));
+        1 "user-uses" [Running, Key, Pin] |life, s| life.change_as_user(s, Change::Use(s.place(1)));
+        1 "user-deletes" [Running, Key, Pin]
+            |life, s| life.change_as_user(s, Change::Delete { place: s.place(1), force: false });
+        1 "user-renames" [Running, Key, Pin, LABEL] |life, s| life.rename_as_user(s);
+    }
+    Rotation {
+        6 "rotate" [Running, OneOf(&["wait", "no-wait"])] |life, s| life.rotate(s.machine(0), s.word(1) == "wait");
+    }
+    Locking {
+        5 "ceremony" [Running, OneOf(&["lock", "deliver", "rotate"])]
+            |life, s| life.hold_ceremony(s.machine(0), s.word(1));
+        1 "request-ceremony" [Running, OneOf(&["lock", "deliver", "rotate"])]
+            |life, s| { life.request_ceremony(s.machine(0), s.word(1)); Ok(()) };
+        1 "cancel-ceremony" [Running] |life, s| life.attempt(s.machine(0), "ceremony cancel");
+        1 "lock-keys" [Running, Partition]
+            |life, s| life.attempt(s.machine(0), &format!("key lock --all --partition {}", s.word(1)));
+    }
+    Backups {
+        6 "backup" [Running, Serial] |life, s| life.back_up(s.machine(0), s.number(1)).map(drop);
+        6 "restore-key" [Running, Backup, KeyOfBackup]
+            |life, s| life.restore_key(s.machine(0), s.number(1), &s.place(2));
+        2 "restore" [Machine, Backup] |life, s| life.restore(s.machine(0), s.number(1)).map(drop);
+    }
+    Members {
+        4 "join" [Empty, Running] |life, s| life.join(s.machine(0), s.machine(1));
+        3 "remove" [Member, Running] |life, s| life.remove(s.machine(0), s.machine(1));
+        1 "lose" [Member] |life, s| life.lose(s.machine(0));
+        2 "replace-token" [Member] |life, s| life.replace_token(s.machine(0));
+        2 "force-quorum" [Member] |life, s| life.force(s.machine(0), false).map(drop);
+        1 "force-restore" [Member] |life, s| life.force(s.machine(0), true).map(drop);
+    }
+    Upgrades {
+        5 "upgrade" [Members] |life, s| life.upgrade(&s.machines(0));
+    }
+    Kills {
+        3 "kill" [Members] |life, s| life.act_on(&s.machines(0), Action::Kill);
+        1 "stop" [Members] |life, s| life.act_on(&s.machines(0), Action::Stop);
+        2 "start" [Members] |life, s| life.start(&s.machines(0));
+        3 "stop-one" [Running, Serial] |life, s| life.stop_one(s.machine(0), s.number(1));
+        2 "step-down" [Running] |life, s| life.attempt(s.machine(0), "step-down");
+    }
+    SimulatedFaults {
+        1 "cut-power" [Members] |life, s| life.act_on(&s.machines(0), Action::CutPower);
+        2 "isolate" [Member] |life, s| life.act_on(&[s.machine(0)], Action::Isolate(true));
+        1 "reconnect" [Members] |life, s| life.act_on(&s.machines(0), Action::Isolate(false));
+        3 "compact" [Members] |life, s| life.act_on(&s.machines(0), Action::Compact);
+        // Kills members this many milliseconds after the next step has begun.
+        4 "interrupt" [Members, Below(80)]
+            |life, s| life.interrupt(s.machines(0), Duration::from_millis(s.number(1).into()));
+    }
+    Rollbacks {
+        4 "snapshot" [Serial] |life, s| life.save(s.number(0));
+        2 "roll-back" [Members, Snapshot, OneOf(&["machine", "machine", "machine", "directory"])]
+            |life, s| life.roll_back(&s.machines(0), s.number(1), s.word(2) == "machine");
+    }
+}

@@ -1,0 +1,84 @@
+//! Where the members of a life run: in the simulation, or as processes.
+
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use keyraft_core::domain::FeatureLevel;
+use keyraft_node::exit::CommandError;
+use keyraft_node::member_client::MemberClient;
+use serde_json::Value;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of machines. Some of them have no member.
+pub const MACHINES: usize = 4;
+
+/// What happens to a machine.
+#[derive(Clone, Copy, Debug)]
+pub enum Action<'a> {
+    /// Its program becomes a release with this newest feature level.
+    Install(FeatureLevel),
+    /// `keyraft serve`.
+    Start,
+    /// SIGTERM.
+    Stop,
+    /// SIGKILL.
+    Kill,
+    /// SIGKILL after this time, unless [`Action::Kill`] comes first. Only simulated.
+    KillAfter(Duration),
+    /// SIGKILL, and the disk loses what was not synced. Only simulated.
+    CutPower,
+    /// Its links to the other machines are cut, or restored. Only simulated.
+    Isolate(bool),
+    /// Its member takes a Raft snapshot, and purges its log. Only simulated.
+    Compact,
+    /// Its data directory and its token are copied to the snapshot with this name.
+    Save(&'a str),
+    /// The data directory of the killed member returns to a snapshot.
+    RollBack {
+        /// The name of the snapshot.
+        snapshot: &'a str,
+        /// False for a token that is no part of the machine, and so stays as it is.
+        with_token: bool,
+    },
+    /// The token of the killed member is lost.
+    LoseToken,
+    /// The data directory and the token of the killed member are lost.
+    Erase,
+}
+
+/// [`MACHINES`] machines, which are empty at first.
+pub trait Site {
+    /// True in the simulation, which has more faults, and whose timing does not depend on the load.
+    fn is_simulated(&self) -> bool;
+    /// An empty directory for the operator's files.
+    fn dir(&self) -> PathBuf;
+    /// The name of the members on a machine.
+    fn name(&self, machine: usize) -> String;
+    /// The user id with which the sockets are used.
+    fn uid(&self) -> u32;
+    /// The time since some fixed moment.
+    fn now(&self) -> Duration;
+    /// The socket of a machine's member.
+    fn socket(&self, machine: usize) -> Arc<dyn MemberClient>;
+    /// Runs a task in a tokio runtime, while the members run.
+    fn run(&mut self, task: LocalBoxFuture<'_, ()>);
+    /// Runs `keyraft --json` on a machine, with these further arguments.
+    ///
+    /// # Errors
+    /// The command has failed.
+    fn command(&mut self, machine: usize, arguments: &[String]) -> Result<Value, CommandError>;
+    /// The output of `keyraft --json status` on each of these machines. None if it has none within `limit`.
+    fn statuses(&mut self, machines: &[usize], limit: Duration) -> Vec<Option<Value>>;
+    /// Does something to a machine.
+    fn act(&mut self, machine: usize, action: Action<'_>);
+    /// The machines whose members have ended by themselves since the last call, with the reasons.
+    fn take_exits(&mut self) -> Vec<(usize, String)>;
+}
+
+/// [`Site::run`] for a task with a result.
+pub fn block_on<T>(site: &mut dyn Site, task: impl Future<Output = T>) -> T {
+    let mut output = None;
+    site.run(async { output = Some(task.await) }.boxed_local());
+    output.expect("a site runs a task to its end")
+}

@@ -1,0 +1,225 @@
+//! Which keys exist, with which values, and who may do what. Pure.
+
+use derive_more::Display;
+use keyraft_core::domain::{ClientRole, PartitionId};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const DEFAULT: &str = PartitionId::DEFAULT_NAME;
+
+/// Where commands find a key.
+#[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
+#[display("{partition}/{label}")]
+pub struct Place {
+    pub partition: String,
+    pub label: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key {
+    pub place: Place,
+    /// The number of its value, which no other creation has.
+    pub value: u32,
+    pub protected: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Client {
+    /// The user of the sockets.
+    User,
+    /// The application with a certificate.
+    Application,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Partition {
+    pub keeps_deleted: bool,
+    pub roles: BTreeMap<Client, ClientRole>,
+    /// The number of its user PIN.
+    pub pin: Option<u32>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct State {
+    pub partitions: BTreeMap<String, Partition>,
+    /// Sorted. A place can have several keys.
+    pub keys: Vec<Key>,
+    /// The deleted keys that are kept, sorted.
+    pub deleted: Vec<Key>,
+    pub has_application: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum Change {
+    Create(Key),
+    Delete {
+        place: Place,
+        force: bool,
+    },
+    Undelete(Place),
+    Purge(Place),
+    Protect(Place, bool),
+    /// Also a new label.
+    Move {
+        from: Place,
+        to: Place,
+    },
+    /// From a backup.
+    Restore(Key),
+    Use(Place),
+    CreatePartition(String),
+    DeletePartition(String),
+    KeepDeleted(String, bool),
+    SetPin(String, u32),
+    AddApplication,
+    RemoveApplication,
+    SetRole(String, Client, Option<ClientRole>),
+    /// By [`Client::User`], who logs in with this PIN.
+    AsUser {
+        partition: String,
+        pin: u32,
+        change: Box<Change>,
+    },
+}
+
+/// The position of the only key at a place.
+fn find(keys: &[Key], place: &Place) -> Option<usize> {
+    let mut found = (0..keys.len()).filter(|at| keys[*at].place == *place);
+    found.next().filter(|_| found.next().is_none())
+}
+
+fn require(holds: bool) -> Option<()> {
+    holds.then_some(())
+}
+
+impl State {
+    /// That of a new group.
+    pub fn initial() -> Self {
+        let default =
+            Partition { roles: [(Client::User, ClientRole::Officer)].into(), ..Partition::default() };
+        Self { partitions: [(DEFAULT.into(), default)].into(), ..Self::default() }
+    }
+
+    pub fn values(&self) -> BTreeSet<u32> {
+        self.keys.iter().map(|key| key.value).collect()
+    }
+
+    pub fn keys_at(&self, place: &Place) -> impl Iterator<Item = &Key> {
+        self.keys.iter().filter(move |key| key.place == *place)
+    }
+
+    /// Without what only a later login or restore shows: the PINs, and all of a deleted key but its place.
+    pub fn visible(&self) -> Self {
+        let mut state = self.clone();
+        state.partitions.values_mut().for_each(|partition| partition.pin = partition.pin.map(|_| 0));
+        state.deleted.iter_mut().for_each(|key| (key.value, key.protected) = (0, false));
+        state
+    }
+
+    /// The state after a change. None if the group must refuse it.
+    pub fn after(&self, change: &Change) -> Option<Self> {
+        let mut next = self.clone();
+        next.apply(change)?;
+        next.keys.sort();
+        next.deleted.sort();
+        Some(next)
+    }
+
+    fn add(&mut self, key: Key) -> Option<()> {
+        require(self.partitions.contains_key(&key.place.partition))?;
+        self.keys.push(key);
+        Some(())
+    }
+
+    fn add_unique(&mut self, key: Key) -> Option<()> {
+        require(self.keys_at(&key.place).next().is_none())?;
+        self.add(key)
+    }
+
+    fn take(&mut self, place: &Place) -> Option<Key> {
+        Some(self.keys.remove(find(&self.keys, place)?))
+    }
+
+    fn take_deleted(&mut self, place: &Place) -> Option<Key> {
+        Some(self.deleted.remove(find(&self.deleted, place)?))
+    }
+
+    fn apply(&mut self, change: &Change) -> Option<()> {
+        match change {
+            Change::Create(key) => self.add_unique(key.clone())?,
+            Change::Delete { place, force } => {
+                let key = self.take(place).filter(|key| *force || !key.protected)?;
+                self.deleted.extend(self.partitions.get(&place.partition)?.keeps_deleted.then_some(key));
+            }
+            Change::Undelete(place) => self.take_deleted(place).and_then(|key| self.add_unique(key))?,
+            Change::Purge(place) => drop(self.take_deleted(place)?),
+            Change::Protect(place, protected) => {
+                self.take(place).and_then(|key| self.add(Key { protected: *protected, ..key }))?;
+            }
+            Change::Move { from, to } if from.label == to.label => {
+                self.take(from).and_then(|key| self.add_unique(Key { place: to.clone(), ..key }))?;
+            }
+            Change::Move { from, to } => {
+                let key = self.take(from).filter(|key| !key.protected)?;
+                self.add(Key { place: to.clone(), ..key })?;
+            }
+            Change::Restore(key) if self.values().contains(&key.value) => {}
+            Change::Restore(key) => self.add(key.clone())?,
+            Change::Use(place) => drop(find(&self.keys, place)?),
+            Change::CreatePartition(name) => {
+                let keeps_deleted = self.partitions.get(DEFAULT)?.keeps_deleted;
+                let new = Partition { keeps_deleted, ..Partition::default() };
+                require(self.partitions.insert(name.clone(), new).is_none())?;
+            }
+            Change::DeletePartition(name) => {
+                let mut all = self.keys.iter().chain(&self.deleted);
+                require(name != DEFAULT && all.all(|key| key.place.partition != *name))?;
+                self.partitions.remove(name)?;
+            }
+            Change::KeepDeleted(name, keeps) => self.partitions.get_mut(name)?.keeps_deleted = *keeps,
+            Change::SetPin(name, pin) => self.partitions.get_mut(name)?.pin = Some(*pin),
+            Change::AddApplication => {
+                require(!std::mem::replace(&mut self.has_application, true))?;
+                self.partitions.get_mut(DEFAULT)?.roles.insert(Client::Application, ClientRole::Officer);
+            }
+            Change::RemoveApplication => {
+                require(std::mem::take(&mut self.has_application))?;
+                for partition in self.partitions.values_mut() {
+                    partition.roles.remove(&Client::Application);
+                }
+            }
+            Change::SetRole(name, client, role) => {
+                require(*client == Client::User || self.has_application)?;
+                let roles = &mut self.partitions.get_mut(name)?.roles;
+                require(roles.remove(client).or(*role).is_some())?;
+                roles.extend(role.map(|role| (*client, role)));
+            }
+            Change::AsUser { partition, pin, change } => {
+                let needed =
+                    if matches!(**change, Change::Use(_)) { ClientRole::User } else { ClientRole::Officer };
+                let partition = self.partitions.get(partition)?;
+                require(partition.pin == Some(*pin) && partition.roles.get(&Client::User) >= Some(&needed))?;
+                self.apply(change)?;
+            }
+        }
+        Some(())
+    }
+
+    /// What only this state has, and what only the other has.
+    pub fn difference(&self, other: &Self) -> [Vec<String>; 2] {
+        let [mut own, mut others] = [self.lines(), other.lines()];
+        own.retain(|line| others.iter().position(|same| same == line).map(|at| others.remove(at)).is_none());
+        [own, others]
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let keys = self.keys.iter().map(|Key { place, value, protected }| {
+            format!("{}key {place} with value {value}", if *protected { "protected " } else { "" })
+        });
+        let deleted = self.deleted.iter().map(|key| format!("deleted key {}", key.place));
+        let partitions = self.partitions.iter().map(|(name, partition)| format!("{name}: {partition:?}"));
+        keys.chain(deleted)
+            .chain(partitions)
+            .chain(self.has_application.then(|| "the application".into()))
+            .collect()
+    }
+}

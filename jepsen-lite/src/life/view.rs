@@ -1,0 +1,142 @@
+//! Reads the state of one member: its keys by using them, and the user's roles by trying them.
+
+use super::state::{Client, Key, Partition, Place, State};
+use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
+use cryptoki_sys::{CKM_AES_ECB, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};
+use futures::future::try_join_all;
+use keyraft_client::objects::{ObjectClient, SendRequest};
+use keyraft_core::domain::{
+    AttributeType, Attributes, ClientId, ClientRole, Mechanism, ObjectId, PartitionId, RequestId, UseKind,
+};
+use keyraft_node::member_client::Requests;
+use keyraft_protocol::{
+    ApiError, Change, ClientRequest, GroupStatus, PartitionRow, SecretBytes, SlotCall, SlotRequest, typed,
+};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+const BLOCK: [u8; 16] = *b"sixteen bytes ..";
+/// The number of a value that no step has created.
+const UNKNOWN: u32 = u32::MAX;
+
+/// Recognizes the values of keys by what they make of [`BLOCK`].
+#[derive(Default)]
+pub struct Values {
+    known: RefCell<BTreeMap<Vec<u8>, u32>>,
+    /// Generated keys that were not used yet. Each has the label of its number.
+    unseen: RefCell<BTreeSet<u32>>,
+}
+
+impl Values {
+    /// Announces a generated key, and returns its label.
+    pub fn generate(&mut self, number: u32) -> String {
+        self.unseen.get_mut().insert(number);
+        format!("k{number}")
+    }
+
+    /// The value for an import.
+    pub fn import(&mut self, number: u32) -> Vec<u8> {
+        let (value, mut block) = ([0xa5, 0x80, number as u8, (number >> 8) as u8].repeat(8), BLOCK);
+        let key = UnboundCipherKey::new(&AES_256, &value).and_then(EncryptingKey::ecb);
+        key.and_then(|key| key.encrypt(&mut block)).expect("the lengths are those of AES-256");
+        self.known.get_mut().insert(block.into(), number);
+        value
+    }
+
+    pub fn is_unseen(&self, label: &str) -> bool {
+        self.unseen.borrow().iter().any(|number| format!("k{number}") == label)
+    }
+
+    pub fn number(&self, label: &str, ciphertext: Vec<u8>) -> u32 {
+        *self.known.borrow_mut().entry(ciphertext).or_insert_with(|| {
+            let number = label.strip_prefix('k').and_then(|number| number.parse().ok());
+            number.and_then(|number| self.unseen.borrow_mut().take(&number)).unwrap_or(UNKNOWN)
+        })
+    }
+}
+
+/// What a member holds.
+pub struct View {
+    pub status: GroupStatus,
+    /// As [`State::visible`] has it.
+    pub state: State,
+    /// The value of each handle.
+    pub handles: BTreeMap<ObjectId, u32>,
+}
+
+pub async fn encrypt(objects: &ObjectClient<Requests<'_>>, key: ObjectId) -> Result<Vec<u8>, ApiError> {
+    let (mechanism, data) = (Mechanism::plain(CKM_AES_ECB), SecretBytes(BLOCK.to_vec().into()));
+    Ok(objects.use_key(key, UseKind::Encrypt, mechanism, data).await?.0.0.to_vec())
+}
+
+/// Reads a member's state once it has applied every acknowledged change.
+pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiError> {
+    let status = member.request(typed::status_at_read_index()).await?;
+    let (rows, clients) =
+        futures::try_join!(member.request(typed::partitions()), member.request(typed::clients()))?;
+    let mut state = State { has_application: !clients.is_empty(), ..State::default() };
+    let mut handles = BTreeMap::new();
+    let contents = try_join_all(rows.iter().map(|row| read_partition(member, &status, row, values))).await?;
+    for (row, (partition, keys, deleted)) in rows.iter().zip(contents) {
+        state.partitions.insert(row.name.to_string(), partition);
+        handles.extend(keys.iter().map(|(object, key)| (*object, key.value)));
+        state.keys.extend(keys.into_iter().map(|(_, key)| key));
+        state.deleted.extend(deleted);
+    }
+    state.keys.sort();
+    state.deleted.sort();
+    Ok(View { status, state, handles })
+}
+
+async fn read_partition(
+    member: Requests<'_>,
+    status: &GroupStatus,
+    row: &PartitionRow,
+    values: &Values,
+) -> Result<(Partition, Vec<(ObjectId, Key)>, Vec<Key>), ApiError> {
+    let objects = ObjectClient::new(member, 0).in_partition(row.id).at(Some(status.answered_by));
+    let all = Attributes::new();
+    let ((listed, _), protected, deleted, role) = futures::try_join!(
+        objects.list(&all, usize::MAX),
+        objects.protected(),
+        objects.deleted(),
+        try_role(member, status, row.id)
+    )?;
+    let ciphertexts = try_join_all(listed.iter().map(|key| encrypt(&objects, key.object))).await?;
+    let place = |label: String| Place { partition: row.name.to_string(), label };
+    let keys = listed.iter().zip(ciphertexts).map(|(key, ciphertext)| {
+        let label = String::from_utf8_lossy(key.bytes(AttributeType::LABEL).unwrap_or_default()).into_owned();
+        let (value, protected) = (values.number(&label, ciphertext), protected.contains(&key.object));
+        (key.object, Key { place: place(label), value, protected })
+    });
+    let deleted =
+        deleted.iter().map(|kept| Key { place: place(kept.record.label()), value: 0, protected: false });
+    let granted = row.grants.iter().filter(|(who, _)| who.application_name().is_some());
+    let roles =
+        granted.map(|(_, role)| (Client::Application, *role)).chain(role.map(|role| (Client::User, role)));
+    let partition = Partition {
+        keeps_deleted: row.keep_deleted_seconds > 0,
+        roles: roles.collect(),
+        pin: row.user_pin.then_some(0),
+    };
+    Ok((partition, keys.collect(), deleted.collect()))
+}
+
+/// The refusal of a deletion without a login shows the user's role.
+async fn try_role(
+    member: Requests<'_>,
+    status: &GroupStatus,
+    partition: PartitionId,
+) -> Result<Option<ClientRole>, ApiError> {
+    let request = RequestId { client: ClientId { born: status.applied, nonce: 0 }, sequence: 1 };
+    let destroy = SlotRequest::Destroy { change: Change { request, watermark: 0 }, object: ObjectId(0) };
+    let call = SlotCall { slot: partition.into(), ..SlotCall::new(destroy) };
+    let refusal =
+        member.send(ClientRequest::Slot(call.into())).await.err().ok_or_else(ApiError::unexpected_answer)?;
+    match refusal.ckr() {
+        CKR_TOKEN_NOT_PRESENT => Ok(None),
+        CKR_TOKEN_WRITE_PROTECTED => Ok(Some(ClientRole::User)),
+        CKR_USER_NOT_LOGGED_IN => Ok(Some(ClientRole::Officer)),
+        _ => Err(refusal),
+    }
+}

@@ -1,0 +1,279 @@
+//! The machines of a life in the simulation. A command for a running member is the program's own code, with a
+//! simulated socket. One for a stopped member calls the engine as the program does, with the simulated disk.
+
+use super::ceremonies::recovery_key;
+use super::host::Host;
+use super::leaks::PlaintextSearch;
+use super::machine::{MemberCommand, SavedMachine, subject};
+use super::network::Network;
+use super::peers::{Links, SimJoinConnector, machine_at};
+use super::simulation::{Simulation, send_operator_request};
+use crate::life::coverage::{self, Coverage};
+use crate::life::{Action, MACHINES, Site, block_on};
+use crate::limits::COMMAND_TIMEOUT;
+use crate::rng::Rng;
+use crate::workload::mark;
+use clap::Parser;
+use futures::FutureExt;
+use futures::future::{BoxFuture, LocalBoxFuture, join_all};
+use keyraft_core::domain::{Fingerprint, Release};
+use keyraft_engine::member::{InitGroup, RecoveryPlan, Restore, VerifiedBackup, data_dir};
+use keyraft_engine::transport::{JoinConnector, JoinTarget};
+use keyraft_node::cli::{BackupCommand, CeremonyCommand, Cli, Command};
+use keyraft_node::command;
+use keyraft_node::exit::{CommandError, Exit};
+use keyraft_node::member_client::{MemberClient, Requests};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const RUNTIME: &str = "the system creates runtimes";
+const FILES: &str = "the simulation's directory is writable";
+
+/// The result of a command for a stopped member: its warnings.
+type Offline = Result<Vec<String>, Box<dyn Error + Send + Sync>>;
+
+/// A simulation for [`crate::life::live`].
+pub struct SimulatedSite {
+    simulation: Simulation,
+    dir: PathBuf,
+    snapshots: BTreeMap<(usize, String), SavedMachine>,
+    /// When machines are to be killed.
+    kills: BTreeMap<usize, Duration>,
+}
+
+struct Socket(Network, usize);
+
+impl MemberClient for Socket {
+    fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
+        assert!(!matches!(coverage::of_request(&request), Coverage::Missing(_)), "{request:?} is drawn");
+        send_operator_request(self.0.clone(), self.1, request, limit).boxed()
+    }
+}
+
+/// Connects only to machines whose members run.
+struct RunningMembers(SimJoinConnector, Vec<usize>);
+
+impl JoinConnector for RunningMembers {
+    fn connect<'a>(
+        &'a self,
+        address: &'a str,
+        key: Fingerprint,
+    ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>> {
+        match machine_at(address).is_some_and(|machine| self.1.contains(&machine)) {
+            true => self.0.connect(address, key),
+            false => async { Err(ApiError::new(FailureKind::Stopping, "connection refused")) }.boxed(),
+        }
+    }
+}
+
+fn refused(why: impl std::fmt::Display) -> CommandError {
+    CommandError::new(Exit::Refused, why, "")
+}
+
+impl SimulatedSite {
+    /// Empty machines, within [`super::parts::in_simulation`].
+    ///
+    /// # Errors
+    /// The system cannot create a runtime or a directory.
+    pub fn new(seed: u64, dir: &Path) -> Result<Self, String> {
+        let search = Arc::new(PlaintextSearch::new(mark(seed)));
+        let simulation = Simulation::new(MACHINES, dir, &mut Rng::new(seed), &search)?;
+        let site = Self { simulation, dir: dir.into(), snapshots: BTreeMap::new(), kills: BTreeMap::new() };
+        std::fs::create_dir(site.dir()).map_err(|error| error.to_string())?;
+        Ok(site)
+    }
+
+    /// None for a command that needs no stopped member.
+    fn offline_task(&self, index: usize, command: &Command) -> Option<BoxFuture<'static, Offline>> {
+        let machine = &self.simulation.machines[index];
+        let (config, disk, network) =
+            (machine.config.clone(), machine.disk.clone(), self.simulation.network.clone());
+        let plain = |result: Result<(), String>| -> Offline { Ok(result.map(|()| Vec::new())?) };
+        Some(match command {
+            Command::Init(options) => {
+                let group = InitGroup {
+                    label: options.label.clone(),
+                    recovery_key: recovery_key().ok().map(|key| key.public().to_vec()),
+                    locked: options.lock.locked,
+                    accepted_tokens: options.lock.accept_token.iter().cloned().collect(),
+                    ..InitGroup::default()
+                };
+                machine.init_task(group).map(plain).boxed()
+            }
+            Command::Join(options) => machine
+                .join_task(std::fs::read_to_string(&options.invitation).expect(FILES))
+                .map(plain)
+                .boxed(),
+            Command::Recover(_) => machine.recover_task().map(plain).boxed(),
+            Command::ForceQuorum(_) => Box::pin(async move {
+                let subject = subject(&config)?;
+                let plan =
+                    RecoveryPlan::examine_through(&config, disk.log()?, disk.store(), |_, _, directory| {
+                        Arc::new(Links::new(&network, index, subject, directory))
+                    });
+                let plan = plan.await?;
+                Ok(plan.force_new_cluster(&config).await?.warnings)
+            }),
+            Command::ForceRestore(options) => {
+                let running =
+                    self.simulation.machines.iter().filter(|one| one.is_running()).map(|one| one.index);
+                let others = RunningMembers(SimJoinConnector { network, machine: index }, running.collect());
+                let (accepted, discards) = (options.accept_token.clone(), options.discard_other_members);
+                Box::pin(async move {
+                    let (key, log) = (recovery_key()?, disk.log()?);
+                    let plan =
+                        Restore::examine_through(&config, key, discards, log, disk.store(), &others).await?;
+                    Ok(plan.accepting(accepted.as_slice()).force_new_cluster(&config).await?.warnings)
+                })
+            }
+            Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => {
+                let (file, accepted) = (options.file.clone(), options.accept_token.clone());
+                Box::pin(async move {
+                    let backup = VerifiedBackup::open(std::fs::File::open(file)?, recovery_key()?)?;
+                    data_dir::prepare(&config.dir)?;
+                    let log = disk.log()?;
+                    backup.accepting(accepted.as_slice()).restore(&config, log, disk.store()).await?;
+                    Ok(Vec::new())
+                })
+            }
+            _ => return None,
+        })
+    }
+
+    fn run_offline(
+        &mut self,
+        index: usize,
+        task: BoxFuture<'static, Offline>,
+    ) -> Result<Value, CommandError> {
+        let (sender, result) = futures::channel::oneshot::channel();
+        self.kills.remove(&index);
+        self.simulation.machines[index].run(task.map(|done| drop(sender.send(done)))).expect(RUNTIME);
+        let result = block_on(self, async { tokio::time::timeout(COMMAND_TIMEOUT, result).await });
+        let machine = &mut self.simulation.machines[index];
+        machine.kill();
+        let warnings = result.map_err(refused)?.expect("the command does not panic").map_err(refused)?;
+        let member = data_dir::load(&machine.config.dir).map_err(refused)?.member;
+        Ok(json!({"member": member.to_string(), "warnings": warnings}))
+    }
+}
+
+impl Site for SimulatedSite {
+    fn is_simulated(&self) -> bool {
+        true
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.dir.join("operator")
+    }
+
+    fn name(&self, machine: usize) -> String {
+        self.simulation.machines[machine].config.name.clone()
+    }
+
+    fn uid(&self) -> u32 {
+        0
+    }
+
+    fn now(&self) -> Duration {
+        self.simulation.now()
+    }
+
+    fn socket(&self, machine: usize) -> Arc<dyn MemberClient> {
+        Arc::new(Socket(self.simulation.network.clone(), machine))
+    }
+
+    fn run(&mut self, mut task: LocalBoxFuture<'_, ()>) {
+        let mut host = Host::default();
+        host.start(async {}).expect(RUNTIME);
+        let mut is_done = false;
+        while !is_done {
+            is_done = host.step_task(&mut task);
+            self.simulation.step().expect(RUNTIME);
+            let now = self.now();
+            for (machine, _) in self.kills.extract_if(.., |_, time| *time <= now) {
+                self.simulation.machines[machine].kill();
+            }
+        }
+    }
+
+    fn command(&mut self, machine: usize, arguments: &[String]) -> Result<Value, CommandError> {
+        // `lock` looks for a recovery key beside the configuration.
+        let config = self.dir.join("keyraft.toml").display().to_string();
+        let words = ["keyraft", "--json", "--config", &config]
+            .into_iter()
+            .chain(arguments.iter().map(String::as_str));
+        let cli = Cli::try_parse_from(words).expect("the steps use valid command lines");
+        if let Some(task) = self.offline_task(machine, &cli.command) {
+            return self.run_offline(machine, task);
+        }
+        let socket = self.socket(machine);
+        let output = match &cli.command {
+            Command::Ceremony(CeremonyCommand::Answer(options)) => {
+                block_on(self, command::answer_ceremony(options, true)).map(Some)
+            }
+            _ => block_on(self, command::run(Requests::new(&*socket, cli.global.deadline()), &cli)),
+        };
+        Ok(output?.map(|output| output.json).unwrap_or_default())
+    }
+
+    fn statuses(&mut self, machines: &[usize], limit: Duration) -> Vec<Option<Value>> {
+        let sockets = Vec::from_iter(machines.iter().map(|machine| self.socket(*machine)));
+        let views =
+            join_all(sockets.iter().map(|socket| command::status_view(Requests::new(&**socket, limit))));
+        block_on(self, views).into_iter().map(|view| Some(view.ok()?.json)).collect()
+    }
+
+    fn act(&mut self, index: usize, action: Action<'_>) {
+        let now = self.now();
+        let machine = &mut self.simulation.machines[index];
+        match action {
+            Action::Install(newest_level) => {
+                let version = [0, newest_level.0, 0];
+                machine.host.release = Some(Release { version, newest_level, ..Release::BUILT });
+            }
+            Action::Start => machine.start(now).expect(RUNTIME),
+            Action::Stop => {
+                machine.shut_down();
+                let has_ended = |simulation: &Simulation| !simulation.machines[index].is_running();
+                self.simulation.advance_until("it has ended", has_ended).expect("a member ends at SIGTERM");
+                self.act(index, Action::Kill);
+            }
+            Action::Kill => {
+                machine.kill();
+                self.kills.remove(&index);
+            }
+            Action::KillAfter(delay) => drop(self.kills.insert(index, now + delay)),
+            Action::CutPower => {
+                machine.kill();
+                machine.disk.cut_power();
+            }
+            Action::Isolate(is_isolated) => {
+                machine.is_isolated = is_isolated;
+                let isolated =
+                    self.simulation.machines.iter().filter(|one| one.is_isolated).map(|one| one.index);
+                let links = isolated
+                    .flat_map(|one| (0..MACHINES).flat_map(move |other| [(one, other), (other, one)]));
+                self.simulation.network.set_cut_links(&links.filter(|(from, to)| from != to).collect());
+            }
+            Action::Compact => machine.send_command(MemberCommand::Snapshot),
+            Action::Save(name) => {
+                let saved = machine.save(self.dir.join(format!("snapshot-{name}-m{index}"))).expect(FILES);
+                self.snapshots.insert((index, name.into()), saved);
+            }
+            Action::RollBack { snapshot, with_token } => {
+                machine.roll_back(&self.snapshots[&(index, snapshot.to_string())], with_token).expect(FILES);
+            }
+            Action::LoseToken => machine.replace_token(MACHINES).expect("a new token is initialized"),
+            Action::Erase => machine.reset(MACHINES).expect("a new token is initialized"),
+        }
+    }
+
+    fn take_exits(&mut self) -> Vec<(usize, String)> {
+        self.simulation.exits.drain(..).collect()
+    }
+}
