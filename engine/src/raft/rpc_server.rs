@@ -191,6 +191,7 @@ impl RpcServer {
         if !self.history.may_apply(&append.vote) {
             append.committed = None;
         }
+        append.committed = self.limit_commit(&append, &entries).await?;
         // Entries that are already committed are applied at once.
         let uncommitted = entries.iter().filter(|entry| Some(entry.log_id) > append.committed);
         let announcement = self.snapshot_store.state().announce(uncommitted.flat_map(new_objects));
@@ -209,6 +210,27 @@ impl RpcServer {
             *self.last_contact.lock() = Some((from, Instant::now()));
         }
         Ok(answer)
+    }
+
+    /// The part of a leader's commit that this member's log will have. Raft remembers the rest, even from a request that it
+    /// refuses. After a rollback, the next leader may lack those entries, and its own would then count as committed.
+    async fn limit_commit(
+        &self,
+        append: &AppendRequest,
+        entries: &[Entry],
+    ) -> Result<Option<LogId>, ConsensusError> {
+        let index = |id: Option<LogId>| id.map(|id| id.index);
+        let mut last = self.raft.metrics().borrow_watched().last_log_index;
+        if index(append.committed) <= last {
+            return Ok(append.committed);
+        }
+        // The metrics may be older than the log.
+        if index(append.previous) > last {
+            let read = self.raft.with_raft_state(|state| state.log_ids.last().map(|id| id.index));
+            last = read.await.map_err(ConsensusError::stopped)?;
+        }
+        let sent = entries.last().map(|entry| entry.log_id).or(append.previous);
+        Ok(append.committed.min(sent).filter(|_| index(append.previous) <= last))
     }
 
     /// After a rollback, a term can have a second leader, which a follower of the first one would never accept. This vote
