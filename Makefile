@@ -140,6 +140,7 @@ soak: deps-rest soak-upgrade
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --mode fence --seed 10001..20000 \
 		--out $(TARGET)/soak-fence
+	cargo run --release --package keyraft-jepsen-lite -- life --seed 1..5000 --out $(TARGET)/soak-life
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis rotation,kill,power,membership --time 20 --seed 1..1000 \
 		--out $(TARGET)/soak-rotation
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all,ceremony,new-token --seed 1..1000 --out $(TARGET)/soak-locked

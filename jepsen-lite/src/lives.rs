@@ -71,6 +71,10 @@ fn write_script(path: &Path, text: &str) -> Result<(), String> {
     written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
+fn print_counts(counts: &Counts) -> Result<(), String> {
+    counts.iter().try_for_each(|(name, count)| print_line(format_args!("{count:>8} {name}")))
+}
+
 pub fn run(options: &Options) -> Result<u8, String> {
     let script = options.script.as_deref().map(read_script).transpose()?;
     match script {
@@ -78,6 +82,7 @@ pub fn run(options: &Options) -> Result<u8, String> {
         Some(script) => {
             let life = simulate(options, script.seed, Some(&script), Some(&options.out))?;
             life.output.lines().filter(|line| !line.starts_with(RESULT)).try_for_each(print_line)?;
+            print_counts(&life.counts)?;
             print_line(
                 life.violation.as_ref().map_or("the life passes".into(), |found| format!("FAIL {found}")),
             )?;
@@ -210,7 +215,7 @@ fn run_seeds(options: &Options) -> Result<u8, String> {
     failures.sort_by_key(|(script, _)| script.seed);
     failures.truncate(if options.first_failure { 1 } else { failed });
     failures.into_iter().try_for_each(|(script, violation)| report(options, script, violation))?;
-    totals.iter().try_for_each(|(name, count)| print_line(format_args!("{count:>8} {name}")))?;
+    print_counts(&totals)?;
     print_line(format_args!("{lives} lives, {failed} failed"))?;
     Ok((failed > 0).into())
 }

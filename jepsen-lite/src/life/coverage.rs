@@ -13,7 +13,7 @@ use keyraft_protocol::{
 /// What a life does with an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coverage {
-    /// Steps execute it. The test of many seeds requires that.
+    /// Steps execute it. A test requires that of every such command.
     Drawn,
     /// It changes nothing that the model knows, for this reason.
     Neutral(&'static str),

@@ -96,6 +96,7 @@ impl Life<'_> {
                 let all_are_ready =
                     rows(status).iter().all(|row| is_ready(row) || waits_for_ceremony(status, row));
                 status["can_change"] == true
+                    && status["confirmed"] != false
                     && rows(status).iter().any(|row| is_ready(row) && !is_gone(row))
                     && (rows(status).iter().any(is_gone) || needs_ceremony(status) && all_are_ready)
             };

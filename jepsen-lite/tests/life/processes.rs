@@ -161,7 +161,7 @@ fn drawn_life_passes() {
     let first = number_from_env("KEYRAFT_LIFE_SEED", 1);
     for seed in (first..).take(number_from_env("KEYRAFT_LIFE_SEEDS", 1)) {
         let counts =
-            assert_passes(seed, &Steps::Drawn { seed, count: number_from_env("KEYRAFT_LIFE_STEPS", 20) });
+            assert_passes(seed, &Steps::Drawn { seed, count: number_from_env("KEYRAFT_LIFE_STEPS", 12) });
         assert!(counts["checks with OK"] > 1, "{counts:?}");
     }
 }

@@ -11,44 +11,48 @@ fn life(out: &Path, arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-#[test]
-fn many_lives_pass_and_have_every_operation() {
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let (code, output) = life(dir.path(), &["--seed", "1..60"]);
-    assert_eq!(code, Some(0), "{output}");
+/// Asserts that these steps, commands or situations were counted.
+fn assert_counted(output: &str, names: impl IntoIterator<Item = String>) {
     let counted =
         Vec::from_iter(output.lines().filter_map(|line| Some(line.trim_start().split_once(' ')?.1)));
-    let situations = [
-        "checks with OK",
-        "members stopped after OK",
-        "failed changes",
-        "undecided changes",
-        "uses by the user",
-        "disks rolled back",
-        "conflicts named",
-        "keys got back",
-    ];
-    let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));
-    let mut missing = Vec::from_iter(operation_names().chain(situations).map(String::from).chain(commands));
-    missing.retain(|name| !counted.contains(&name.as_str()));
+    let missing = Vec::from_iter(names.into_iter().filter(|name| !counted.contains(&name.as_str())));
     assert!(missing.is_empty(), "no life has {missing:?}:\n{output}");
 }
 
 #[test]
-fn scripts_of_earlier_failures_pass() {
+fn drawn_lives_pass() {
     let dir = tempfile::tempdir().expect("creates a directory");
+    let (code, output) = life(dir.path(), &["--seed", "1..20"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_counted(&output, ["checks with OK", "failed changes", "disks rolled back"].map(String::from));
+}
+
+#[test]
+fn scripts_pass_and_have_every_operation() {
+    let (dir, mut outputs) = (tempfile::tempdir().expect("creates a directory"), String::new());
     let scripts =
         std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/life/scripts")).expect("is read");
     for script in scripts.map(|entry| entry.expect("is read").path().display().to_string()) {
         let (code, output) = life(dir.path(), &["--script", &script]);
         assert_eq!(code, Some(0), "{script}:\n{output}");
+        outputs += &output;
     }
+    let situations = [
+        "members stopped after OK",
+        "undecided changes",
+        "uses by the user",
+        "conflicts named",
+        "keys got back",
+    ];
+    let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));
+    assert_counted(&outputs, operation_names().chain(situations).map(String::from).chain(commands));
 }
 
 /// The defect is found, and its shrunk script fails only with it.
-fn assert_found(mutant: &str) {
+fn assert_found(mutant: &str, seeds: &str) {
     let dir = tempfile::tempdir().expect("creates a directory");
-    let (code, output) = life(dir.path(), &["--seed", "1..200", "--first-failure", "--mutant", mutant]);
+    let (code, output) =
+        life(dir.path(), &["--seed", seeds, "--steps", "14", "--first-failure", "--mutant", mutant]);
     assert_eq!(code, Some(1), "{output}");
     let file =
         std::fs::read_dir(dir.path()).expect("is read").next().expect("has a script").expect("is read");
@@ -65,5 +69,6 @@ fn assert_found(mutant: &str) {
 
 #[test]
 fn histories_that_are_not_compared_are_found_and_shrunk() {
-    assert_found("trust-log-ids");
+    // Any range would do. This one begins with a seed that finds it, which saves time.
+    assert_found("trust-log-ids", "48..400");
 }
