@@ -278,6 +278,7 @@ pub fn status_with_risks(
     let service = service::describe(status, reports, &addresses, callers);
     let list = |lines: &[String]| lines.iter().map(|line| format!("\n  - {line}")).collect::<String>();
     let conflicts = risks.standing.as_ref().map(|standing| standing.conflicts.as_slice()).unwrap_or_default();
+    let is_unconfirmed = risks.standing.as_ref().is_some_and(|standing| standing.unconfirmed.is_some());
     let is_in_conflict = conflicts.contains(&status.answered_by);
     // At a copy and in a conflict, all other findings follow from that.
     let (summary, details) = if *is_copy {
@@ -304,7 +305,10 @@ pub fn status_with_risks(
             member_table(COLUMNS, &rows),
             member_table(DETAIL_COLUMNS, &rows)
         );
-        (summary_line(status, &rows, problems.is_empty(), outage, dependencies.effect()), details)
+        (
+            summary_line(status, &rows, (problems.is_empty(), is_unconfirmed), outage, dependencies.effect()),
+            details,
+        )
     };
     let text = format!("{summary}{}{details}", list(&problems));
     let mut members = members(status).json;
@@ -315,7 +319,7 @@ pub fn status_with_risks(
         }
     }
     let mut json = fields::json(status, &rows, &summary, &problems, &notes, members);
-    json["can_change"] = (json["can_change"] == true && !is_copy).into();
+    json["can_change"] = (json["can_change"] == true && !is_copy && !is_unconfirmed).into();
     json["confirmed"] = risks.standing.as_ref().map(|standing| standing.unconfirmed.is_none()).into();
     json["conflicts"] = conflicts.iter().map(MemberId::to_string).collect();
     json["dependent_applications"] = dependents.iter().map(dependent_applications::json).collect();
@@ -401,7 +405,7 @@ pub fn status_exit(view: &CommandOutput) -> Exit {
 fn summary_line(
     status: &GroupStatus,
     rows: &[MemberRow],
-    is_well: bool,
+    (is_well, is_unconfirmed): (bool, bool),
     outage: Option<String>,
     partial_loss: Option<String>,
 ) -> String {
@@ -440,6 +444,7 @@ fn summary_line(
     };
     let keys = match missing_quorum {
         Some(missing_quorum) => format!("keys can be used, but CANNOT be changed: {missing_quorum}"),
+        None if is_unconfirmed => "keys can be used, but no primary confirms that they can be changed".into(),
         None => "keys can be used and changed".into(),
     };
     let partial_loss = partial_loss.map(|effect| format!("; {effect}")).unwrap_or_default();

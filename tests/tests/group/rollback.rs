@@ -101,7 +101,11 @@ async fn rollout_waits_for_a_member_that_the_others_cannot_reach() {
     })
     .await;
     let own = status(&group, 2).await;
-    assert_eq!(json!([own["verdict"], own["confirmed"]]), json!(["degraded", false]), "{own}");
+    assert_eq!(
+        json!([own["verdict"], own["confirmed"], own["can_change"]]),
+        json!(["degraded", false, false]),
+        "{own}"
+    );
     assert_eq!(in_sync(ports[2]), Ok(503));
     for at in [0, 2] {
         run(&group, at, "member can-stop m2", Exit::CheckFailed).await;
