@@ -37,8 +37,13 @@ impl Diagnostics {
         let mut last =
             ApiError::new(FailureKind::NoQuorum, "no primary answers, or none reaches this member");
         let attempts = async {
-            while let Err(failure) = self.quorum.wait_confirmed_index().await {
-                last = failure;
+            loop {
+                match self.quorum.wait_confirmed_index().await {
+                    // A member that can only call out gets the read index too, but no longer helps to form a quorum.
+                    Ok(_) if self.cx.has_primary_contact() => return,
+                    Ok(_) => {}
+                    Err(failure) => last = failure,
+                }
                 tokio::time::sleep(limits::RETRY_PAUSE).await;
             }
         };

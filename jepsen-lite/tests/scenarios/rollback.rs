@@ -203,3 +203,12 @@ fn restarted_member_that_no_primary_reaches_is_not_confirmed() {
         assert_eq!(standing(group, INTACT).unconfirmed, None);
     });
 }
+
+#[test]
+fn member_that_only_reaches_the_primary_in_one_direction_is_not_confirmed() {
+    scenario(3, |group| {
+        group.simulation.network.set_cut_links(&[(0, INTACT), (1, INTACT)].into());
+        group.advance(2 * MEMBER_DEAD);
+        assert!(standing(group, INTACT).unconfirmed.is_some());
+    });
+}
