@@ -50,7 +50,8 @@ pub(super) async fn create(
     };
     let mut view = CommandOutput::line(text, summary_json(&summary));
     let warnings = output::backup_created(&mut view, &opened, recorded);
-    if !opened.has_quorum {
+    // Below feature level 4, the answer does not say whether there is a quorum.
+    if !opened.has_quorum || opened.point.is_none() {
         add_conflict(client, &mut view).await;
     }
     // Scripts compare the line on standard output.

@@ -39,6 +39,12 @@ pub fn can_stop(
     if voters < needed {
         reasons.push(format!("the quorum needs {needed} voters that are in sync, and {voters} would remain"));
     }
+    // A start refuses a damaged file, and the repair of another member may need this one's copy.
+    let damaged =
+        risks.scrubs.iter().filter(|(_, scrub)| scrub.as_ref().is_some_and(|scrub| scrub.unrepaired > 0));
+    reasons.extend(
+        damaged.map(|(id, _)| format!("{id} has damage that is not repaired yet: see 'keyraft status'")),
+    );
     if serves(member) {
         reasons.extend(DependencyView::new(&risks.dependencies, serves).only_served_by(member));
         let singles = SingleMember::find(status, addresses, &risks.places);
