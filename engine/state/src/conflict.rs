@@ -17,9 +17,8 @@ impl State {
 
     /// What this state knows and the group's does not. Labels are in the envelopes, so the caller adds them.
     pub fn conflict_with(&self, group: &Self) -> ConflictReport {
-        let boundary = self.first_id_not_shared_with(group);
-        let is_shared = |id: &ObjectId| boundary.is_some_and(|boundary| *id < boundary);
-        let in_group = |id: ObjectId| group.existing(id).filter(|_| is_shared(&id));
+        let (boundary, is_exact) = self.ids_shared_with(group);
+        let in_group = |id: ObjectId| group.existing(id).filter(|_| id < boundary);
         let own = || self.objects().map(|(id, _)| id).filter(|id| self.existing(*id).is_some());
         let created = own().filter(|id| in_group(*id).is_none());
         let deleted = group.objects().map(|(id, _)| id);
@@ -27,7 +26,9 @@ impl State {
         let changed = own().filter(|id| {
             let place = |state: &Self| (state.placement(*id).partition, state.placement(*id).protected);
             in_group(*id).zip(self.existing(*id)).is_some_and(|(theirs, ours)| {
-                ours.content.version > theirs.content.version || place(self) != place(group)
+                // Both may have changed it, and then have the same version.
+                let is_rewritten = ours.content == theirs.content && ours.index != theirs.index;
+                ours.content.version > theirs.content.version || is_rewritten || place(self) != place(group)
             })
         });
         let mut objects = created
@@ -39,7 +40,7 @@ impl State {
             objects: objects.by_ref().take(CONFLICT_ROWS_MAX).collect(),
             permissions: permissions.by_ref().take(CONFLICT_ROWS_MAX).collect(),
             left_out: (objects.count() + permissions.count()) as u64,
-            is_exact: boundary.is_some(),
+            is_exact,
         }
     }
 
@@ -132,5 +133,17 @@ mod tests {
         let objects = Vec::from_iter(report.objects.iter().map(|row| (row.difference, row.object.0)));
         assert_eq!(objects, [(ObjectDifference::Created, 3), (ObjectDifference::Deleted, 1)]);
         assert_eq!((report.permissions, report.is_exact), (vec![Permission::Client(web)], true));
+    }
+
+    #[test]
+    fn key_is_listed_although_the_same_term_has_given_its_id_to_another() {
+        let (mut lost, mut current) = (group(), group());
+        create(&mut lost, 1, 1);
+        commit(&mut current, 1, Command::SetWeight { member: MemberId(1), weight: 2 });
+        create(&mut current, 1, 1);
+        commit(&mut current, 2, Command::MarkTerm([2; 16]));
+        let report = lost.conflict_with(&current);
+        let objects = Vec::from_iter(report.objects.iter().map(|row| (row.difference, row.object.0)));
+        assert_eq!((objects, report.is_exact), (vec![(ObjectDifference::Created, 1)], false));
     }
 }

@@ -190,17 +190,26 @@ impl State {
         Digest::of(entry).is_ok_and(|entry| previous.followed_by(entry) != own)
     }
 
-    /// The lowest id that may name different objects in this state and in one with another history. None if they have
-    /// no mark in common.
-    pub(super) fn first_id_not_shared_with(&self, other: &Self) -> Option<ObjectId> {
+    /// Below which id an object is the same in this state and in one with another history, and whether all higher ids were
+    /// reserved after they diverged.
+    pub(super) fn ids_shared_with(&self, other: &Self) -> (ObjectId, bool) {
         let is_shared = |(index, mark): &(&LogIndex, &Mark)| other.history.marks.get(*index) == Some(*mark);
-        let (index, shared) = self.history.marks.iter().rev().find(is_shared)?;
-        // Each history has left the shared one at or after that mark, and at the latest at its own next one.
-        let next_object = |state: &Self| {
-            let next = state.history.marks.get_next(&LogIndex(index.0.saturating_add(1)));
-            next.map(|(_, mark)| mark.next_object)
+        let Some((index, shared)) = self.history.marks.iter().rev().find(is_shared) else {
+            return (ObjectId(0), false);
         };
-        Some(next_object(self).into_iter().chain(next_object(other)).min().unwrap_or(shared.next_object))
+        // A history usually leaves the shared one with a new term. That of a machine that has resumed with its memory does
+        // so earlier, and fills the same block of ids with other keys.
+        let after = LogIndex(index.0.saturating_add(1));
+        let next_marks = [self, other].into_iter().filter_map(|state| state.history.marks.get_next(&after));
+        let is_shared_before = |(next, _): &(&LogIndex, &Mark)| {
+            let previous = LogIndex(next.0 - 1);
+            let digests = [self, other].map(|state| state.history.digests.get(&previous));
+            previous == *index || digests[0].is_some() && digests[0] == digests[1]
+        };
+        match next_marks.min_by_key(|(next, _)| **next).filter(is_shared_before) {
+            Some((_, mark)) => (mark.next_object, true),
+            None => (shared.next_object, false),
+        }
     }
 }
 
