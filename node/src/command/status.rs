@@ -24,9 +24,11 @@ pub(super) async fn show(client: Requests<'_>, global: &Global, with_keys: bool)
     let mut view = status_view(client).await?;
     if with_keys {
         for row in client.request(typed::partitions()).await? {
-            let keys =
-                super::key::list(&client.in_partition(&row.name).await?.objects()?, None, LISTED_KEYS, false)
-                    .await?;
+            let objects = client.in_partition(&row.name).await?.objects()?;
+            let mut keys = super::key::list(&objects, None, LISTED_KEYS, false).await?;
+            if global.json {
+                super::key_fingerprint::add_to_list(&objects, &mut keys).await?;
+            }
             view.text += &format!("\n\nkeys of the partition '{}':\n{}", row.name, keys.text);
             view.json["keys_by_partition"][row.name.to_string()] = keys.json;
         }
