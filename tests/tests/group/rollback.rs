@@ -89,7 +89,8 @@ async fn rollout_waits_for_a_member_that_the_others_cannot_reach() {
     assert_eq!((in_sync(ports[2]), scrape(ports[2])["keyraft_history_conflict"]), (Ok(200), 0.0));
     run(&group, 0, "member can-stop m9", Exit::NotFound).await;
 
-    // Its own state keeps saying that it is in sync.
+    // Its own state has to keep saying that it is in sync. A commit reaches the disk with the next entry.
+    run_lines(&group, "key create aes:256 --label next").await;
     let address = group.status(2).await.members[2].address.clone();
     group.kill(2);
     let elsewhere = address.replace("127.0.0.1", "127.0.0.2");
