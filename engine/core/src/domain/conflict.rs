@@ -13,7 +13,7 @@ pub struct ConflictReport {
     pub permissions: Vec<Permission>,
     /// The number of further differences, which are not listed.
     pub left_out: u64,
-    /// False if it is not known where the histories diverge. Every object of the member is then listed as created.
+    /// False if it is not known where the histories diverge. Objects that both have may then be listed as created.
     pub is_exact: bool,
 }
 
