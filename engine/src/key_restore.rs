@@ -133,23 +133,33 @@ impl KeyRestores {
         let _running = self.objects.lock_restores().await;
         let context = self.keyring.request_context(change.request, change.watermark, &(partition, sealed))?;
         let sent = self.open(generation, TO_CREATE, sealed)?;
-        if self.cx.repeated(&context)?.is_none() {
-            let found =
-                self.cx.run_until(until, Box::pin(self.find(Some(partition), generation, &sent))).await?;
-            if let Some((object, _)) = found.into_iter().flatten().next() {
-                return Err(refused(&format!("the key already exists as object {object}")));
+        let find = || self.cx.run_until(until, Box::pin(self.find(Some(partition), generation, &sent)));
+        // A command that cannot ask with Find also sends the objects that exist.
+        let found = match self.cx.repeated(&context)? {
+            None => find().await?,
+            Some(_) => vec![None; sent.objects.len()],
+        };
+        if let Some((object, _)) = found.iter().flatten().find(|(_, other)| *other != partition) {
+            return Err(refused(&format!("the key already exists as object {object}, in another partition")));
+        }
+        let missing = sent.objects.iter().zip(&found).filter(|(_, found)| found.is_none());
+        let (origins, contents): (Vec<_>, Vec<_>) = missing.map(|(object, _)| object.clone()).unzip();
+        if !origins.is_empty() {
+            let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
+            let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
+            let to = Destination { protected: sent.protected, ..Destination::of_operator(partition) };
+            let created = self.objects.create_and_replicate(context, &source, &to, until).await?;
+            // The first attempt of a repeated request may have created only one half of a pair.
+            if created.len() == origins.len() {
+                let record = Command::RecordOrigins(created.iter().copied().zip(origins).collect());
+                self.cx.propose_simple(record).await?;
+            }
+            if created.len() == sent.objects.len() {
+                return Ok(created);
             }
         }
-        let RestoredObjects { protected, objects } = sent;
-        let (origins, contents): (Vec<_>, Vec<_>) = objects.into_iter().unzip();
-        let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
-        let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
-        let to = Destination { protected, ..Destination::of_operator(partition) };
-        let created = self.objects.create_and_replicate(context, &source, &to, until).await?;
-        self.cx
-            .propose_simple(Command::RecordOrigins(created.iter().copied().zip(origins).collect()))
-            .await?;
-        Ok(created)
+        let ids = Option::<Vec<_>>::from_iter(find().await?.into_iter().map(|found| Some(found?.0)));
+        ids.ok_or_else(|| refused("a part of the key was changed during the restore: run the command again"))
     }
 
     fn accept(&self, mut content: EnvelopeContent) -> ApiResult<EnvelopeContent> {

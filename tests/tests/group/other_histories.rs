@@ -2,13 +2,18 @@
 
 use crate::backup_keys::run_lines;
 use crate::fingerprints::{by_object, fingerprint_of};
+use keyraft_engine::member::VerifiedBackup;
+use keyraft_node::encoding::from_pem;
 use keyraft_node::exit::Exit;
+use keyraft_node::member_client::Requests;
+use keyraft_protocol::typed;
 use keyraft_tests::TokenKind::{self, Embedded, SoftHsm};
 use keyraft_tests::backups::{new_key, restore};
 use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::rotation::wait_for_rotation;
-use keyraft_tests::{Group, copy_folder};
+use keyraft_tests::{Group, STEP_LIMIT, copy_folder};
+use keyraft_token::{ModuleSource, Pin, RecoveryKey, SlotChoice, Token, TokenConfig};
 use serde_json::json;
 use std::fs;
 
@@ -123,4 +128,41 @@ async fn two_restores_of_one_backup_give_out_different_ids() {
         ids.push((created["created"][0].as_u64().expect("is an id"), partitions.expect("lists")[1].id));
     }
     assert!(ids[0].0 != ids[1].0 && ids[0].1 != ids[1].1 && ids.iter().all(|id| id.0 < 1 << 31), "{ids:?}");
+}
+
+/// The command of release 0.2.0 does not ask which keys exist, unless Prepare names them, and sends them all.
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_of_keys_that_exist_returns_their_ids() {
+    let group = form(Embedded).await;
+    run_lines(&group, "key create ec:p256 --label pair\npartition create other\nbackup create keys.backup")
+        .await;
+    let key = from_pem(&fs::read(group.path("recovery.key")).expect("is read")).expect("is PEM").1;
+    let file = fs::File::open(group.path("keys.backup")).expect("opens");
+    let mut backup =
+        VerifiedBackup::open(file, RecoveryKey::from_der(&key).expect("is a key")).expect("is intact");
+    let mut pair = Vec::new();
+    backup.for_each_object(|object| pair.push(object)).expect("is read");
+    let ids = Vec::from_iter(pair.iter().map(|object| object.name.object));
+
+    let (source, pin) =
+        (ModuleSource::temporary(group.path("temporary")), Pin::new("a PIN of the test".into()));
+    keyraft_token::initialize(&source, "restore", &pin, &pin).expect("is initialized");
+    let (slot, settings) = (SlotChoice::Only, Default::default());
+    let config = TokenConfig { source, slot, pin: Some(pin), residency: None, fips: None, settings };
+    let token = Token::open_throwaway(config, false).expect("opens");
+    let member = Requests::new(&group.members[0].socket, STEP_LIMIT);
+    let target = member.request(typed::prepare_key_restore(ids.clone())).await.expect("is prepared");
+    let sealed = backup.rewrap(&token, &pair, &target, None, [1; 12]).await.expect("is sealed");
+    let restore =
+        async || member.objects().expect("has an id").restore_from_backup(target.generation, &sealed).await;
+
+    assert_eq!(restore().await, Ok(ids.clone()));
+    let private = pair.iter().position(|object| object.content.wrapped.is_some()).expect("has a private key");
+    run_lines(&group, &format!("key delete id:{}", ids[private])).await;
+    let again = restore().await.expect("restores one half");
+    assert!(again[private] != ids[private] && again[1 - private] == ids[1 - private], "{ids:?} {again:?}");
+    assert_eq!(restore().await, Ok(again));
+    run_lines(&group, "key move pair --to other").await;
+    assert!(restore().await.expect_err("is refused").message.contains("in another partition"));
+    token.close().await;
 }
