@@ -122,7 +122,9 @@ impl NewCredentials {
     /// The error of the command. The key stays if the group may know it.
     pub fn fail(&self, failure: ApiError) -> CommandError {
         if failure.retry_advice() != RetryAdvice::Fail || failure.may_have_happened() {
-            let help = "run the same command again: it continues with the same key".into();
+            let help =
+                "the change may still happen. Run the same command again: it continues with the same key"
+                    .into();
             return CommandError { help, ..failure.into() };
         }
         if !self.is_resumed
