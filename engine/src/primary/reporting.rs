@@ -73,6 +73,10 @@ impl Primary {
 
     /// Stores a member's report, and wakes the primary's task if the report may change anything.
     pub fn record_report(&self, from: MemberId, report: Report) {
+        // The task drops such a report. A primary that has applied its own removal would wake itself without end.
+        if self.cx.state.read(|state| state.member(from).is_none()) {
+            return;
+        }
         let now = self.cx.clock.now();
         self.candidates.lock().note(from, report.fitness.clone(), now);
         let new = LastReport::new(report, now);
@@ -108,13 +112,20 @@ impl Primary {
     pub async fn wait_until_reached(&self, index: LogIndex) -> ApiResult<()> {
         let applied = async {
             while !self.reached_by_all(index) {
+                // The reports go to the next primary, at which the request is repeated.
+                if !self.cx.consensus.current_leadership().is_me {
+                    let text =
+                        "the change is committed, but the primary was replaced before it answered: repeat it";
+                    return Err(ApiError::new(FailureKind::Deadline, text));
+                }
                 tokio::time::sleep(limits::REPLACED_PAUSE).await;
             }
+            Ok(())
         };
         tokio::time::timeout(limits::OVERALL, applied).await.map_err(|_| {
             let text = "the change is committed, but not every member in sync has applied it: repeat it";
             ApiError::new(FailureKind::Deadline, text)
-        })?;
+        })??;
         tokio::time::timeout(limits::OVERALL, self.wait_until_leases_expire()).await.map_err(|_| {
             let text = "the change is committed, but an isolated member may not have applied it: repeat it";
             ApiError::new(FailureKind::Deadline, text)
