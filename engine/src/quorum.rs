@@ -70,9 +70,10 @@ impl Quorum {
             true => self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?,
             false => self.cx.call_primary(leader, calls::read_index(), limits::ATTEMPT).await?,
         };
+        let deadline = tokio::time::Instant::now() + limits::ATTEMPT;
         self.cx.wait_applied(index, limits::ATTEMPT).await?;
         // A member with another history may have reached the same index.
-        tokio::time::timeout(limits::ATTEMPT, self.cx.consensus.wait_compared_by(leader)).await.map_err(
+        tokio::time::timeout_at(deadline, self.cx.consensus.wait_compared_by(leader)).await.map_err(
             |_| {
                 let text = format!(
                     "the primary {leader} has not compared its history with that of {}",

@@ -81,13 +81,14 @@ const MUTANT_TESTS: &[MutantTest] = &[
     },
 ];
 
-/// Defects that only rare seeds find, or other faults than these. Each has a scenario.
-const IN_SCENARIOS: [Mutant; 5] = [
+/// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
+const IN_SCENARIOS: [Mutant; 6] = [
     Mutant::VoteTwice,
     Mutant::TrustLastRefusal,
     Mutant::SkipWarmUp,
     Mutant::TrustLogIds,
     Mutant::TrustOwnState,
+    Mutant::TrustObjectIds,
 ];
 
 /// Runs one seed with or without the defect.

@@ -23,7 +23,7 @@ mod vacancies; // the places of former members
 
 pub use addresses::{AddressRow, addresses};
 pub use audit::{audit_verification, cef_line, syslog_line};
-pub use backup::{backup_created, backup_in_conflict, backup_object, backup_status, backup_table};
+pub use backup::{backup_created, backup_differences, backup_object, backup_status, backup_table};
 pub use dependencies::DependencyView;
 pub use domains::{domain_warnings, domains};
 pub use enrolled_client::{EnrolledClient, enrolled_client};

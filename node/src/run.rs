@@ -123,9 +123,12 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         Command::Init(options) => init(cli, options),
         Command::Join(options) => join(cli, options),
         Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => restore_backup(cli, options),
-        Command::Backup(action @ (BackupCommand::Verify(file) | BackupCommand::List(file))) => {
-            let lists = matches!(action, BackupCommand::List(_));
-            print(cli, &runtime(false)?.block_on(command::backup_objects::inspect(file, lists))?)
+        Command::Backup(BackupCommand::List { options, compare: Some(other) }) => {
+            print(cli, &command::backup_contents::compare(options, other)?)
+        }
+        Command::Backup(action @ (BackupCommand::Verify(options) | BackupCommand::List { options, .. })) => {
+            let lists = matches!(action, BackupCommand::List { .. });
+            print(cli, &runtime(false)?.block_on(command::backup_contents::inspect(options, lists))?)
         }
         Command::Check(options) if !is_member_running(cli)? => check(cli, options.deep),
         Command::Recover(options) | Command::ForceRestore(options) if !is_member_running(cli)? => {

@@ -73,6 +73,8 @@ mutants! {
     TrustLogIds = "trust-log-ids";
     /// A member's own state counts as confirmed: one that the others cannot reach says that all is well.
     TrustOwnState = "trust-own-state";
+    /// A new epoch uses the ids of a lost one again, and a restore takes an object with a key's id for that key.
+    TrustObjectIds = "trust-object-ids";
 }
 
 /// True if this defect is enabled.

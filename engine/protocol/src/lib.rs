@@ -148,6 +148,8 @@ pub enum Channel {
     /// A member with a new token that requests the group's keys. It cannot prove that it has the envelope key
     /// yet, so no other request is accepted.
     Recovery,
+    /// A member that another one refuses. It may only compare their histories. From feature level 8.
+    Comparison,
 }
 
 /// The body of a request.

@@ -71,4 +71,21 @@ impl Request {
             other => other,
         }
     }
+
+    /// Refuses to pass on a request that works during an upgrade to a member that only has levels up to `level`.
+    ///
+    /// # Errors
+    /// As for [`ClientRequest::check_level`](super::ClientRequest::check_level).
+    pub fn check_forwarded_level(&self, level: FeatureLevel) -> Result<(), super::ApiError> {
+        match self {
+            Self::Member(MemberRequest::Forward(request))
+            | Self::Process(ProcessRequest::Call(_, MemberRequest::Forward(request)))
+                if level < keyraft_core::domain::Release::BUILT.newest_level
+                    && request.info().works_during_upgrade =>
+            {
+                request.check_level(level)
+            }
+            _ => Ok(()),
+        }
+    }
 }

@@ -24,6 +24,10 @@ pub struct RequestInfo {
     pub senders: &'static [Sender],
     /// True if an operator with a certificate gets the answer although no quorum confirms that it is still listed.
     pub works_without_quorum: bool,
+    /// True if a member answers it while its history conflicts with the group's.
+    pub works_in_conflict: bool,
+    /// True if it needs its level only from the members that receive it, and not from the whole group.
+    pub works_during_upgrade: bool,
     /// Where the request is executed.
     pub route: Route,
     /// What is unknown if an attempt has no answer.
@@ -179,16 +183,18 @@ impl ClientRequest {
             .sent_by(&[LocalOperator]),
             Self::KeyAdoption(step) => key_adoption_row(step),
             Self::SetMemberAddress { member, address } => local_change()
+                .in_conflict(true)
                 .audited("member set-address", format!("{member} {address}"))
                 .since(FeatureLevel::THIRD),
 
             Self::Synchronize => read().audited("synchronize", ""),
             Self::Backup(BackupRequest::Open { prefer_quorum }) => RequestInfo {
                 works_without_quorum: !prefer_quorum,
+                works_in_conflict: !prefer_quorum,
                 ..read().audited("backup create", "").since(FeatureLevel::PARTITIONS)
             },
             Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_)) => read().without_quorum(),
-            Self::Backup(BackupRequest::LeftOut) => read().since(FeatureLevel::PARTITIONS),
+            Self::Backup(BackupRequest::LeftOut) => read().in_conflict(true).since(FeatureLevel::PARTITIONS),
             Self::Backup(BackupRequest::Status) => diagnostic().since(FeatureLevel::PARTITIONS),
             Self::RecordBackup(point) => row(Primary, Modification)
                 .audited("backup record", point.index)
@@ -200,35 +206,43 @@ impl ClientRequest {
                     .audited("backup restore", "")
                     .in_partition(*partition)
                     .since(FeatureLevel::PARTITIONS),
-                KeyRestoreRequest::Find { .. } => row(Primary, Nothing).since(FeatureLevel::EIGHTH),
+                KeyRestoreRequest::Find { .. } => {
+                    row(Primary, Nothing).during_upgrade().since(FeatureLevel::EIGHTH)
+                }
                 KeyRestoreRequest::LockedSmk(_) => row(Primary, Nothing).since(FeatureLevel::LOCKED_GROUPS),
             },
-            Self::Backup(BackupRequest::Begin) => read().audited("backup create", ""),
+            Self::Backup(BackupRequest::Begin) => read().in_conflict(true).audited("backup create", ""),
 
             Self::Status => {
                 diagnostic().sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application, SocketUser])
             }
             Self::Standing => diagnostic()
+                .during_upgrade()
                 .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application, SocketUser])
                 .since(FeatureLevel::EIGHTH),
-            Self::ConflictReport => diagnostic().since(FeatureLevel::EIGHTH),
-            Self::Topology { .. } => {
-                diagnostic().sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
-            }
+            Self::ConflictReport => diagnostic().during_upgrade().since(FeatureLevel::EIGHTH),
+            // Applications would take that of a member in conflict for newer than the group's.
+            Self::Topology { .. } => diagnostic().in_conflict(false).sent_by(&[
+                LocalOperator,
+                Operator,
+                ReadOnlyOperator,
+                Application,
+            ]),
             Self::FixedMember => read()
                 .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
                 .since(FeatureLevel::THIRD),
             Self::Copies | Self::DependentApplications => diagnostic().since(FeatureLevel::THIRD),
             Self::Lock(request) => lock_row(request).since(FeatureLevel::LOCKED_GROUPS),
             // An isolated member may have missed the removal of an operator, so those with a certificate need a quorum.
-            Self::OwnList(_) => listing().since(FeatureLevel::EIGHTH),
-            Self::FailedLookups => diagnostic().since(FeatureLevel::EIGHTH),
+            Self::OwnList(_) => listing().during_upgrade().since(FeatureLevel::EIGHTH),
+            Self::FailedLookups => diagnostic().during_upgrade().since(FeatureLevel::EIGHTH),
             Self::Certificates => diagnostic().since(FeatureLevel::SIXTH),
             Self::Scrub(request) => match request {
                 super::ScrubRequest::Status => diagnostic(),
                 super::ScrubRequest::Begin { .. } => read().without_quorum().audited("check --deep", ""),
                 super::ScrubRequest::Wait(_) => read().without_quorum(),
             }
+            .during_upgrade()
             .since(FeatureLevel::EIGHTH),
             Self::KmipAuthority(request) => match request {
                 KmipAuthorityRequest::Show => diagnostic(),
@@ -279,6 +293,8 @@ fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
     RequestInfo {
         senders: FULL_OPERATORS,
         works_without_quorum: false,
+        works_in_conflict: false,
+        works_during_upgrade: false,
         route,
         in_doubt,
         level: FeatureLevel::FIRST,
@@ -399,7 +415,15 @@ impl RequestInfo {
     }
 
     fn without_quorum(self) -> Self {
-        Self { works_without_quorum: true, ..self }
+        Self { works_without_quorum: true, works_in_conflict: true, ..self }
+    }
+
+    fn in_conflict(self, works_in_conflict: bool) -> Self {
+        Self { works_in_conflict, ..self }
+    }
+
+    fn during_upgrade(self) -> Self {
+        Self { works_during_upgrade: true, ..self }
     }
 
     /// The action is part of the audit log's format. It is also the command, unless `shown_as` follows.

@@ -1,6 +1,6 @@
 //! Whether a member's state is that of its group. These messages need feature level 8.
 
-use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
+use keyraft_core::domain::{HistoryDigest, LogIndex, MemberId, ObjectId, Position};
 use serde::{Deserialize, Serialize};
 
 /// What a primary has just confirmed to a member.
@@ -16,7 +16,7 @@ pub struct Standing {
     pub diverged: Vec<MemberId>,
 }
 
-/// What a member in conflict asks the primary. The order of the variants is the wire format.
+/// What a member asks another one whose history may differ. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ConflictRequest {
     /// A part of the encoded state.
@@ -26,6 +26,13 @@ pub enum ConflictRequest {
     },
     /// The labels of objects.
     Labels(Vec<ObjectId>),
+    /// Compares the histories of two members that refuse each other, over [`Channel::Comparison`](super::Channel).
+    Compare {
+        /// The caller's position.
+        position: Position,
+        /// The digest with which its history begins. A caller that is not listed gets no answer without it.
+        origin: HistoryDigest,
+    },
 }
 
 /// The answer to a [`ConflictRequest`]. The order of the variants is the wire format.
@@ -41,4 +48,11 @@ pub enum ConflictAnswer {
     },
     /// The answer to Labels, in the same order.
     Labels(Vec<Option<String>>),
+    /// The answer to Compare.
+    Compared {
+        /// True if this member has the group's history, and that lacks the caller's position.
+        is_in_conflict: bool,
+        /// This member's position.
+        position: Position,
+    },
 }

@@ -115,7 +115,12 @@ impl Backups {
         let has_quorum = self.cx.consensus.conflict().is_none()
             && tokio::select! {
                 biased;
-                reached = self.quorum.wait_read_index_with_retry() => reached.map(|_| true)?,
+                reached = self.quorum.retry_read_index(limits::QUORUM_WAIT) => match reached {
+                    // Below feature level 8, a follower does not know that its primary has lost the quorum.
+                    Err(failure) if failure.kind == FailureKind::NoQuorum => false,
+                    Err(_) => self.quorum.wait_read_index_with_retry().await.map(|_| true)?,
+                    Ok(_) => true,
+                },
                 () = self.quorum.wait_until_quorum_is_lost() => false,
             };
         Ok(OpenedBackup { left_out, ..self.begin_backup(has_quorum).await? })

@@ -67,6 +67,13 @@ impl Context {
         self.read_answer(to, call.read, response)
     }
 
+    /// The same for a member that refuses this one's connections. It only compares their histories.
+    pub async fn call_refusing_member<T>(&self, to: MemberId, call: Call<T>) -> ApiResult<T> {
+        let response =
+            self.links.call(to, Channel::Comparison, Request::Member(call.request), limits::ATTEMPT).await;
+        self.read_answer(to, call.read, response)
+    }
+
     /// If the primary cannot be reached, there is no quorum until another one is elected.
     pub async fn call_primary<T>(&self, primary: MemberId, call: Call<T>, limit: Duration) -> ApiResult<T> {
         match self.links.call(primary, Channel::Calls, Request::Member(call.request), limit).await {

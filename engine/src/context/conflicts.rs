@@ -2,12 +2,13 @@
 
 use super::Context;
 use keyraft_core::domain::{MemberId, conflict_advice};
-use keyraft_protocol::{ApiError, ApiResult, BackupRequest, ClientRequest, FailureKind, MemberRequest};
+use keyraft_protocol::{ApiError, ApiResult, ClientRequest, FailureKind, MemberRequest};
 
 impl Context {
     /// What has happened to a member in conflict, and the way out.
     pub fn conflict_advice(&self, member: MemberId) -> String {
-        conflict_advice(member, &self.named(member))
+        let has_recovery_key = self.state.read(|state| state.smks().any(|smk| smk.recovery.is_some()));
+        conflict_advice(member, &self.named(member), has_recovery_key)
     }
 
     /// Fails while this member's history conflicts with the group's.
@@ -38,7 +39,8 @@ impl Context {
 
     /// A member in conflict answers only diagnostics, and writes backups.
     pub fn check_history_permits(&self, request: &ClientRequest) -> ApiResult<()> {
-        self.check_own_history().or_else(|failure| if is_harmless(request) { Ok(()) } else { Err(failure) })
+        self.check_own_history()
+            .or_else(|failure| if request.info().works_in_conflict { Ok(()) } else { Err(failure) })
     }
 
     /// Between members with different histories, the same ids name different objects and generations.
@@ -48,22 +50,12 @@ impl Context {
             R::Raft { .. } | R::Conflict(_) | R::ServiceState | R::Roster | R::AuditHead(_) => Ok(()),
             R::HealthReport | R::Activity | R::Operations { .. } | R::Callers => Ok(()),
             R::DependentApplications | R::Certificates | R::FailedLookups | R::ScrubStatus => Ok(()),
-            R::Forward(request) if is_harmless(request) => Ok(()),
-            _ if self.leads() && self.consensus.diverged_members().contains(&from) => {
+            R::Forward(request) if request.info().works_in_conflict => Ok(()),
+            _ if self.leads() && self.consensus.has_diverged(from) => {
                 let text = format!("{} has another history than {}", self.named(from), self.named(self.me));
                 Err(ApiError::new(FailureKind::NotInSync, text))
             }
             _ => self.check_own_history(),
         }
-    }
-}
-
-fn is_harmless(request: &ClientRequest) -> bool {
-    match request {
-        // Applications would take it for newer than the group's.
-        ClientRequest::Topology { .. } => false,
-        ClientRequest::Backup(BackupRequest::Begin | BackupRequest::LeftOut) => true,
-        ClientRequest::SetMemberAddress { .. } => true,
-        other => other.info().works_without_quorum,
     }
 }

@@ -3,11 +3,12 @@
 mod activity; // recent activity and missing objects, for the dashboard
 mod certificates; // when certificates expire
 mod check; // what a running member finds wrong
+mod conflicts; // members with another history
 mod health; // the health of all members, and recent operations
 mod leader_monitor; // metrics and log messages about the primary
 pub(crate) mod operation_log; // records the requests of clients
 mod own_objects; // the objects that a member without a quorum knows
-mod standing; // whether a primary confirms this member, and conflicts
+mod standing; // whether a primary confirms this member
 mod status; // `status` and `coverage`
 
 use crate::addresses::Addresses;
@@ -74,7 +75,7 @@ pub(crate) struct Diagnostics {
     removed: Ring<RemovedMember>,
     /// The state that a member in conflict is reading.
     #[new(default)]
-    encoded_state: Mutex<Option<standing::EncodedState>>,
+    encoded_state: Mutex<Option<conflicts::EncodedState>>,
     /// The member's socket, if other users may use it.
     shared_socket: Option<PathBuf>,
     /// What its KMIP port presents, if it has one.

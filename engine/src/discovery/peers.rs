@@ -24,7 +24,9 @@ impl Peers for ProcessPeers {
             return Box::pin(async { Err(LinkError::Refused("this process is a copy of a member".into())) });
         }
         let request = match request {
-            Request::Member(request) => Request::Process(ProcessRequest::Call(process, request)),
+            Request::Member(request) if channel != Channel::Comparison => {
+                Request::Process(ProcessRequest::Call(process, request))
+            }
             other => other,
         };
         self.links.call(to, channel, request, deadline)

@@ -63,8 +63,8 @@ pub struct Environment {
     pub peers: CreatePeers,
 }
 
-/// Creates connections to the members in a directory.
-type CreatePeers = Box<dyn FnOnce(Arc<dyn Directory>) -> Arc<dyn Peers> + Send>;
+/// Creates connections to the members in a directory, which prove these keys.
+type CreatePeers = Box<dyn FnOnce(Arc<dyn Directory>, Option<Arc<EnvelopeKeys>>) -> Arc<dyn Peers> + Send>;
 
 /// The listeners of a member.
 struct Listeners {
@@ -343,7 +343,7 @@ fn connect(
     let discovery = Arc::new(discovery.map_err(super::DataDirError::from)?);
     let directory = Arc::new(discovery.directory.clone());
     let (links, clock): (Arc<dyn Peers>, _) = match environment {
-        Some(Environment { clock, peers }) => (peers(directory), clock),
+        Some(Environment { clock, peers }) => (peers(directory, tls.envelope_keys), clock),
         None => (Arc::new(Links::new(tls, transport_hello(identity), directory)), MemberClock::default()),
     };
     Ok((ProcessPeers { links, discovery }, clock))

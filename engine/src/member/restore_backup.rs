@@ -42,8 +42,8 @@ pub struct RestoreReport {
 
 impl VerifiedBackup {
     /// Verifies a file. Changes nothing and needs no token. Blocks.
-    pub fn open(file: File, recovery: RecoveryKey) -> Result<Self, StartError> {
-        let mut file = BufReader::new(file);
+    pub fn open(file: File, recovery: impl Into<Arc<RecoveryKey>>) -> Result<Self, StartError> {
+        let (mut file, recovery): (_, Arc<RecoveryKey>) = (BufReader::new(file), recovery.into());
         let header = Header::read(&mut file)?;
         if header.recipient != recovery.public() {
             return Err(StartError::OtherRecoveryKey);
@@ -60,13 +60,18 @@ impl VerifiedBackup {
             keys.insert(smk.generation, envelope_key(smk, &recovery)?);
         }
         reader.read_objects::<BackupError>(&keys, |_, _, _| Ok(()))?;
-        Ok(Self { reader, keys, recovery: Arc::new(recovery), accepted: Vec::new() })
+        Ok(Self { reader, keys, recovery, accepted: Vec::new() })
     }
 
     /// Accepts the token of the member with one of these names for a locked group, even if it has ways out.
     #[must_use]
     pub fn accepting(self, names: &[String]) -> Self {
         Self { accepted: names.to_vec(), ..self }
+    }
+
+    /// The key that has opened it. Reading it again would ask for its PIN or shares again.
+    pub fn recovery_key(&self) -> Arc<RecoveryKey> {
+        self.recovery.clone()
     }
 
     /// What it contains.

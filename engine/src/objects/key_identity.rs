@@ -8,6 +8,7 @@ use keyraft_core::domain::{
     Generation, KeyFingerprint, NoFingerprint, ObjectClass, ObjectId, PartitionId, WrapAlgorithm,
 };
 use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, RetryAdvice, SlotAnswer};
 use keyraft_state::Phase;
 use keyraft_token::{clear_secret, fingerprint_without_token};
@@ -84,7 +85,8 @@ impl Objects {
             };
             let present = self.keyring.content(row.content)?;
             if (of_origin.contains(&id) || are_equal(&present.record, record, &NAME))
-                && self.is_same_key((row.content.generation, &present), (generation, content)).await?
+                && (mutant::is_on(Mutant::TrustObjectIds) && of_origin.contains(&id)
+                    || self.is_same_key((row.content.generation, &present), (generation, content)).await?)
             {
                 if row.phase != Phase::Active {
                     let text = format!("the key is being created as object {id}: try again");

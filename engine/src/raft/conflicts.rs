@@ -1,7 +1,7 @@
 //! What the comparison of histories has found, for the other features.
 
 use super::Consensus;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, Position};
 use keyraft_state::raft::Vote;
 use std::collections::BTreeSet;
 use tokio::sync::watch;
@@ -25,6 +25,26 @@ impl Consensus {
     /// The members whose history was last found to differ from this member's, whichever is the group's.
     pub fn diverged_members(&self) -> BTreeSet<MemberId> {
         self.inner.history.diverged()
+    }
+
+    /// The same for one member.
+    pub fn has_diverged(&self, member: MemberId) -> bool {
+        self.inner.history.has_diverged(member)
+    }
+
+    /// This member's position. None while members do not compare their histories.
+    pub fn position(&self) -> Option<Position> {
+        self.inner.history.is_active().then(|| self.inner.history.position())
+    }
+
+    /// True if this member has the group's history, and that lacks a position.
+    pub fn group_lacks(&self, position: Position) -> bool {
+        self.inner.history.group_lacks(position, self.current_leadership().term)
+    }
+
+    /// Records another history that was found without Raft. `is_groups` says that the other member has the group's.
+    pub fn record_divergence(&self, member: MemberId, is_groups: bool) {
+        self.inner.history.record_divergence(member, is_groups);
     }
 
     /// At the leader: true if a member has shown in this term that it has this member's history.

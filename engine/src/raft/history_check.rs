@@ -8,12 +8,13 @@
 
 use super::applied_state::AppliedState;
 use super::message::ComparedRequest;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, Position};
+use keyraft_core::limits::MEMBER_DEAD;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::RaftCall;
 use keyraft_state::raft::{Entry, LogId, Vote};
 use keyraft_state::store::Checkpoint;
-use keyraft_state::{Position, Relation, State};
+use keyraft_state::{Relation, State};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{OnceLock, Weak};
@@ -47,10 +48,12 @@ struct Comparisons {
     diverged: BTreeSet<MemberId>,
     /// When a leader with a quorum last had this member's history.
     confirmed: Option<Instant>,
+    /// The leader that this member follows, if it says that it is cut off from its quorum, and since when it does.
+    cut_off: Option<(Vote, Instant)>,
 }
 
-/// True while this member is a leader whose lease is valid.
-pub(super) type HasQuorum = Box<dyn Fn() -> bool + Send + Sync>;
+/// True while this member is a leader that a quorum has answered within a time.
+pub(super) type HasQuorum = Box<dyn Fn(Duration) -> bool + Send + Sync>;
 
 /// What a member knows about the histories of the others.
 #[derive(derive_new::new)]
@@ -94,8 +97,23 @@ impl HistoryCheck {
         self.read(|state| state.relation_of(position))
     }
 
+    /// This history may later give any other id to a new member, which must not inherit a conflict.
+    fn is_listed(&self, member: MemberId) -> bool {
+        self.read(|state| state.member(member).is_some())
+    }
+
     fn has_quorum(&self) -> bool {
-        self.has_quorum.get().is_some_and(|has_quorum| has_quorum())
+        self.has_quorum_within(self.lease)
+    }
+
+    fn has_quorum_within(&self, time: Duration) -> bool {
+        self.has_quorum.get().is_some_and(|has_quorum| has_quorum(time))
+    }
+
+    /// True if this member's leader has said for this long that it has lost its quorum. A new one says so briefly.
+    pub fn is_leader_cut_off_for(&self, time: Duration) -> bool {
+        let cut_off = self.comparisons.lock().cut_off;
+        cut_off.is_some_and(|(leader, since)| since.elapsed() >= time && self.follows(&leader))
     }
 
     /// Adds the positions to a request of this member.
@@ -109,6 +127,7 @@ impl HistoryCheck {
             position: self.position(),
             verdict,
             has_quorum: self.has_quorum(),
+            is_cut_off: !self.has_quorum_within(MEMBER_DEAD.max(self.lease)),
             body,
         }
     }
@@ -119,6 +138,7 @@ impl HistoryCheck {
             Admission::Diverged => Relation::Diverged,
             Admission::Execute | Admission::NotCompared => self.relation_of(position),
         };
+        let is_listed = self.is_listed(from);
         let mut comparisons = self.comparisons.lock();
         let last = comparisons.answers.get(&from).copied();
         // A leader may apply an entry later than its follower.
@@ -130,8 +150,8 @@ impl HistoryCheck {
         }
         match relation {
             Relation::Contained => _ = comparisons.diverged.remove(&from),
-            Relation::Diverged => _ = comparisons.diverged.insert(from),
-            Relation::Ahead => {}
+            Relation::Diverged if is_listed => _ = comparisons.diverged.insert(from),
+            Relation::Diverged | Relation::Ahead => {}
         }
         relation != Relation::Diverged
     }
@@ -175,6 +195,8 @@ impl HistoryCheck {
         });
         let mut comparisons = self.comparisons.lock();
         comparisons.diverged.remove(&leader);
+        let since = comparisons.cut_off.filter(|(vote, _)| *vote == request.vote);
+        comparisons.cut_off = request.is_cut_off.then(|| since.unwrap_or((request.vote, Instant::now())));
         if request.has_quorum {
             comparisons.confirmed = Some(Instant::now());
             self.conflict.send_if_modified(|conflict| conflict.take().is_some());
@@ -193,14 +215,32 @@ impl HistoryCheck {
     /// Only a leader with a quorum shows that this member is the one in conflict. If that leader was suspended with its
     /// machine, it wrongly believes that it has one, so it has no say while this member knows another such leader.
     pub fn record_divergence(&self, from: MemberId, has_quorum: bool) {
-        let leads = self.has_quorum();
-        let mut comparisons = self.comparisons.lock();
-        comparisons.diverged.insert(from);
+        let is_confirmed = self.is_confirmed();
+        if self.is_listed(from) {
+            self.comparisons.lock().diverged.insert(from);
+        }
         self.following
             .send_if_modified(|vote| vote.take_if(|vote| vote.leader_id.voted_for == from.0).is_some());
-        if has_quorum && !leads && comparisons.confirmed.is_none_or(|at| at.elapsed() >= self.lease) {
+        if has_quorum && !is_confirmed {
             self.conflict.send_if_modified(|conflict| conflict.replace(from) != Some(from));
         }
+    }
+
+    /// True if this member is a leader with a quorum, or such a leader has just had its history.
+    fn is_confirmed(&self) -> bool {
+        self.has_quorum() || self.comparisons.lock().confirmed.is_some_and(|at| at.elapsed() < self.lease)
+    }
+
+    /// True if this member has the group's history, and that lacks a position. `term` is this member's.
+    pub fn group_lacks(&self, position: Position, term: u64) -> bool {
+        self.is_active()
+            && (self.is_confirmed() && self.relation_of(position) == Relation::Diverged
+                || self.has_quorum() && self.read(|state| state.is_ahead_in_other_term(position, term)))
+    }
+
+    /// True if the history of a member was last found to differ from this member's.
+    pub fn has_diverged(&self, member: MemberId) -> bool {
+        self.comparisons.lock().diverged.contains(&member)
     }
 
     /// The members whose history was last found to differ from this member's.

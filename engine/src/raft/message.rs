@@ -4,11 +4,12 @@
 use keyraft_core::codec;
 use keyraft_core::codec::CodecError;
 pub(super) use keyraft_core::codec::encode;
+use keyraft_core::domain::Position;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId};
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_protocol::RaftCall;
+use keyraft_state::Relation;
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
-use keyraft_state::{Position, Relation};
 use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -178,6 +179,8 @@ pub(super) struct ComparedRequest {
     pub(super) verdict: Option<(Position, Relation)>,
     /// True if the sender is a leader whose lease is valid.
     pub(super) has_quorum: bool,
+    /// True if the sender is no leader, or no quorum has answered it for much longer than its lease.
+    pub(super) is_cut_off: bool,
     #[serde(with = "keyraft_core::codec::bytes")]
     pub(super) body: Vec<u8>,
 }

@@ -116,7 +116,7 @@ impl Consensus {
         let raft = Raft::new(me.0, config, networks, log, machine).await.map_err(ConsensusError::stopped)?;
         let (leadership, fatal) = watch_metrics(me, raft.metrics());
         let metrics = raft.metrics();
-        history.has_quorum.get_or_init(|| Box::new(move || has_quorum(&metrics.borrow_watched(), lease)));
+        history.has_quorum.get_or_init(|| Box::new(move |time| has_quorum(&metrics.borrow_watched(), time)));
         let rpc_server = RpcServer::new(
             raft.clone(),
             snapshot_store.clone(),
@@ -340,9 +340,9 @@ impl Consensus {
         (leader == member).then(|| heard_at.elapsed())
     }
 
-    /// True if there was contact with a leader within this time: with another member as the leader, or, if
-    /// this member is the leader, with a majority of the voters. [`Leadership::leader`] alone may be
-    /// outdated.
+    /// True if there was contact with a leader within this time: with another member as the leader, unless
+    /// that has lost its quorum, or, if this member is the leader, with a majority of the voters.
+    /// [`Leadership::leader`] alone may be outdated.
     pub fn has_leader_contact(&self, within: Duration) -> bool {
         let leadership = *self.inner.leadership.borrow();
         let is_recent = |member| self.last_contact(member).is_some_and(|ago| ago < within);
@@ -351,13 +351,18 @@ impl Consensus {
             let recent = voters.iter().filter(|voter| **voter == self.inner.me || is_recent(**voter));
             return recent.count() > voters.len() / 2;
         }
-        leadership.leader.is_some_and(is_recent)
+        leadership.leader.is_some_and(is_recent) && !self.inner.history.is_leader_cut_off_for(within)
     }
 
     /// Members whose data is older than what they have acknowledged, as found by this member. Their answers
     /// are ignored here. The primary should remove them from the group.
     pub fn rolled_back_members(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.inner.rollback_detector.rolled_back()
+    }
+
+    /// Takes a member off that list.
+    pub fn forget_rollback(&self, member: MemberId) {
+        self.inner.rollback_detector.forget(member);
     }
 
     /// The reason, if Raft stopped because of an error. The process must exit, because it cannot recover.
@@ -416,12 +421,12 @@ pub(super) fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConf
 
 type Metrics = RaftMetrics<TypeConfig>;
 
-/// True for a leader that a quorum has answered within its lease.
-fn has_quorum(metrics: &Metrics, lease: Duration) -> bool {
+/// True for a leader that a quorum has answered within a time.
+fn has_quorum(metrics: &Metrics, time: Duration) -> bool {
     let is_only_voter =
         || metrics.membership_config.membership().voter_ids().all(|voter| voter == metrics.id);
     metrics.state.is_leader()
-        && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < lease) || is_only_voter())
+        && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < time) || is_only_voter())
 }
 
 fn leadership_of(me: MemberId, metrics: &Metrics) -> Leadership {

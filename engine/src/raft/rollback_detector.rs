@@ -46,6 +46,11 @@ impl RollbackDetector {
         self.rolled_back.subscribe()
     }
 
+    /// Counts a member again, until it is next found to lack what it has acknowledged.
+    pub(super) fn forget(&self, member: MemberId) {
+        self.rolled_back.send_if_modified(|rolled_back| rolled_back.remove(&member));
+    }
+
     /// True if this member's data was rolled back.
     pub(super) fn is_rolled_back(&self, member: MemberId) -> bool {
         self.rolled_back.borrow().contains(&member)

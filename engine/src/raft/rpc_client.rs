@@ -338,7 +338,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         // members, so requests with entries may take longer.
         let deadline = match self.append_channel {
             Channel::Heartbeat => option.soft_ttl(),
-            Channel::Bulk | Channel::Calls | Channel::Slot | Channel::Recovery => {
+            Channel::Bulk | Channel::Calls | Channel::Slot | Channel::Recovery | Channel::Comparison => {
                 option.soft_ttl().max(APPEND)
             }
         };

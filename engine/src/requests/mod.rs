@@ -40,7 +40,10 @@ use authorization::{authorize, kind_of_user};
 use futures::future::BoxFuture;
 use keyraft_core::domain::{ClientCertificate, FeatureLevel, Generation, MemberId, Principal};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request, Response, Sender};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, MemberAnswer, MemberRequest,
+    Request, Response, Sender,
+};
 use keyraft_state::{State, SyncState};
 use keyraft_token::Token;
 use std::sync::Arc;
@@ -73,6 +76,14 @@ impl Service {
             }
             (_, Request::Join(_)) if self.0.cx.check_own_history().is_err() => {
                 Err(ApiError::new(FailureKind::NotInSync, "this member's history conflicts with the group's"))
+            }
+            (
+                caller,
+                Request::Member(MemberRequest::Conflict(ConflictRequest::Compare { position, origin })),
+            ) => {
+                let answer =
+                    self.0.diagnostics.compare_history(position, origin, caller != Caller::Unproven)?;
+                Ok(Response::Member(MemberAnswer::Conflict(answer)))
             }
             // A recovering member may only ask for its readmission. The transport enforces this.
             (Caller::Member(from) | Caller::Recovering(from), Request::Member(request)) => {

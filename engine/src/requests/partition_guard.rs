@@ -27,15 +27,9 @@ impl Guarded {
             ),
             _ => (None, None),
         };
-        // These are answered by the member that receives them.
-        let stays_here = matches!(call, Some(SlotRequest::Partitions))
-            || matches!(
-                request,
-                ClientRequest::OwnList(_) | ClientRequest::FailedLookups | ClientRequest::Scrub(_)
-            )
-            || matches!(request, ClientRequest::Standing | ClientRequest::ConflictReport);
-        let level =
-            Some(request.info().level).filter(|level| *level >= FeatureLevel::PARTITIONS && !stays_here);
+        let info = request.info();
+        let is_exempt = info.works_during_upgrade || matches!(call, Some(SlotRequest::Partitions));
+        let level = Some(info.level).filter(|level| *level >= FeatureLevel::PARTITIONS && !is_exempt);
         Self { access, level }
     }
 

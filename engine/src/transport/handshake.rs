@@ -39,6 +39,9 @@ pub(super) fn check_caller(
             check_epoch(ours, theirs).map_err(forbidden)?;
             match theirs.channel {
                 Channel::Recovery => Caller::Recovering(identity.member),
+                // A member that joined in a lost history is not listed, and gets the rights of any stranger.
+                Channel::Comparison if !admits(subject) => return Ok(Caller::Unproven),
+                Channel::Comparison => Caller::Recovering(identity.member),
                 Channel::Heartbeat | Channel::Bulk | Channel::Calls | Channel::Slot => {
                     Caller::Member(identity.member)
                 }
@@ -104,7 +107,8 @@ pub(super) fn removed(subject: &CertSubject) -> ApiError {
 pub(super) fn not_proved(member: MemberId) -> ApiError {
     forbidden(format!(
         "{member} does not prove that it has the group's envelope key, which only its token can decrypt: start \
-         it with its own token, or run 'keyraft recover' to give a new one the group's keys"
+         it with its own token, or run 'keyraft recover' to give a new one the group's keys. If members \
+         were restored from snapshots, first see whether 'keyraft status' names a conflict"
     ))
 }
 
@@ -223,6 +227,15 @@ mod tests {
             Ok(Caller::Unproven)
         );
         assert_eq!(check(|hello, _| hello.channel = Channel::Recovery), Ok(Caller::Recovering(MemberId(2))));
+        assert_eq!(
+            check(|hello, _| hello.channel = Channel::Comparison),
+            Ok(Caller::Recovering(MemberId(2)))
+        );
+        let unlisted = check(|hello, identity| {
+            (hello.channel, identity.as_mut().expect("an identity").tls) =
+                (Channel::Comparison, Fingerprint([9; 32]));
+        });
+        assert_eq!(unlisted, Ok(Caller::Unproven));
     }
 
     #[test]

@@ -97,9 +97,9 @@ pub enum Caller {
     /// envelope key. May send any request.
     Member(MemberId),
     /// A member that has not proved that it has the envelope key: its token is new, or somebody has a copy of
-    /// its disk. May only ask to be readmitted, which requires the cloning domain's secret.
+    /// its disk. May only compare histories, and ask to be readmitted, which requires the cloning domain's secret.
     Recovering(MemberId),
-    /// A caller without a certificate. May only join.
+    /// A caller without a listed certificate. May only join, and compare a history that began as this member's.
     Unproven,
     /// An application whose certificate is in the replicated list. May use the virtual slot and ask for the
     /// status.

@@ -109,14 +109,25 @@ impl Peers for Links {
     }
 
     fn call(&self, to: MemberId, channel: Channel, request: Request, deadline: Duration) -> PeerCall<'_> {
-        let deadline = Instant::now() + deadline;
+        let (patience, deadline) = (deadline, Instant::now() + deadline);
         async move {
+            // Such a connection does not show that the member accepts this one, so it is not stored.
+            if channel == Channel::Comparison {
+                let (address, _) = self.0.directory.address(to).ok_or_else(|| not_listed(to))?;
+                let connection = self.0.connect_once((to, &address), channel, patience).await;
+                let connection = connection.map_err(|why| LinkError::Unreachable(why.to_string()))?;
+                return connection.call(&request, deadline).await;
+            }
             let connection = match self.0.find(to, channel)? {
                 Found::Open(connection) => connection,
                 Found::Connecting(attempt) => timeout_at(deadline, attempt).await.map_err(|_| {
                     LinkError::Unreachable(format!("no connection to {to} before the deadline"))
                 })??,
             };
+            // A request that it cannot decode would cost all others their connection.
+            if let Err(failure) = request.check_forwarded_level(connection.level) {
+                return Ok(Response::Failed(failure));
+            }
             connection.call(&request.at_level(connection.level), deadline).await
         }
         .boxed()
@@ -131,7 +142,7 @@ impl Peers for Links {
     ) -> BoxFuture<'a, Result<Response, NoContact>> {
         let (patience, deadline) = (deadline, Instant::now() + deadline);
         async move {
-            let connection = self.0.connect_once(to, address, patience).await?;
+            let connection = self.0.connect_once((to, address), Channel::Calls, patience).await?;
             let answer = connection.call(&request.at_level(connection.level), deadline).await;
             answer.map_err(|error| NoContact::Silent(error.to_string()))
         }
@@ -213,7 +224,7 @@ impl Inner {
         };
         let Some((address, tls)) = self.directory.address(to) else {
             table.slots.remove(&(to, channel));
-            return Err(LinkError::Unreachable(format!("{to} is not a member of the group")));
+            return Err(not_listed(to));
         };
         table.attempts += 1;
         let number = table.attempts;
@@ -319,8 +330,8 @@ impl Inner {
     /// Opens a connection that is not stored. Waits up to `patience` for the name server.
     async fn connect_once(
         &self,
-        to: MemberId,
-        address: &str,
+        (to, address): (MemberId, &str),
+        channel: Channel,
         patience: Duration,
     ) -> Result<Connection, NoContact> {
         let listed = self.directory.address(to);
@@ -333,7 +344,7 @@ impl Inner {
             LinkError::Unreachable(why) if is_absent => NoContact::Absent(why),
             other => NoContact::Silent(other.to_string()),
         })?;
-        let opened = timeout_at(deadline, self.exchange_hellos(stream, to, Channel::Calls, || ())).await;
+        let opened = timeout_at(deadline, self.exchange_hellos(stream, to, channel, || ())).await;
         let opened = opened.unwrap_or_else(|_| Err(no_connection_in_time()));
         opened.map_err(|error| NoContact::Silent(error.to_string()))
     }
@@ -366,13 +377,14 @@ impl Inner {
         channel: Channel,
         on_refusal: impl FnOnce(),
     ) -> Result<Connection, LinkError> {
-        let proofs = self.envelope_keys.as_ref().map(|keys| {
+        let proofs = self.envelope_keys.as_ref().filter(|_| channel != Channel::Comparison).map(|keys| {
             TokenProofs::new(keys, stream.get_ref().1, Side::Caller)
                 .map_err(|e| LinkError::Refused(e.to_string()))
         });
         let oldest = self.hello.member.map(|me| self.directory.oldest_proof(me, to)).unwrap_or_default();
         let proofs = proofs.transpose()?.map(|proofs| proofs.not_older_than(oldest));
-        let channel = if proofs.is_some() { channel } else { Channel::Recovery };
+        let channel =
+            if proofs.is_some() || channel == Channel::Comparison { channel } else { Channel::Recovery };
         let ours = Hello { channel, ..self.hello.clone() };
         let opened = Connection::open(stream, &ours, PeerMonitor::Pings, proofs.as_ref()).await;
         if matches!(opened, Err(LinkError::Refused(_))) {
@@ -384,6 +396,10 @@ impl Inner {
             .map_err(LinkError::Refused)?;
         Ok(connection)
     }
+}
+
+fn not_listed(member: MemberId) -> LinkError {
+    LinkError::Unreachable(format!("{member} is not a member of the group"))
 }
 
 fn wrong_certificate(to: MemberId, group: Option<GroupId>) -> String {

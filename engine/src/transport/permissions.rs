@@ -1,13 +1,21 @@
 //! Who may use a member's socket, and which requests each kind of caller may send.
 
 use super::Caller;
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, MemberRequest, Request, Sender};
+use keyraft_protocol::{ApiError, ApiResult, ConflictRequest, FailureKind, MemberRequest, Request, Sender};
 use std::io;
 
 /// The requests that each kind of caller may send. Further checks are made by the handler.
 pub(super) fn may_send(caller: &Caller, request: &Request) -> bool {
     match caller {
         Caller::Member(_) => true,
+        Caller::Unproven | Caller::Recovering(_)
+            if matches!(
+                request,
+                Request::Member(MemberRequest::Conflict(ConflictRequest::Compare { .. }))
+            ) =>
+        {
+            true
+        }
         Caller::Unproven => matches!(request, Request::Join(_)),
         Caller::Recovering(_) => matches!(request, Request::Member(MemberRequest::RejoinWithNewToken(_))),
         Caller::Application(_) => {

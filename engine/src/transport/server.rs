@@ -258,6 +258,8 @@ impl Server {
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;
         let (origin, level) = (origin.clone(), theirs.release.newest_level);
+        // Its connection does not depend on the member list.
+        let subject = subject.filter(|_| caller != Caller::Unproven);
         Some((reader.unsplit(writer), theirs.channel, Peer { caller, subject, origin, slot, level }))
     }
 

@@ -6,11 +6,15 @@ use keyraft_core::domain::FeatureLevel;
 use keyraft_core::limits::{
     NARROW_GAP_MIN, NARROW_HANDLES_END, PARTITION_GAP_DIVISOR, PARTITION_ID_MAX, WIDE_GAP_MAX,
 };
+use keyraft_core::mutant::{self, Mutant};
 
 impl State {
     /// Skips a random number of object ids and partition ids. The ids still grow, which the count of the keys that a
     /// backup lacks relies on.
     pub fn skip_random_ids(&mut self, for_objects: u64, for_partitions: u32) {
+        if mutant::is_on(Mutant::TrustObjectIds) {
+            return;
+        }
         self.next_object = first_object_id(self.next_object, for_objects);
         // The checkpoints of lower levels have no partitions.
         if self.feature_level >= FeatureLevel::PARTITIONS {

@@ -11,34 +11,28 @@ use super::raft::{Entry, LogId, command_of};
 use super::{Command, State, shared};
 use imbl::OrdMap;
 use keyraft_core::codec::{self, CodecError};
-use keyraft_core::domain::{FeatureLevel, LogIndex, ObjectId};
+use keyraft_core::domain::{FeatureLevel, HistoryDigest, LogIndex, ObjectId, Position};
 use keyraft_core::limits::{HISTORY_DIGESTS_MAX, HISTORY_MARKS_MAX};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+use sha2::{Digest, Sha256};
 
-/// A truncated SHA-256. It detects accidents: a member that lies about its history can do worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Digest([u8; 16]);
+fn digest_of(value: &impl Serialize) -> Result<HistoryDigest, CodecError> {
+    Ok(hash(&[&codec::encode(value)?]))
+}
 
-impl Digest {
-    fn of(value: &impl Serialize) -> Result<Self, CodecError> {
-        Ok(Self::of_parts(&[&codec::encode(value)?]))
-    }
+fn hash(parts: &[&[u8]]) -> HistoryDigest {
+    let hash = parts.iter().fold(Sha256::new(), |hash, part| hash.chain_update(part)).finalize();
+    HistoryDigest(std::array::from_fn(|at| hash[at]))
+}
 
-    fn of_parts(parts: &[&[u8]]) -> Self {
-        let hash = parts.iter().fold(Sha256::new(), |hash, part| hash.chain_update(part)).finalize();
-        Self(std::array::from_fn(|at| hash[at]))
-    }
-
-    fn followed_by(self, entry: Self) -> Self {
-        Self::of_parts(&[&self.0, &entry.0])
-    }
+fn chain(previous: HistoryDigest, entry: HistoryDigest) -> HistoryDigest {
+    hash(&[&previous.0, &entry.0])
 }
 
 /// The first entry of a term, or its random one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Mark {
-    digest: Digest,
+    digest: HistoryDigest,
     /// All lower ids were reserved by then.
     next_object: ObjectId,
 }
@@ -48,22 +42,16 @@ struct Mark {
 pub(super) struct History {
     /// The first entry with a digest.
     first: LogIndex,
+    /// The digest before that entry.
+    origin: Option<HistoryDigest>,
     /// The term of the last entry.
     term: u64,
     /// The last term with a random entry.
     marked_term: u64,
     #[serde(deserialize_with = "shared::map")]
-    digests: OrdMap<LogIndex, Digest>,
+    digests: OrdMap<LogIndex, HistoryDigest>,
     #[serde(deserialize_with = "shared::map")]
     marks: OrdMap<LogIndex, Mark>,
-}
-
-/// How far a member has applied the log, and what it has applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
-    index: LogIndex,
-    /// The digest at that index, and at the last mark.
-    digests: Option<(Digest, Digest)>,
 }
 
 /// How a position relates to a state. The order of the variants is the wire format.
@@ -81,7 +69,7 @@ pub enum Relation {
 #[derive(Clone, Copy, Debug)]
 pub struct EntryDigest {
     id: LogId,
-    digest: Digest,
+    digest: HistoryDigest,
     is_random: bool,
 }
 
@@ -92,7 +80,7 @@ impl EntryDigest {
     /// It cannot be encoded.
     pub fn of(entry: &Entry) -> Result<Self, CodecError> {
         let is_random = matches!(command_of(entry), Some(Command::MarkTerm(_)));
-        Ok(Self { id: entry.log_id, digest: Digest::of(entry)?, is_random })
+        Ok(Self { id: entry.log_id, digest: digest_of(entry)?, is_random })
     }
 }
 
@@ -117,11 +105,12 @@ impl State {
             Some((last, _)) if last >= index => return Ok(()),
             Some((_, digest)) => digest,
             None => {
-                self.history.first = index;
-                self.initial_digest()?
+                let origin = self.initial_digest()?;
+                (self.history.first, self.history.origin) = (index, Some(origin));
+                origin
             }
         };
-        let (history, digest) = (&mut self.history, previous.followed_by(entry.digest));
+        let (history, digest) = (&mut self.history, chain(previous, entry.digest));
         insert_bounded(&mut history.digests, index, digest, HISTORY_DIGESTS_MAX);
         if entry.is_random || term != history.term || history.marks.is_empty() {
             let mark = Mark { digest, next_object: ObjectId(self.next_object) };
@@ -136,19 +125,24 @@ impl State {
 
     /// Stands for the entries before the first digest, so that members that had diverged before their upgrade are found.
     /// It has no texts, which releases word differently. The random ids of clients tell equal rows of objects apart.
-    fn initial_digest(&self) -> Result<Digest, CodecError> {
+    fn initial_digest(&self) -> Result<HistoryDigest, CodecError> {
         let objects =
             Vec::from_iter(self.objects().map(|(id, row)| (row.index, self.placement(id).protected)));
         let access =
             (&self.applications, &self.access.operators, self.grants(), Vec::from_iter(self.all_pins()));
         let (members, partitions) = (Vec::from_iter(self.members.keys()), &self.partitions.all);
         let contents = Vec::from_iter(self.contents());
-        Digest::of(&(objects, contents, access, members, partitions, &self.smks, self.requests.clients()))
+        digest_of(&(objects, contents, access, members, partitions, &self.smks, self.requests.clients()))
     }
 
     /// True once the applied entries have a digest.
     pub fn has_history(&self) -> bool {
         !self.history.digests.is_empty()
+    }
+
+    /// The digest with which the history begins. Only members and former members know it.
+    pub fn history_origin(&self) -> Option<HistoryDigest> {
+        self.history.origin
     }
 
     /// True if the primary of this term has yet to propose [`Command::MarkTerm`].
@@ -180,6 +174,16 @@ impl State {
         if is_equal { Relation::Contained } else { Relation::Diverged }
     }
 
+    /// At the leader of `term`, while no later term can have begun: true if a position is of another history although it
+    /// is ahead. A follower can be ahead of its leader, but only within the leader's term.
+    pub fn is_ahead_in_other_term(&self, other: Position, term: u64) -> bool {
+        let last_mark = |position: Position| position.digests.map(|(_, mark)| mark);
+        self.has_history()
+            && self.history.marked_term == term
+            && other.index > self.applied
+            && last_mark(other) != last_mark(self.position())
+    }
+
     /// True if this state is known to have applied another entry at the index of this one.
     pub fn has_applied_other_than(&self, entry: &Entry) -> bool {
         let digest_at = |index: u64| self.history.digests.get(&LogIndex(index)).copied();
@@ -187,7 +191,7 @@ impl State {
         let Some((own, previous)) = digest_at(index).zip(index.checked_sub(1).and_then(digest_at)) else {
             return false;
         };
-        Digest::of(entry).is_ok_and(|entry| previous.followed_by(entry) != own)
+        digest_of(entry).is_ok_and(|entry| chain(previous, entry) != own)
     }
 
     /// Below which id an object is the same in this state and in one with another history, and whether all higher ids were
@@ -268,6 +272,18 @@ pub(super) mod tests {
         assert_eq!(ahead.history.digests.len(), HISTORY_DIGESTS_MAX);
         assert_eq!(ahead.relation_of(behind), Relation::Contained);
         assert_eq!(ahead.relation_of(lost.position()), Relation::Diverged);
+    }
+
+    #[test]
+    fn only_a_follower_of_the_same_term_may_be_ahead_of_its_leader() {
+        let (mut leader, mut lost) = (group(), group());
+        commit(&mut leader, 2, Command::MarkTerm([2; 16]));
+        let mut follower = leader.clone();
+        commit(&mut follower, 2, weight(2));
+        (0..2).for_each(|_| commit(&mut lost, 1, weight(2)));
+        assert!(leader.is_ahead_in_other_term(lost.position(), 2));
+        assert!(!leader.is_ahead_in_other_term(follower.position(), 2));
+        assert!(!leader.is_ahead_in_other_term(lost.position(), 3), "its own term has no mark yet");
     }
 
     #[test]

@@ -67,7 +67,7 @@ pub use command::{
 pub use deleted::KeptMarks;
 pub use fencing::Fence;
 pub use grants::Grants;
-pub use history::{EntryDigest, Position, Relation};
+pub use history::{EntryDigest, Relation};
 pub use kept::KeptObject;
 pub use kmip_authority::KmipAuthorityChange;
 pub use lock::{Lock, ReportedToken};

@@ -4,6 +4,7 @@
 
 use super::addresses::Segment;
 use super::application::PIN;
+use super::handshake::Listener;
 use super::host::Host;
 use super::leaks::PlaintextSearch;
 use super::network::Network;
@@ -79,7 +80,7 @@ pub struct Machine {
 }
 
 /// What a machine had at one moment.
-pub(super) struct SavedMachine {
+pub struct SavedMachine {
     dir: PathBuf,
     disk: ModelDisk,
     token: Arc<ModelToken>,
@@ -236,13 +237,13 @@ impl Machine {
     }
 
     /// Takes a snapshot, with its files in `dir`.
-    pub(super) fn save(&self, dir: PathBuf) -> std::io::Result<SavedMachine> {
+    pub fn save(&self, dir: PathBuf) -> std::io::Result<SavedMachine> {
         copy_files(&self.config.dir, &dir)?;
         Ok(SavedMachine { dir, disk: self.disk.copy(), token: self.token.copy() })
     }
 
     /// Kills the process, and returns to a snapshot.
-    pub(super) fn roll_back(&mut self, saved: &SavedMachine, with_token: bool) -> std::io::Result<()> {
+    pub fn roll_back(&mut self, saved: &SavedMachine, with_token: bool) -> std::io::Result<()> {
         self.kill();
         self.disk = saved.disk.copy();
         self.disk.set_sync_time(SYNC);
@@ -426,9 +427,11 @@ async fn run_member(
         Ok(subject) => subject,
         Err(why) => return why,
     };
-    let own_network = network.clone();
-    let peers =
-        move |directory| Arc::new(Links::new(&own_network, index, subject, directory)) as Arc<dyn Peers>;
+    let (own_network, (keys_sender, mut keys)) = (network.clone(), tokio::sync::oneshot::channel());
+    let peers = move |directory, keys: Option<_>| {
+        let _ = keys_sender.send(keys.clone());
+        Arc::new(Links::new(&own_network, index, subject, directory).proving(keys)) as Arc<dyn Peers>
+    };
     let environment = Environment { clock: MemberClock::skewed(skew), peers: Box::new(peers) };
     let log = match disk.log() {
         Ok(log) => log,
@@ -439,7 +442,8 @@ async fn run_member(
         Err(error) => return format!("it cannot start: {error}"),
     };
     let requests = network.listen(index, subject.member);
-    tokio::spawn(serve(network, engine.handler(), requests));
+    let listener = Listener::new(keys.try_recv().ok().flatten().expect("a running member has envelope keys"));
+    tokio::spawn(serve(network, engine.handler(), listener, requests));
     loop {
         tokio::select! {
             fault = engine.failed() => return fault.reason,

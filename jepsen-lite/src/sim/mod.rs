@@ -11,6 +11,7 @@ mod counts; // numbers that are added for many seeds
 pub mod entropy; // replaces random numbers and the time
 mod fault_schedule; // the schedule of faults
 mod faults; // starts and ends faults
+mod handshake; // what a listener checks
 mod host; // the clock and the tasks of a machine
 mod host_configs; // a host configuration that changes
 mod leaks; // searches for plaintext keys
@@ -42,7 +43,7 @@ pub mod parts {
     pub use super::application::PIN;
     pub use super::host::TICK;
     pub use super::leaks::PlaintextSearch;
-    pub use super::machine::{Machine, MemberCommand, SYNC};
+    pub use super::machine::{Machine, MemberCommand, SYNC, SavedMachine};
     pub use super::member_logs::start_logging;
     pub use super::network::{LATENCY_MS, LinkFault, Network, Route};
     pub use super::network_io::NetworkIo;

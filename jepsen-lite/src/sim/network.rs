@@ -2,6 +2,7 @@
 //! lost, its sender is not informed, but waits for its deadline or until the connection is given up, like
 //! with a real network.
 
+use super::handshake::TokenProof;
 use super::leaks::PlaintextSearch;
 use super::shared::{MachineIndex, OUTSIDE, lock};
 use crate::rng::Rng;
@@ -53,6 +54,8 @@ pub struct Route {
     pub caller: Caller,
     /// The member in the caller's certificate.
     pub cert_subject: Option<MemberSubject>,
+    /// What a running member proves when it connects.
+    pub proof: Option<TokenProof>,
     /// The connection.
     pub connection: ConnectionId,
 }
@@ -101,10 +104,15 @@ pub struct PeerAbsences {
     pub absent: Mutex<BTreeSet<MemberId>>,
     /// Incremented whenever a member becomes absent.
     pub absences: watch::Sender<u64>,
+    /// Where it has last looked for each member. After a rollback or a restore, another machine can have the same id.
+    pub machines: Mutex<BTreeMap<MemberId, MachineIndex>>,
 }
 
 impl PeerAbsences {
-    fn mark_absent(&self, member: MemberId) {
+    fn mark_absent(&self, member: MemberId, machine: MachineIndex) {
+        if lock(&self.machines).get(&member).is_some_and(|known| *known != machine) {
+            return;
+        }
         lock(&self.absent).insert(member);
         self.absences.send_modify(|count| *count += 1);
     }
@@ -435,7 +443,7 @@ impl Inner {
         let absences = self.endpoints.get(&at).and_then(|endpoint| endpoint.absences.as_ref());
         let member = self.endpoints.get(&exited).and_then(|endpoint| endpoint.member);
         if let (Some(absences), Some(member)) = (absences, member) {
-            absences.mark_absent(member);
+            absences.mark_absent(member, exited);
         }
     }
 
@@ -515,6 +523,7 @@ mod tests {
             to: 1,
             caller: Caller::Unproven,
             cert_subject: None,
+            proof: None,
             connection: network.connection(),
         };
         for (from, is_member) in [(0, true), (OUTSIDE, false)] {

@@ -75,7 +75,8 @@ impl NetworkIo {
             .map_err(|error| ApiError::new(FailureKind::BadRequest, error))?;
         Ok(self.machine(server).map(|machine| {
             let connection = self.servers[server].1;
-            let route = Route { from: OUTSIDE, to: machine, caller, cert_subject: None, connection };
+            let route =
+                Route { from: OUTSIDE, to: machine, caller, cert_subject: None, proof: None, connection };
             let (call, answer) = self.links.network.send_request(route, request, false);
             SentRequest { call, machine, answer }
         }))

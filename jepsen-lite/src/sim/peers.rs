@@ -1,6 +1,7 @@
 //! Replaces the TLS connections and listeners of a simulated member: its connections to other members, those
 //! of a joining member, and the task that accepts requests.
 
+use super::handshake::{Listener, TokenProof};
 use super::network::{Incoming, Network, PeerAbsences, Route};
 use super::shared::{MachineIndex, lock};
 use futures::FutureExt;
@@ -8,7 +9,8 @@ use futures::future::BoxFuture;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::{Fingerprint, MemberId};
 use keyraft_core::limits::{CONNECT, FRAME_MAX_BYTES, OVERALL};
-use keyraft_engine::transport::pki::{CertSubject, MemberSubject};
+use keyraft_engine::envelope::EnvelopeKeys;
+use keyraft_engine::transport::pki::MemberSubject;
 use keyraft_engine::transport::{
     Caller, ConnectionId, Directory, Handler, JoinConnector, JoinTarget, LinkError, NoContact, Peers,
 };
@@ -18,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 /// A member's connections to the others.
 pub struct Links {
@@ -29,6 +32,10 @@ pub struct Links {
     /// One for each member and channel.
     connections: Mutex<BTreeMap<(MemberId, Channel), ConnectionId>>,
     closed: AtomicBool,
+    /// None for a command that runs while the member is stopped.
+    keys: Option<Arc<EnvelopeKeys>>,
+    /// See [`Peers::refusal_age`].
+    refusing: Mutex<BTreeMap<MemberId, Instant>>,
 }
 
 impl Links {
@@ -40,14 +47,31 @@ impl Links {
         directory: Arc<dyn Directory>,
     ) -> Self {
         let absences = Arc::new(PeerAbsences::default());
+        lock(&absences.machines).insert(cert_subject.member, machine);
         network.register_absences(machine, absences.clone());
-        let (connections, closed) = Default::default();
-        Self { network: network.clone(), machine, cert_subject, directory, absences, connections, closed }
+        let (connections, closed, keys, refusing) = Default::default();
+        let network = network.clone();
+        Self { network, machine, cert_subject, directory, absences, connections, closed, keys, refusing }
     }
 
-    fn route(&self, to: MachineIndex, connection: ConnectionId) -> Route {
-        let caller = Caller::Member(self.cert_subject.member);
-        Route { from: self.machine, to, caller, cert_subject: Some(self.cert_subject), connection }
+    /// The same for a running member, whose connections prove its envelope keys.
+    pub fn proving(self, keys: Option<Arc<EnvelopeKeys>>) -> Self {
+        Self { keys, ..self }
+    }
+
+    fn route(
+        &self,
+        (member, to): (MemberId, MachineIndex),
+        channel: Channel,
+        connection: ConnectionId,
+    ) -> Route {
+        let me = self.cert_subject.member;
+        let prove = |keys| TokenProof { keys, oldest: self.directory.oldest_proof(me, member) };
+        let (caller, proof) = match channel {
+            Channel::Comparison => (Caller::Recovering(me), None),
+            _ => (Caller::Member(me), self.keys.clone().map(prove)),
+        };
+        Route { from: self.machine, to, caller, cert_subject: Some(self.cert_subject), proof, connection }
     }
 
     /// The machine of a member at this address. An address that no machine has is silent.
@@ -89,11 +113,18 @@ impl Peers for Links {
             };
             let machine = self.connect(to, &address, deadline).await;
             let machine = machine.map_err(|why| LinkError::Unreachable(why.to_string()))?;
+            lock(&self.absences.machines).insert(to, machine);
             let connection =
                 *lock(&self.connections).entry((to, channel)).or_insert_with(|| self.network.connection());
-            let route = self.route(machine, connection);
+            let route = self.route((to, machine), channel, connection);
             let request = encode(&request).map_err(|error| LinkError::Refused(error.to_string()))?;
-            let answer = self.network.call(route, request, deadline, false).await?;
+            let answer = self.network.call(route, request, deadline, false).await;
+            match answer {
+                Ok(_) if channel != Channel::Comparison => _ = lock(&self.refusing).remove(&to),
+                Err(LinkError::Refused(_)) => _ = lock(&self.refusing).insert(to, Instant::now()),
+                _ => {}
+            }
+            let answer = answer?;
             self.absences.mark_present(to);
             decode_response(&answer)
         }
@@ -109,7 +140,7 @@ impl Peers for Links {
     ) -> BoxFuture<'a, Result<Response, NoContact>> {
         async move {
             let machine = self.connect(to, address, deadline).await?;
-            let route = self.route(machine, self.network.connection());
+            let route = self.route((to, machine), Channel::Calls, self.network.connection());
             let request = encode(&request).map_err(|error| NoContact::Silent(error.to_string()))?;
             let answer = self.network.call(route, request, deadline, false).await;
             answer.and_then(|answer| decode_response(&answer)).map_err(|error| match error {
@@ -124,9 +155,8 @@ impl Peers for Links {
         lock(&self.absences.absent).contains(&member)
     }
 
-    /// The simulation has no handshakes, so a refused member behaves like an isolated one.
-    fn refusal_age(&self, _member: MemberId) -> Option<Duration> {
-        None
+    fn refusal_age(&self, member: MemberId) -> Option<Duration> {
+        lock(&self.refusing).get(&member).map(Instant::elapsed)
     }
 
     fn absences(&self) -> watch::Receiver<u64> {
@@ -135,6 +165,7 @@ impl Peers for Links {
 
     fn forget(&self, member: MemberId) {
         self.absences.mark_present(member);
+        lock(&self.refusing).remove(&member);
         lock(&self.connections).retain(|(to, _), _| *to != member);
     }
 
@@ -186,8 +217,14 @@ impl JoinConnector for SimJoinConnector {
                 || ApiError::from(LinkError::Unreachable(format!("there is no machine at {address}")));
             let to = to.ok_or_else(unreachable)?;
             let connection = self.network.connection();
-            let route =
-                Route { from: self.machine, to, caller: Caller::Unproven, cert_subject: None, connection };
+            let route = Route {
+                from: self.machine,
+                to,
+                caller: Caller::Unproven,
+                cert_subject: None,
+                proof: None,
+                connection,
+            };
             Ok(Box::new(SimJoinTarget { network: self.network.clone(), route }) as Box<dyn JoinTarget>)
         }
         .boxed()
@@ -214,18 +251,19 @@ impl JoinTarget for SimJoinTarget {
 pub async fn serve(
     network: Network,
     handler: Arc<dyn Handler>,
+    mut listener: Listener,
     mut requests: mpsc::UnboundedReceiver<Incoming>,
 ) {
     while let Some(incoming) = requests.recv().await {
-        tokio::spawn(answer(network.clone(), handler.clone(), incoming));
+        match listener.admit(&*handler, &incoming.route) {
+            Ok(caller) => _ = tokio::spawn(answer(network.clone(), handler.clone(), caller, incoming)),
+            Err(refusal) => network.answer(incoming.call, Err(refusal)),
+        }
     }
 }
 
-async fn answer(network: Network, handler: Arc<dyn Handler>, incoming: Incoming) {
-    let Incoming { call, route: Route { caller, cert_subject, connection, .. }, request } = incoming;
-    if cert_subject.is_some_and(|named| !handler.admits(&CertSubject::Member(named))) {
-        return network.answer(call, Err(LinkError::Refused("it is not a member of the group".into())));
-    }
+async fn answer(network: Network, handler: Arc<dyn Handler>, caller: Caller, incoming: Incoming) {
+    let Incoming { call, route: Route { connection, .. }, request } = incoming;
     let Ok(request) = decode::<Request>(&request, FRAME_MAX_BYTES) else {
         return network.answer(call, Err(LinkError::Lost));
     };

@@ -238,8 +238,14 @@ pub async fn send_operator_request(
 ) -> Result<Answer, ApiError> {
     let no_answer = |why: &dyn std::fmt::Display| ApiError::new(FailureKind::Deadline, why);
     let caller = Caller::Local { uid: 0, pid: None };
-    let route =
-        Route { from: OUTSIDE, to: index, caller, cert_subject: None, connection: network.connection() };
+    let route = Route {
+        from: OUTSIDE,
+        to: index,
+        caller,
+        cert_subject: None,
+        proof: None,
+        connection: network.connection(),
+    };
     let request = encode(&Request::Client(request)).map_err(|error| no_answer(&error))?;
     let answer = network.call(route, request, limit, true).await.map_err(|error| no_answer(&error))?;
     match decode::<Response>(&answer, FRAME_MAX_BYTES).map_err(|error| no_answer(&error))? {

@@ -2,12 +2,18 @@
 
 use crate::harness::*;
 use crate::regressions::regression;
-use keyraft_core::domain::{Generation, LeaveReason, ObjectDifference, ObjectId, PartitionChange};
+use keyraft_core::codec::{decode, encode};
+use keyraft_core::domain::{
+    Generation, HistoryDigest, LeaveReason, LogIndex, ObjectDifference, ObjectId, PartitionChange, Position,
+};
 use keyraft_core::events::Event;
 use keyraft_core::limits::*;
 use keyraft_core::mutant::Mutant;
-use keyraft_jepsen_lite::sim::parts::{MemberCommand, SYNC};
-use keyraft_protocol::{Answer, ClientRequest, FailureKind, Standing};
+use keyraft_engine::transport::Caller;
+use keyraft_jepsen_lite::sim::parts::{MemberCommand, OUTSIDE, Route, SYNC};
+use keyraft_protocol::{
+    Answer, ClientRequest, ConflictRequest, FailureKind, MemberRequest, Request, Response, Standing,
+};
 
 /// The intact member.
 const INTACT: usize = 2;
@@ -159,11 +165,130 @@ fn conflict_outlasts_restarts_and_holds_up_rotations_and_purges_until_the_remova
         let purge =
             group.run(async move { objects.change_partition(&name, purge).await }).expect_err("waits");
         for failure in [rotation, purge] {
-            assert!(failure.message.contains("'keyraft backup create FILE' saves its keys"), "{failure}");
+            assert!(failure.message.contains("rotations and purges wait"), "{failure}");
         }
         group.call(0, ClientRequest::RemoveMember(group.id(INTACT))).expect("is removed");
         group.wait_until(|group| group.status(0).smk.current == Generation(2));
         assert_eq!(standing(group, 0).conflicts, []);
+    });
+}
+
+/// Kills all members, and rolls the members 0 and 1 back to the time before `lose`.
+fn forget<T>(group: &mut Group, lose: impl FnOnce(&mut Group) -> T) -> T {
+    group.advance(MEMBER_DEAD);
+    let members = group.running();
+    members.iter().for_each(|member| group.kill(*member));
+    let snapshots = [0, 1].map(|member| {
+        let dir = group.machine(member).config.dir.with_extension("snapshot");
+        group.machine(member).save(dir).expect("is saved")
+    });
+    members.iter().for_each(|member| group.restart(*member));
+    group.wait_in_sync();
+    let lost = lose(group);
+    group.advance(MEMBER_DEAD);
+    group.running().into_iter().for_each(|member| group.kill(member));
+    for (member, snapshot) in snapshots.iter().enumerate() {
+        group.machine(member).roll_back(snapshot, true).expect("is rolled back");
+    }
+    start_majority(group, 0);
+    lost
+}
+
+#[test]
+fn conflict_is_named_although_the_lost_history_has_replaced_the_smk() {
+    // The group is behind the intact member, or ahead of it.
+    for later_keys in [0, 40] {
+        scenario(3, |group| {
+            let key = forget(group, |group| {
+                group.change(ClientRequest::RotateSmk { after: Generation(1) });
+                group.wait_until(|group| {
+                    group.status(INTACT).smk.generations.iter().all(|row| row.generation.0 == 2)
+                });
+                group.create(0, "lost")
+            });
+            (0..later_keys).for_each(|number| _ = group.create(0, &format!("later-{number}")));
+            group.restart(INTACT);
+            group.advance(3 * MEMBER_DEAD + 2 * REFUSED_COMPARISON_INTERVAL);
+            for at in 0..3 {
+                assert_eq!(
+                    standing(group, at).conflicts,
+                    [group.id(INTACT)],
+                    "the conflict is not named at {at}"
+                );
+            }
+            assert_eq!(group.use_at(INTACT, key), Err(FailureKind::NotInSync));
+            group.call(0, ClientRequest::RotateSmk { after: Generation(1) }).expect_err("waits");
+            let failure =
+                group.call(INTACT, ClientRequest::ConflictReport).expect_err("cannot read the group's state");
+            assert!(failure.message.contains("refuses it, as after a rotation"), "{failure}");
+        });
+    }
+}
+
+#[test]
+fn member_that_joined_in_the_lost_history_names_its_conflict() {
+    scenario(2, |group| {
+        let late = forget(group, |group| {
+            let (late, invitation) = (group.add_machine(), group.invite(0));
+            group.join(late, &invitation).expect("joins");
+            group.restart(late);
+            group.wait_in_sync();
+            group.create(0, "lost");
+            late
+        });
+        group.restart(late);
+        group.advance(3 * MEMBER_DEAD + 2 * REFUSED_COMPARISON_INTERVAL);
+        assert_eq!(standing(group, late).conflicts, [group.id(late)]);
+        assert_eq!(standing(group, 0).conflicts, [], "a caller that is not listed holds nothing up");
+    });
+}
+
+#[test]
+fn conflict_is_named_although_the_lost_history_has_removed_the_primary() {
+    scenario(3, |group| {
+        forget(group, |group| {
+            group.make_primary(0);
+            group.kill(1);
+            group.change(ClientRequest::RemoveMember(group.id(1)));
+            group.create(0, "lost");
+        });
+        group.make_primary(1);
+        group.restart(INTACT);
+        group.advance(3 * MEMBER_DEAD + 2 * REFUSED_COMPARISON_INTERVAL);
+        assert_eq!([0, 1].map(|at| standing(group, at).conflicts), [[group.id(INTACT)]; 2]);
+    });
+}
+
+#[test]
+fn stranger_learns_no_position() {
+    scenario(1, |group| {
+        let network = group.simulation.network.clone();
+        let (caller, connection) = (Caller::Unproven, network.connection());
+        let route = Route { from: OUTSIDE, to: 0, caller, cert_subject: None, proof: None, connection };
+        let position = Position { index: LogIndex(0), digests: None };
+        let request =
+            MemberRequest::Conflict(ConflictRequest::Compare { position, origin: HistoryDigest([0; 16]) });
+        let request = encode(&Request::Member(request)).expect("encodes");
+        let answer =
+            group.run(async move { network.call(route, request, ATTEMPT, true).await }).expect("is answered");
+        let answer = decode(&answer, FRAME_MAX_BYTES).expect("decodes");
+        assert!(
+            matches!(&answer, Response::Failed(failure) if failure.kind == FailureKind::Forbidden),
+            "{answer:?}"
+        );
+    });
+}
+
+#[test]
+fn removed_member_is_refused_but_not_in_conflict() {
+    scenario(3, |group| {
+        group.kill(INTACT);
+        group.wait_until(|group| standing(group, 0).in_sync.len() == 2);
+        group.change(ClientRequest::RemoveMember(group.id(INTACT)));
+        group.restart(INTACT);
+        group.advance(3 * MEMBER_DEAD + 2 * REFUSED_COMPARISON_INTERVAL);
+        assert_eq!(standing(group, INTACT).conflicts, []);
+        assert_eq!(group.logged(Event::HistoryConflict.code()), 0);
     });
 }
 
@@ -205,10 +330,45 @@ fn restarted_member_that_no_primary_reaches_is_not_confirmed() {
 }
 
 #[test]
+fn follower_of_a_primary_without_a_quorum_answers_at_once() {
+    scenario(5, |group| {
+        group.make_primary(0);
+        (2..5).for_each(|member| group.kill(member));
+        group.advance(3 * MEMBER_DEAD + QUORUM_WAIT);
+        let (standing, time) = group.timed(|group| standing(group, 1));
+        assert!(standing.unconfirmed.is_some());
+        assert_within(time, ..MEMBER_DEAD);
+    });
+}
+
+#[test]
 fn member_that_only_reaches_the_primary_in_one_direction_is_not_confirmed() {
     scenario(3, |group| {
         group.simulation.network.set_cut_links(&[(0, INTACT), (1, INTACT)].into());
         group.advance(2 * MEMBER_DEAD);
         assert!(standing(group, INTACT).unconfirmed.is_some());
+    });
+}
+
+/// Its task must not spin, which would stop the simulation's time.
+#[test]
+fn primary_that_commits_its_own_removal_stays_responsive() {
+    scenario(3, |group| {
+        group.make_primary(0);
+        group.kill(2);
+        group.advance(2 * MEMBER_DEAD);
+        let (socket, removed) = (group.socket(0), group.id(1));
+        let _removal = group.spawn(socket.call(ClientRequest::RemoveMember(removed)));
+        // The entry arrives, and its acknowledgement does not.
+        group.advance(MEMBER_DEAD - RAFT_HEARTBEAT);
+        group.simulation.network.set_cut_links(&[(1, 0)].into());
+        group.advance(MEMBER_DEAD);
+        group.kill(0);
+        group.heal();
+        let elections = group.logged(Event::BecamePrimary.code());
+        group.restart(2);
+        group.advance(5 * MEMBER_DEAD);
+        assert!(group.logged(Event::BecamePrimary.code()) > elections);
+        assert!(group.status(2).members.iter().all(|row| row.member != removed));
     });
 }

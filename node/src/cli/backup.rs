@@ -16,7 +16,14 @@ pub enum BackupCommand {
     /// Check that a backup is complete and that the recovery key decrypts it. Needs no member
     Verify(BackupFile),
     /// List the objects in a backup. Needs no member
-    List(BackupFile),
+    List {
+        /// The backup.
+        #[command(flatten)]
+        options: BackupFile,
+        /// List only what a member in conflict knows: the differences from this backup of the group
+        #[arg(long, value_name = "GROUP_FILE")]
+        compare: Option<PathBuf>,
+    },
     /// Restore chosen keys into the running group. Without --key, create a group from the backup, with this machine's
     /// token as its only member
     Restore {

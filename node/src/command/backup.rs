@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error.
 pub(super) async fn create(
@@ -49,11 +50,10 @@ pub(super) async fn create(
         (None, None) => Err("not all members are upgraded".into()),
     };
     let mut view = CommandOutput::line(text, summary_json(&summary));
-    let warnings = output::backup_created(&mut view, &opened, recorded);
     // Below feature level 4, the answer does not say whether there is a quorum.
-    if !opened.has_quorum || opened.point.is_none() {
-        add_conflict(client, &mut view).await;
-    }
+    let is_in_conflict =
+        (!opened.has_quorum || opened.point.is_none()) && add_conflict(client, &mut view).await;
+    let warnings = output::backup_created(&mut view, &opened, recorded, is_in_conflict);
     // Scripts compare the line on standard output.
     if !json {
         for warning in warnings {
@@ -103,15 +103,16 @@ async fn download(
     copied.map(|()| opened)
 }
 
-/// The file is complete, so nothing here fails the command.
-async fn add_conflict(client: Requests<'_>, view: &mut CommandOutput) {
-    match client.request(typed::conflict_report()).await {
-        Ok(Some(report)) => output::backup_in_conflict(view, Ok(&report)),
-        Err(failure) if failure.kind == FailureKind::Refused => {
-            output::backup_in_conflict(view, Err(failure.message))
-        }
-        Ok(None) | Err(_) => {}
-    }
+/// True if the member is in conflict. The file is complete, so nothing here fails the command.
+async fn add_conflict(client: Requests<'_>, view: &mut CommandOutput) -> bool {
+    let report = match client.request(typed::conflict_report()).await {
+        Ok(Some(report)) => Ok(report),
+        Err(failure) if failure.kind == FailureKind::Refused => Err(failure.message),
+        Ok(None) | Err(_) => return false,
+    };
+    let heading = "This member's history conflicts with the group's:";
+    output::backup_differences(view, heading, report.as_deref().map_err(String::as_str));
+    true
 }
 
 async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup, CommandError> {
@@ -189,7 +190,10 @@ pub(crate) fn verify(file: &Path, recovery_key: &[PathBuf]) -> Result<VerifiedBa
     verify_with(file, crate::recovery_key::read_private(recovery_key)?)
 }
 
-pub(crate) fn verify_with(file: &Path, key: RecoveryKey) -> Result<VerifiedBackup, CommandError> {
+pub(crate) fn verify_with(
+    file: &Path,
+    key: impl Into<Arc<RecoveryKey>>,
+) -> Result<VerifiedBackup, CommandError> {
     let (path, file) = match streams::file(Some(file)) {
         Some(path) => (path.display().to_string(), File::open(path)),
         None => ("standard input".into(), backup_stream::input()),

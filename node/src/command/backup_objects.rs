@@ -1,25 +1,23 @@
-//! `backup verify`, `backup list` and `backup restore --key`. The recovery key stays in this process.
+//! `backup restore --key`. The recovery key stays in this process.
 
-use super::backup::{describe, summary_json, verify};
+use super::backup::verify;
 use super::key_lookup::{KeyName, parse};
 use super::key_selection::{ids_of, is_one_key};
-use crate::cli::{BackupFile, BackupRestore};
+use crate::cli::BackupRestore;
 use crate::encoding::hex;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{Objects, Requests};
-use crate::output::{self, CommandOutput, printable};
+use crate::output::{CommandOutput, printable};
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, FeatureLevel, Generation, KeyFingerprint, Name,
-    NoFingerprint, ObjectClass, ObjectId, PartitionId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, FeatureLevel, Generation, Name, ObjectClass,
+    ObjectId, PartitionId,
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
-use keyraft_protocol::{GrantedPartition, ObjectRow, RestoreTarget, typed};
-use keyraft_token::{
-    ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings, fingerprint_without_token,
-};
+use keyraft_protocol::{FailureKind, GrantedPartition, ObjectRow, RestoreTarget, typed};
+use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -27,70 +25,6 @@ use std::path::Path;
 
 /// The objects that the error about an ambiguous label names.
 const CANDIDATES_SHOWN: usize = 8;
-
-/// Verifies a backup, and lists its objects if that is wanted.
-pub(crate) async fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput, CommandError> {
-    if lists {
-        process::apply_embedded_environment()?;
-    }
-    process::harden_process()?;
-    let mut backup = verify(&options.file, &options.recovery_key)?;
-    let state = backup.state();
-    let deleted = state.contents().count().saturating_sub(state.object_count());
-    let mut json = summary_json(&backup.summary());
-    json["partitions"] = state.partitions().map(|(_, row)| row.name.to_string()).collect();
-    json["deleted"] = deleted.into();
-    let mut text = format!(
-        "the backup is intact: {}\npartitions: {}, deleted objects that are kept: {deleted}",
-        describe(&backup.summary()),
-        state.partitions().count()
-    );
-    let locked = state.lock().current().map(|smk| smk.to_string());
-    text.extend(locked.iter().map(|smk| format!("\nthe group is locked, with the locked SMK {smk}")));
-    json["locked_smk"] = locked.into();
-    if lists {
-        let rows = list_objects(&mut backup).await?;
-        text = format!("{text}\n\n{}", output::backup_table(&rows));
-        json["contents"] = rows.into();
-    }
-    Ok(CommandOutput { text, json })
-}
-
-/// Opens a temporary token only if a fingerprint needs one.
-async fn list_objects(backup: &mut VerifiedBackup) -> Result<Vec<Value>, CommandError> {
-    let (mut rows, mut wrapped) = (BTreeMap::new(), Vec::new());
-    let visit = |object: BackupObject| {
-        let row = rows.entry(object.name.object).or_insert(output::backup_object(&object));
-        match fingerprint_without_token(&object.content) {
-            Some(known) => drop(output::describe_fingerprint(&known, row)),
-            None => wrapped.push(object),
-        }
-    };
-    backup.for_each_object(visit).map_err(refused)?;
-    if !wrapped.is_empty() {
-        // A list without some fingerprints is still useful, for example on a read-only file system.
-        let computed = compute_fingerprints(backup, &wrapped).await.unwrap_or_else(|problem| {
-            let absent = KeyFingerprint::Absent(NoFingerprint::Token(problem.message));
-            wrapped.iter().map(|object| (object.name.object, absent.clone())).collect()
-        });
-        for (object, fingerprint) in computed {
-            rows.entry(object).and_modify(|row| drop(output::describe_fingerprint(&fingerprint, row)));
-        }
-    }
-    Ok(rows.into_values().collect())
-}
-
-async fn compute_fingerprints(
-    backup: &VerifiedBackup,
-    objects: &[BackupObject],
-) -> Result<BTreeMap<ObjectId, KeyFingerprint>, CommandError> {
-    let dir =
-        tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
-    let token = temporary_token(dir.path())?;
-    let computed = backup.fingerprints(&token, objects).await;
-    token.close().await;
-    Ok(computed)
-}
 
 /// Restores keys into the running group. All names are checked before anything is created.
 pub(super) async fn restore(
@@ -248,25 +182,27 @@ impl<'a> KeyRestore<'a> {
         partition: &Name,
     ) -> Result<Vec<Option<(ObjectId, PartitionId)>>, CommandError> {
         let (target, locked) = self.prepare(key).await?;
-        let mut found = Vec::new();
-        if self.level >= FeatureLevel::EIGHTH {
-            let sealed =
-                self.backup.rewrap_to_find(&self.token, key, &target, locked.as_ref(), nonce()?).await;
-            let sealed = sealed.map_err(|error| not_restored(&key[0], error, ""))?;
-            let id = self.partitions.iter().find(|row| row.name == *partition).map(|row| row.id);
-            found = self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await?;
-        } else {
-            for (object, of_origin) in key.iter().zip(target.existing) {
-                found.push(self.find_in_older_group(object, of_origin, partition).await?);
+        let sealed = self.backup.rewrap_to_find(&self.token, key, &target, locked.as_ref(), nonce()?).await;
+        let sealed = sealed.map_err(|error| not_restored(&key[0], error, ""))?;
+        let id = self.partitions.iter().find(|row| row.name == *partition).map(|row| row.id);
+        let found = match self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await
+        {
+            Err(failure) if failure.kind == FailureKind::Unsupported && self.level < FeatureLevel::EIGHTH => {
+                let mut found = Vec::new();
+                for (object, of_origin) in key.iter().zip(target.existing) {
+                    found.push(self.find_in_older_group(object, of_origin, partition).await?);
+                }
+                found
             }
-        }
+            found => found?,
+        };
         match found.len() == key.len() {
             true => Ok(found),
             false => Err(keyraft_protocol::ApiError::unexpected_answer().into()),
         }
     }
 
-    /// The members of such a group compare no keys, so only readable attributes can show that a key exists.
+    /// Members of older releases compare no keys, so only readable attributes can show that a key exists.
     async fn find_in_older_group(
         &self,
         object: &BackupObject,
@@ -472,7 +408,7 @@ fn is_visibly_same(record: &AttributeRecord, row: &ObjectRow) -> bool {
         && row.bytes(content) == Some(record.bytes(content))
 }
 
-fn refused(error: impl Display) -> CommandError {
+pub(super) fn refused(error: impl Display) -> CommandError {
     CommandError::new(Exit::Refused, error.to_string(), "")
 }
 

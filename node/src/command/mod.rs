@@ -3,7 +3,8 @@
 mod addresses; // virtual addresses
 pub(crate) mod audit; // `audit`
 pub(crate) mod backup; // `backup`
-pub(crate) mod backup_objects; // `backup verify`, `backup list` and `backup restore --key`
+pub(crate) mod backup_contents; // `backup verify` and `backup list`
+mod backup_objects; // `backup restore --key`
 mod backup_stream; // backups on standard input and output
 pub(crate) mod ceremony; // `ceremony`, `lock` and `token accept`
 pub(crate) mod ceremony_answer; // the steps of a ceremony that need no member

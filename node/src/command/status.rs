@@ -36,6 +36,18 @@ pub(super) async fn show(client: Requests<'_>, global: &Global, with_keys: bool)
     super::print(&view, global.json)?;
     match output::status_exit(&view) {
         Exit::Done => Ok(()),
+        // The others may be well.
+        Exit::Down
+            if view.json["conflicts"]
+                .as_array()
+                .is_some_and(|all| all.contains(&view.json["answered_by"])) =>
+        {
+            Err(CommandError::new(
+                Exit::Down,
+                "this member serves nothing: ask another one about the group",
+                "",
+            ))
+        }
         exit => Err(CommandError::new(exit, exit.meaning(), "")),
     }
 }

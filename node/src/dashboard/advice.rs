@@ -34,6 +34,12 @@ pub(super) fn steps(
     }
     let standing = snapshot.risks.as_ref().ok().and_then(|risks| risks.standing.as_ref());
     if let Some(member) = standing.and_then(|standing| standing.conflicts.first()) {
+        if snapshot.status.recovery.is_empty() {
+            let text = format!(
+                "On the machine of {member}, list what only that member knows. Then choose one history."
+            );
+            return vec![step(text, Some("keyraft check"), Some(Event::HistoryConflict))];
+        }
         let text = format!(
             "Save the keys of {member} on its machine. The command lists what only that member knows."
         );

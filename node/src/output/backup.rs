@@ -5,7 +5,9 @@ use super::{CommandOutput, printable};
 use crate::encoding::hex;
 use crate::time_format::{format_duration, format_utc};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{AttributeType, ConflictReport, ConflictingObject, FeatureLevel};
+use keyraft_core::domain::{
+    AttributeType, ConflictReport, ConflictingObject, FeatureLevel, unlisted_differences,
+};
 use keyraft_engine::member::BackupObject;
 use keyraft_protocol::{BackupStatus, OpenedBackup};
 use serde_json::{Value, json};
@@ -16,9 +18,10 @@ pub fn backup_created(
     view: &mut CommandOutput,
     opened: &OpenedBackup,
     recorded: Result<(), String>,
+    is_in_conflict: bool,
 ) -> Vec<String> {
     let (mut warnings, mut left_out, mut not_asked) = (Vec::new(), Vec::new(), Vec::new());
-    if !opened.has_quorum {
+    if !opened.has_quorum && !is_in_conflict {
         warnings.push(format!(
             "{} has no quorum, so the backup may lack the latest changes, including deletions. Create another one when \
              the quorum is back",
@@ -62,12 +65,9 @@ pub fn backup_created(
 }
 
 /// Adds to the backup of a member in conflict what only that member knows. `report` has the reason if that is unknown.
-pub fn backup_in_conflict(view: &mut CommandOutput, report: Result<&ConflictReport, String>) {
-    let lines = report.as_ref().map_or_else(
-        |why| vec![format!("the differences cannot be listed ({why}): compare 'keyraft backup list' with 'keyraft key list'")],
-        |report| report.sentences(),
-    );
-    view.text += "\nThis member's history conflicts with the group's:";
+pub fn backup_differences(view: &mut CommandOutput, heading: &str, report: Result<&ConflictReport, &str>) {
+    let lines = report.map_or_else(|why| vec![unlisted_differences(why)], ConflictReport::sentences);
+    view.text += &format!("\n{heading}");
     view.text.extend(lines.iter().map(|line| format!("\n  - {}", printable(line))));
     view.text += "\nRestore the missing keys with 'keyraft backup restore FILE --key id:N' at another member, and repeat \
                   the deletions and revocations there.";
@@ -81,7 +81,7 @@ pub fn backup_in_conflict(view: &mut CommandOutput, report: Result<&ConflictRepo
         })
     };
     view.json["conflict"] = json!({
-        "objects": report.as_ref().ok().map(|report| Vec::from_iter(report.objects.iter().map(object))),
+        "objects": report.ok().map(|report| Vec::from_iter(report.objects.iter().map(object))),
         "complete": report.is_ok_and(|report| report.is_exact && report.left_out == 0),
         "findings": lines,
     });

@@ -44,6 +44,7 @@ struct MemberRow<'a> {
     now: UnixMillis,
     /// The number of the group's secret and private keys. 0 if unknown.
     keys: u64,
+    has_recovery_key: bool,
 }
 
 impl MemberRow<'_> {
@@ -99,7 +100,7 @@ impl MemberRow<'_> {
     fn problem(&self) -> Option<String> {
         let named = self.display_name();
         if self.member.reason == Some(LeaveReason::HistoryDiffers) {
-            return Some(conflict_advice(self.member.member, &named));
+            return Some(conflict_advice(self.member.member, &named, self.has_recovery_key));
         }
         let since = self.health.zip(self.state_age());
         let since = since
@@ -364,7 +365,16 @@ fn member_rows<'a>(
         .iter()
         .map(|member| {
             let (health, last_contact_ms) = row(member.member);
-            MemberRow { member, role: role(status, member), health, last_contact_ms, now, keys }
+            let has_recovery_key = !status.recovery.is_empty();
+            MemberRow {
+                member,
+                role: role(status, member),
+                health,
+                last_contact_ms,
+                now,
+                keys,
+                has_recovery_key,
+            }
         })
         .collect()
 }

@@ -2,8 +2,8 @@
 
 use crate::samples::{MEMBER, OBJECT};
 use keyraft_core::domain::{
-    ClientRole, ConflictReport, ConflictingObject, LeaveReason, LogIndex, Name, ObjectClass,
-    ObjectDifference, Permission, Principal, Role,
+    ClientRole, ConflictReport, ConflictingObject, HistoryDigest, LeaveReason, LogIndex, Name, ObjectClass,
+    ObjectDifference, Permission, Position, Principal, Role,
 };
 use keyraft_protocol::{
     Answer, ClientRequest, ConflictAnswer, ConflictRequest, MemberAnswer, MemberRequest, RaftCall, Request,
@@ -11,17 +11,24 @@ use keyraft_protocol::{
 };
 use keyraft_state::Command;
 
-pub fn requests() -> [Request; 5] {
+const POSITION: Position =
+    Position { index: LogIndex(9), digests: Some((HistoryDigest([1; 16]), HistoryDigest([2; 16]))) };
+
+pub fn requests() -> [Request; 6] {
     [
         Request::Client(ClientRequest::Standing),
         Request::Client(ClientRequest::ConflictReport),
         Request::Member(MemberRequest::Raft { call: RaftCall::Compared, body: vec![1; 20] }),
         Request::Member(MemberRequest::Conflict(ConflictRequest::State { next: Some((LogIndex(9), 7)) })),
         Request::Member(MemberRequest::Conflict(ConflictRequest::Labels(vec![OBJECT]))),
+        Request::Member(MemberRequest::Conflict(ConflictRequest::Compare {
+            position: POSITION,
+            origin: HistoryDigest([3; 16]),
+        })),
     ]
 }
 
-pub fn responses() -> [Response; 4] {
+pub fn responses() -> [Response; 5] {
     let name = || "web".parse::<Name>().expect("a name");
     let object = |difference| ConflictingObject {
         difference,
@@ -56,6 +63,10 @@ pub fn responses() -> [Response; 4] {
         Response::Client(Answer::ConflictReport(Some(Box::new(report)))),
         Response::Member(MemberAnswer::Conflict(ConflictAnswer::State { bytes: vec![1; 9], next: None })),
         Response::Member(MemberAnswer::Conflict(ConflictAnswer::Labels(vec![Some("ca".into()), None]))),
+        Response::Member(MemberAnswer::Conflict(ConflictAnswer::Compared {
+            is_in_conflict: true,
+            position: POSITION,
+        })),
     ]
 }
 

@@ -22,8 +22,8 @@ async fn status(group: &Group, at: usize) -> Value {
     serde_json::from_str(&group.run(at, &["--json", "status"]).await.stdout).expect("is JSON")
 }
 
-#[tokio::test]
-async fn keys_of_the_intact_member_return_after_two_were_rolled_back() {
+/// Rolls two of three members back to the time before some changes, and asserts that the conflict is named everywhere.
+async fn group_in_conflict(rotates: bool) -> Group {
     let mut group = Group::prepare(&[Embedded; 3]);
     let (public, _) = new_key(&group, "recovery");
     group.create_group_with(&["--recovery-key", &public]).await;
@@ -40,6 +40,9 @@ async fn keys_of_the_intact_member_return_after_two_were_rolled_back() {
         key delete old
         client remove web";
     run_lines(&group, lines).await;
+    if rotates {
+        run_lines(&group, "smk rotate --wait").await;
+    }
     group.wait_applied().await;
     group.stop(2).await;
     (0..2).for_each(|index| group.kill(index));
@@ -63,19 +66,38 @@ async fn keys_of_the_intact_member_return_after_two_were_rolled_back() {
     }
     run(&group, 0, "smk rotate", Exit::Refused).await;
     run(&group, 0, "member can-stop m2", Exit::CheckFailed).await;
-    assert!(run(&group, 2, "check", Exit::CheckFailed).await.contains("only this member has 'newca'"));
+    group
+}
 
-    let saved = run(&group, 2, "backup create saved.backup", Exit::Done).await;
+/// Asserts that a list has the lost changes, and merges the histories.
+async fn merge(group: &Group, list: &str) {
     for line in ["only this member has 'newca' (private", "has deleted 'old'", "the client 'web': revoke it"]
     {
-        assert!(saved.contains(line), "{saved}");
+        assert!(list.contains(line), "{list}");
     }
     let lines = "backup restore saved.backup --recovery-key recovery.key --key newca
         key verify newca --in domain-secret --signature newca.sig
         key show later
         member remove m3";
-    run_lines(&group, lines).await;
-    assert_eq!(run_json(&group, "status").await["conflicts"], json!([]));
+    run_lines(group, lines).await;
+    assert_eq!(run_json(group, "status").await["conflicts"], json!([]));
+}
+
+#[tokio::test]
+async fn keys_of_the_intact_member_return_after_two_were_rolled_back() {
+    let group = group_in_conflict(false).await;
+    assert!(run(&group, 2, "check", Exit::CheckFailed).await.contains("only this member has 'newca'"));
+    merge(&group, &run(&group, 2, "backup create saved.backup", Exit::Done).await).await;
+}
+
+#[tokio::test]
+async fn keys_return_although_the_lost_history_has_replaced_the_smk() {
+    let group = group_in_conflict(true).await;
+    let saved = run(&group, 2, "backup create saved.backup", Exit::Done).await;
+    assert!(saved.contains("--compare GROUP_FILE") && !saved.contains("keyraft recover"), "{saved}");
+    run_lines(&group, "backup create group.backup").await;
+    let compare = "backup list saved.backup --recovery-key recovery.key --compare group.backup";
+    merge(&group, &run(&group, 0, compare, Exit::Done).await).await;
 }
 
 fn in_sync(port: SocketAddr) -> Result<u16, String> {

@@ -1,8 +1,21 @@
 //! What a member knows that its group does not, after their histories have diverged.
 
-use super::{ClientRole, MemberId, Name, ObjectClass, ObjectId, Principal, Role};
+use super::{ClientRole, LogIndex, MemberId, Name, ObjectClass, ObjectId, Principal, Role};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
+
+/// A truncated SHA-256. It detects accidents: a member that lies about its history can do worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryDigest(pub [u8; 16]);
+
+/// How far a member has applied the log, and what it has applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The last applied entry.
+    pub index: LogIndex,
+    /// The digest at that index, and at the last mark of a term. None below feature level 8.
+    pub digests: Option<(HistoryDigest, HistoryDigest)>,
+}
 
 /// The differences between a member's state and the group's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,11 +113,29 @@ impl ConflictReport {
 }
 
 /// What has happened to a member whose history differs from the group's, and the way out. `named` has its name too.
-pub fn conflict_advice(member: MemberId, named: &str) -> String {
+pub fn conflict_advice(member: MemberId, named: &str, has_recovery_key: bool) -> String {
+    let way_out = match has_recovery_key {
+        true => {
+            "On its machine, 'keyraft backup create FILE' saves its keys and lists what only it knows. Bring them into \
+             the group with 'keyraft backup restore FILE --key KEY'."
+        }
+        false => {
+            "On its machine, 'keyraft check' lists what only it knows. The group has no recovery key, so only one \
+             history can be kept. To keep that member's, stop the others and run 'keyraft force-quorum' on its machine."
+        }
+    };
+    // A group that has forgotten a member may have given its id to another one.
     format!(
         "the history of {named} conflicts with the group's, as after other members were restored from snapshots. It \
-         serves nothing and keeps its data, and rotations and purges wait. On its machine, 'keyraft backup create \
-         FILE' saves its keys and lists what only it knows. Bring them into the group with 'keyraft backup restore \
-         FILE --key KEY', and then run 'keyraft member remove {member}'"
+         serves nothing and keeps its data. {way_out} As long as the other members name this conflict, rotations and \
+         purges wait, and 'keyraft member remove {member}' ends it by giving up that member's history"
+    )
+}
+
+/// What to do if a member in conflict cannot read the group's state.
+pub fn unlisted_differences(why: &str) -> String {
+    format!(
+        "this member cannot list the differences: {why}. Write a backup here and one at another member, and run \
+         'keyraft backup list FILE --compare GROUP_FILE'"
     )
 }

@@ -51,7 +51,10 @@ pub use ceremony::{CeremonyId, CeremonyPurpose, Receiver, TokenReport, list_ways
 pub use client::{CertificateUse, ClientCertificate, ClientChange, ClientDetails, KeyDefaults, NewClient};
 pub use cloning::{CloneRecipients, ClonedKey, CloningKey, Replication};
 pub use cloning_domain::DomainId;
-pub use conflict::{ConflictReport, ConflictingObject, ObjectDifference, Permission, conflict_advice};
+pub use conflict::{
+    ConflictReport, ConflictingObject, HistoryDigest, ObjectDifference, Permission, Position,
+    conflict_advice, unlisted_differences,
+};
 pub use digest_info::digest_info;
 pub use group::{InviteId, LeaveReason, RecoveryCopy};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};

@@ -16,3 +16,5 @@ pub const COPIES_MAX: usize = 32;
 pub const ADDRESS_FILE_MAX_BYTES: usize = 64 * 1024;
 /// How long a refused connection shows that the other member still refuses this one. It spans several attempts.
 pub const REFUSAL_LIFETIME: Duration = Duration::from_secs(10);
+/// How often a member compares its history with that of the members that refuse it.
+pub const REFUSED_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
