@@ -3,25 +3,31 @@
 //! on every member, and acts only while this member is the primary.
 
 use super::Primary;
+use super::membership::Removal;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_state::Command;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
 impl Primary {
-    /// Returns true if the member is not in the member list any more.
+    /// Returns true if nothing is left to do about the member.
     async fn evict_member(&self, member: MemberId) -> bool {
         if self.cx.state.read(|state| state.member(member).is_none()) {
             return true;
         }
         let named = self.cx.named(member);
+        // Another primary knows nothing of the rollback, and lets the member catch up. If this one still ignored its votes,
+        // the group would look healthy, and not survive the loss of that primary. An election finds a lasting loss again.
+        if !self.cx.consensus.current_leadership().is_me && self.cx.has_primary_contact() {
+            self.cx.consensus.forget_rollback(member);
+            return true;
+        }
         if !self.cx.leads() || self.cx.check_no_conflicts().is_err() {
             return false;
         }
-        match self.cx.propose_simple(Command::RemoveMember { member }).await {
+        match self.remove_member_if(member, Removal::KeepingQuorum).await {
             Ok(_) => {
                 self.audit
                     .audit_event("member remove", format!("{named}: its data directory was rolled back"));

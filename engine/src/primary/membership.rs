@@ -14,8 +14,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{debug, info, warn};
 
+/// Whether a voter is removed although the others are no quorum. The group then needs `force-quorum`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    /// It is, because an operator has decided to end its access.
+    Always,
+    /// It is not.
+    KeepingQuorum,
+}
+
 impl Primary {
     pub async fn remove_member(&self, member: MemberId) -> Result<Answer, ApiError> {
+        self.remove_member_if(member, Removal::Always).await
+    }
+
+    pub(super) async fn remove_member_if(
+        &self,
+        member: MemberId,
+        removal: Removal,
+    ) -> Result<Answer, ApiError> {
         // A member that has not yet learned of a transfer forwards the request to the former leader.
         self.cx.consensus.check_leader().map_err(|e| consensus_failure(&e))?;
         if member == self.cx.me {
@@ -39,8 +56,12 @@ impl Primary {
         // Taking its vote can need its own acknowledgement, which is no longer accepted once it has left the member
         // list. If the removal fails after this, it gets its vote back. If the others are no quorum, only one of the
         // two steps can be committed, and that must be the one that ends its access.
-        if view.voters.contains(&member) && self.confirm_quorum_without(member).await {
-            self.cx.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
+        if view.voters.contains(&member) {
+            if self.confirm_quorum_without(member).await {
+                self.cx.consensus.demote(member).await.map_err(|e| consensus_failure(&e))?;
+            } else if removal == Removal::KeepingQuorum {
+                return Err(ApiError::new(FailureKind::NoQuorum, "the other voters are no quorum"));
+            }
         }
         self.cx
             .propose_simple(Command::RemoveMember { member })
