@@ -43,7 +43,9 @@ fn list(path: &Path) -> Result<(BTreeMap<ObjectId, Key>, bool), Box<dyn Error>> 
 impl Life<'_> {
     /// Creates a backup, and compares it with the model. False if there is none.
     pub fn back_up(&mut self, at: usize, number: u32) -> Checked<bool> {
-        let created = match self.command(at, &format!("backup create @backup-{number}")) {
+        // A member without a quorum first waits for one.
+        let line = format!("backup create @backup-{number} --timeout {}", self.patience(10).as_secs());
+        let created = match self.command(at, &line) {
             Ok(created) => created,
             Err(_) => return Ok(false),
         };
@@ -85,10 +87,9 @@ impl Life<'_> {
             version.state.partitions.contains_key(&place.partition)
                 && version.state.keys_at(place).next().is_none()
         });
-        // An older group cannot tell whether it has the key, and says so.
-        let is_due = is_free
-            && self.compares_histories
-            && (!self.backups[&number].is_locked || self.locked_smk(at).is_some());
+        let is_present = self.model.possible().iter().all(|version| version.state.keys_at(place).eq([key]));
+        let is_due =
+            (is_free || is_present) && (!self.backups[&number].is_locked || self.locked_smk(at).is_some());
         self.restore_object(at, (number, *object), key.clone(), is_due, "").map(drop)
     }
 

@@ -76,6 +76,11 @@ impl Life<'_> {
         self.change(step.machine(0), &format!("key {command} {label} --partition {partition}"), &change)
     }
 
+    pub fn purge(&mut self, step: &Step) -> Checked {
+        self.change_key(step, "purge", Change::Purge(step.place(1)))?;
+        self.answered.map_or(Ok(()), |at| self.check_no_conflict(at, "a purge"))
+    }
+
     pub fn create(&mut self, at: usize, partition: &str, value: u32, protected: bool) -> Checked {
         let place = Place { partition: partition.into(), label: self.values.generate(value) };
         self.add_key(at, "create aes:256", Key { place, value, protected })

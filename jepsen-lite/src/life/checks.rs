@@ -123,6 +123,25 @@ impl Life<'_> {
         Ok(())
     }
 
+    /// After a step that has to wait for the end of a conflict: fails if `status` names one both before and after it.
+    pub fn check_no_conflict(&mut self, at: usize, what: &str) -> Checked {
+        let named = |status: Option<&Value>| {
+            let confirmed = status.filter(|status| status["confirmed"] == true);
+            confirmed.and_then(|status| status["conflicts"].as_array().cloned()).unwrap_or_default()
+        };
+        let before = named(self.statuses.get(&at));
+        if before.is_empty() {
+            return Ok(());
+        }
+        let after = named(self.site.statuses(&[at], self.patience(2))[0].as_ref());
+        match before.iter().find(|member| after.contains(member)) {
+            Some(member) => {
+                Check::Effects.fails(format!("{what} has succeeded during the conflict of {member}"))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// The members of a status that says OK all use the same keys under the same handles.
     fn check_verdict(&mut self, at: usize, status: &Value) -> Checked {
         let fails =

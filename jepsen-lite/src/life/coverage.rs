@@ -42,7 +42,10 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["key protect", "key unprotect", "partition create", "partition set", "partition delete"]),
     (Drawn, &["client add", "client remove", "client grant", "client revoke", "pin set", "smk rotate"]),
     (Drawn, &["lock", "ceremony request", "ceremony answer", "ceremony apply", "ceremony cancel"]),
-    (Drawn, &["backup create", "backup restore", "force-quorum", "force-restore", "check"]),
+    (
+        Drawn,
+        &["backup create", "backup restore", "force-quorum", "force-restore", "check", "member can-stop"],
+    ),
     (
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],
@@ -60,7 +63,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
         &["partition list", "partition show", "backup verify", "backup list", "member list", "kmip-ca show"],
     ),
     (READS, &["option list", "option get", "operator list", "host-config show", "host-config list"]),
-    (READS, &["address list", "domain list", "audit verify", "audit export", "member can-stop"]),
+    (READS, &["address list", "domain list", "audit verify", "audit export"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
     (USES, &["key csr"]),
     (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),

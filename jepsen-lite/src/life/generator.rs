@@ -33,6 +33,23 @@ const EPISODES: &[(Topic, &[&str])] = &[
     ),
     (Topic::Rollbacks, &["snapshot SERIAL", CHANGE, CHANGE, "roll-back SET SERIAL", "start SET"]),
     (Topic::Rollbacks, &["kill ALL", "roll-back SET", "start SET", CHANGE, "compact SET", "start ALL"]),
+    (
+        Topic::Rollbacks,
+        &[
+            "snapshot SERIAL",
+            "rotate",
+            CHANGE,
+            "kill ALL",
+            "roll-back SET SERIAL machine",
+            "start SET",
+            CHANGE,
+            "start ALL",
+        ],
+    ),
+    (
+        Topic::Rollbacks,
+        &["snapshot SERIAL", "join", CHANGE, "roll-back SET SERIAL machine", "start SET", CHANGE],
+    ),
     (Topic::Backups, &["restore", "create", "backup", "restore", "import", "restore-key"]),
     (Topic::Backups, &["backup", "delete", "rotate", "restore-key"]),
     (Topic::Kills, &["kill SET", CHANGE, CHANGE, "compact", "start SET"]),

@@ -1,7 +1,6 @@
 //! What happens to machines and members: kills, rollbacks, joins, removals, rotations and upgrades.
 
 use super::changes::outcome;
-use super::checks::rows;
 use super::model::{Disk, Model, Outcome};
 use super::run::{Check, Checked, Life, NEW_TOKEN, Violation};
 use super::site::{Action, MACHINES, block_on};
@@ -177,8 +176,11 @@ impl Life<'_> {
 
     pub fn rotate(&mut self, at: usize, waits: bool) -> Checked {
         let before = self.confirmed.get(&at).map(|view| view.status.smk.current);
-        if self.command(at, if waits { "smk rotate --wait" } else { "smk rotate" }).is_ok()
-            && let Some((before, after)) = before.zip(self.latest_status(at))
+        if self.command(at, if waits { "smk rotate --wait" } else { "smk rotate" }).is_err() {
+            return Ok(());
+        }
+        self.check_no_conflict(at, "a rotation")?;
+        if let Some((before, after)) = before.zip(self.latest_status(at))
             && (after.smk.current <= before
                 || waits && after.smk.generations.iter().any(|row| row.generation <= before))
         {
@@ -203,9 +205,44 @@ impl Life<'_> {
     pub fn stop_one(&mut self, machine: usize, value: u32) -> Checked {
         let well =
             self.statuses.values().find(|status| status["well"] == true && self.is_ok_about_all(status));
-        let Some(status) = well.filter(|_| self.is_ok) else { return Ok(()) };
-        let mut others = Vec::from_iter(rows(status).iter().filter_map(|row| self.machine_of(row)));
+        let Some(others) = well.filter(|_| self.is_ok).map(|status| self.listed(status)) else {
+            return Ok(());
+        };
+        self.count("members stopped after OK");
+        self.stop_and_go_on(machine, others, value)
+    }
+
+    /// Stops a member if `member can-stop` permits it, also in a group that is not OK.
+    pub fn stop_if_permitted(&mut self, machine: usize, at: usize, value: u32) -> Checked {
+        let Some(status) = self.statuses.get(&at).cloned() else { return Ok(()) };
+        let Some(member) =
+            self.machines[machine].member.clone().filter(|_| self.listed(&status).contains(&machine))
+        else {
+            return Ok(());
+        };
+        let is_permitted = self
+            .command(at, &format!("member can-stop {member}"))
+            .is_ok_and(|answer| answer["can_stop"] == true);
+        // The answer is about the moment, and says nothing of a member that this step kills as well.
+        if !is_permitted || self.is_interrupted {
+            return Ok(());
+        }
+        self.check()?;
+        let mut others = self.statuses.get(&at).map(|status| self.listed(status)).unwrap_or_default();
+        others.retain(|other| self.confirmed.contains_key(other));
+        self.count(if self.is_ok {
+            "members stopped after can-stop"
+        } else {
+            "members stopped after can-stop without OK"
+        });
+        self.stop_and_go_on(machine, others, value)
+    }
+
+    fn stop_and_go_on(&mut self, machine: usize, mut others: Vec<usize>, value: u32) -> Checked {
         others.retain(|other| *other != machine);
+        if others.is_empty() {
+            return Check::Verdict.fails(format!("m{machine} may be stopped, but no other member has keys"));
+        }
         self.act(machine, Action::Kill);
         self.is_ok = true;
         let stopped =
@@ -214,7 +251,6 @@ impl Life<'_> {
         if let Some((other, why)) = self.read_members(&others, self.patience(3)).pop_first() {
             return Err(stopped(format!("the keys on m{other} cannot be used: {why}")));
         }
-        self.count("members stopped after OK");
         self.check()?;
         self.start(&[machine])
     }

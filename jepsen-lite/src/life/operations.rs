@@ -62,7 +62,7 @@ operations! {
         2 "force-delete" [Running, Key]
             |life, s| life.change_key(s, "delete --force", Change::Delete { place: s.place(1), force: true });
         4 "undelete" [Running, DeletedKey] |life, s| life.change_key(s, "restore", Change::Undelete(s.place(1)));
-        2 "purge" [Running, DeletedKey] |life, s| life.change_key(s, "purge", Change::Purge(s.place(1)));
+        2 "purge" [Running, DeletedKey] |life, s| life.purge(s);
         2 "protect" [Running, Key] |life, s| life.change_key(s, "protect", Change::Protect(s.place(1), true));
         2 "unprotect" [Running, Key] |life, s| life.change_key(s, "unprotect", Change::Protect(s.place(1), false));
         2 "keep-deleted" [Running, Partition, OneOf(&["30d", "30d", "off"])] |life, s| {
@@ -142,6 +142,7 @@ operations! {
         1 "stop" [Members] |life, s| life.act_on(&s.machines(0), Action::Stop);
         2 "start" [Members] |life, s| life.start(&s.machines(0));
         3 "stop-one" [Running, Serial] |life, s| life.stop_one(s.machine(0), s.number(1));
+        3 "can-stop" [Member, Running, Serial] |life, s| life.stop_if_permitted(s.machine(0), s.machine(1), s.number(2));
         2 "step-down" [Running] |life, s| life.attempt(s.machine(0), "step-down");
     }
     SimulatedFaults {

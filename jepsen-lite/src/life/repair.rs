@@ -138,6 +138,7 @@ impl Life<'_> {
                 let own = &self.only_on(machine) - &in_group;
                 if names_conflict(&status, &row["member"]) {
                     self.count("conflicts named");
+                    self.rotate(at, false)?;
                 } else if !own.is_empty() {
                     let text =
                         format!("only m{machine} has the values {own:?}, but status names no conflict");

@@ -108,6 +108,8 @@ pub struct Life<'a> {
     pub answered: Option<usize>,
     /// The members that are killed during the next step, and when.
     pub interruption: Option<(Vec<usize>, Duration)>,
+    /// True while a step runs during which members are killed.
+    pub is_interrupted: bool,
     files: u32,
     counts: &'a mut Counts,
     progress: &'a mut dyn FnMut(Progress<'_>),
@@ -139,6 +141,7 @@ pub fn live(
         compares_histories: false,
         answered: None,
         interruption: None,
+        is_interrupted: false,
         files: 0,
         counts,
         progress,
@@ -188,6 +191,7 @@ impl Life<'_> {
         // A repair is promised to succeed only after the faults have ended.
         let interruption = self.interruption.take().filter(|_| step.operation.name != "repair");
         let (victims, delay) = interruption.unwrap_or_default();
+        self.is_interrupted = !victims.is_empty();
         for machine in &victims {
             self.site.act(*machine, Action::KillAfter(delay));
             self.is_ok = false;

@@ -39,6 +39,7 @@ fn scripts_pass_and_have_every_operation() {
     }
     let situations = [
         "members stopped after OK",
+        "members stopped after can-stop",
         "undecided changes",
         "uses by the user",
         "conflicts named",
@@ -71,4 +72,13 @@ fn assert_found(mutant: &str, seeds: &str) {
 fn histories_that_are_not_compared_are_found_and_shrunk() {
     // Any range would do. This one begins with a seed that finds it, which saves time.
     assert_found("trust-log-ids", "48..400");
+}
+
+#[test]
+fn restore_that_compares_only_ids_is_found() {
+    let (dir, script) =
+        (tempfile::tempdir().expect("creates a directory"), "two-restores-of-one-backup.life");
+    let script = format!("{}/tests/life/scripts/{script}", env!("CARGO_MANIFEST_DIR"));
+    let (code, output) = life(dir.path(), &["--script", &script, "--mutant", "trust-object-ids"]);
+    assert!(code == Some(1) && output.contains("effects of commands"), "{output}");
 }
