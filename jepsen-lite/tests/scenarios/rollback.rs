@@ -166,6 +166,7 @@ fn conflict_outlasts_restarts_and_holds_up_rotations_and_purges_until_the_remova
             group.run(async move { objects.change_partition(&name, purge).await }).expect_err("waits");
         for failure in [rotation, purge] {
             assert!(failure.message.contains("rotations and purges wait"), "{failure}");
+            assert!(failure.message.contains("'keyraft check' lists what only it knows"), "{failure}");
         }
         group.call(0, ClientRequest::RemoveMember(group.id(INTACT))).expect("is removed");
         group.wait_until(|group| group.status(0).smk.current == Generation(2));

@@ -64,7 +64,8 @@ async fn group_in_conflict(rotates: bool) -> Group {
             "{status}"
         );
     }
-    run(&group, 0, "smk rotate", Exit::Refused).await;
+    let refusal = run(&group, 0, "smk rotate", Exit::Refused).await;
+    assert!(refusal.contains("'keyraft backup create FILE' saves its keys"), "{refusal}");
     run(&group, 0, "member can-stop m2", Exit::CheckFailed).await;
     group
 }
