@@ -29,6 +29,11 @@ use keyraft_state::KeptObject;
 use keyraft_state::command::RequestContext;
 use std::sync::Arc;
 
+/// The error for a session object whose SMK this member no longer has. One that has run for longer may have it.
+pub(crate) fn retired_smk(code: u64) -> ApiError {
+    ApiError::pkcs11(code, "the session object's SMK was retired: create it again").doubtful()
+}
+
 /// A member's envelope keys, as requests use them.
 #[derive(derive_new::new)]
 pub(crate) struct Keyring {
@@ -104,9 +109,7 @@ impl Keyring {
             Ok(_) => {}
             // Another member may have imported it already.
             Err(failure) if sealed.generation > self.keys.newest() => return Err(failure),
-            Err(_) => {
-                return Err(ApiError::pkcs11(code, "the session object's SMK was retired: create it again"));
-            }
+            Err(_) => return Err(retired_smk(code)),
         }
         let content = sealed::open(&self.keys, self.cx.group, name, sealed).map_err(|error| {
             ApiError::pkcs11(code, format!("the session object is not one of this group's: {error}"))

@@ -1,6 +1,6 @@
 //! Decides which members get a call that a token has refused, and what the caller learns if none executes it. Pure.
 
-use super::fallback::needs_second_opinion;
+use super::fallback::{lacks_retired_smk, needs_second_opinion};
 use cryptoki_sys::{
     CKF_ENCRYPT, CKM_AES_GCM, CKR_ARGUMENTS_BAD, CKR_FUNCTION_REJECTED, CKR_KEY_SIZE_RANGE,
     CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID,
@@ -59,8 +59,10 @@ impl<'a> Delegates<'a> {
             }
         } else if failure.retry_advice() != RetryAdvice::Fail {
             self.unavailable.push((token, failure.message));
-        } else if self.doubtful.is_none() && needs_second_opinion(self.request, &failure) {
-            self.doubtful = Some(failure);
+        } else if needs_second_opinion(self.request, &failure)
+            && (self.doubtful.is_none() || lacks_retired_smk(&failure))
+        {
+            self.doubtful.get_or_insert(failure);
         } else if failure.kind != FailureKind::Unsupported {
             if token.is_none_or(TokenCapabilities::has_tested_parameters)
                 || !UNMARKED_LIMITS.contains(&failure.ckr())

@@ -7,6 +7,11 @@ pub(super) fn needs_second_opinion(request: &SlotRequest, failure: &ApiError) ->
     matches!(request, SlotRequest::Use { .. } | SlotRequest::Wrap { .. }) && failure.is_doubtful()
 }
 
+/// True if a member has lost the retired SMK of a session object. That says nothing about any other member.
+pub(super) fn lacks_retired_smk(failure: &ApiError) -> bool {
+    failure.is_doubtful() && failure.is_not_found()
+}
+
 /// This member's error, until another member has a better answer.
 pub(super) struct FallbackOutcome {
     failure: ApiError,
@@ -37,15 +42,21 @@ impl FallbackOutcome {
                 (self.failure, self.doubtful) = (next, true);
                 None
             }
+            Err(next) if self.doubtful && lacks_retired_smk(&next) => None,
             // A doubtful error stands unless another token can execute the call.
             Err(refusal) if refusal.needs_another_token() && self.doubtful => None,
             final_result => Some(final_result),
         }
     }
 
-    /// True if another member's success means that the token that has failed is faulty.
+    /// True if only the result of another token overrides the error.
     pub fn is_doubtful(&self) -> bool {
         self.doubtful
+    }
+
+    /// True if another member's success means that the token that has failed is faulty.
+    pub fn blames_token(&self) -> bool {
+        self.doubtful && !lacks_retired_smk(&self.failure)
     }
 
     pub fn is_standby(&self) -> bool {
@@ -92,6 +103,20 @@ mod tests {
         assert!(fallback.add(&request, Err(doubt())).is_none());
         assert_eq!(fallback.add(&request, Err(doubt())).and_then(Result::err), Some(doubt()));
         assert_eq!(fallback.end(), doubt());
+    }
+
+    #[test]
+    fn all_members_are_asked_for_a_retired_smk() {
+        let key = || KeyRef::Object(ObjectId(1));
+        let request = SlotRequest::Wrap { mechanism: Mechanism::plain(1), wrapping: key(), key: key() };
+        let lacks = || ApiError::pkcs11(cryptoki_sys::CKR_KEY_HANDLE_INVALID, "it was retired").doubtful();
+        let mut fallback = FallbackOutcome::begin(lacks(), false);
+        assert!(!fallback.blames_token());
+        for _ in 0..3 {
+            assert!(fallback.add(&request, Err(lacks())).is_none());
+        }
+        assert!(matches!(fallback.add(&request, Ok(Answer::Done)), Some(Ok(Answer::Done))));
+        assert_eq!(fallback.end(), lacks());
     }
 
     #[test]

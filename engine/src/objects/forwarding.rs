@@ -60,7 +60,7 @@ impl Objects {
         until: Instant,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
-        let doubts_own_token = outcome.is_doubtful();
+        let doubts_own_token = outcome.blames_token();
         let is_standby = outcome.is_standby();
         let mut members = self.serving.in_serving_order(self.cx.me);
         if doubts_own_token {

@@ -4,11 +4,12 @@
 use super::Rotation;
 use super::rewrap::smk_wrapped_key;
 use crate::context::{internal, unexpected_answer};
+use crate::keyring::retired_smk;
 use crate::transport::random_bytes;
 use crate::virtual_slot::sealed;
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_core::domain::{EnvelopeContent, Generation, SessionObjectId};
-use keyraft_protocol::{ApiError, ApiResult, RotationAnswer, RotationRequest, Sealed};
+use keyraft_protocol::{ApiResult, RotationAnswer, RotationRequest, Sealed};
 
 impl Rotation {
     /// The same session object under the newest generation, from any member that still has its old one.
@@ -37,9 +38,7 @@ impl Rotation {
             None => self.token.can_use_smk(generation),
         };
         if is_retired && !remains() {
-            return Err(
-                ApiError::pkcs11(code, "the session object's SMK was retired: create it again").doubtful()
-            );
+            return Err(retired_smk(code));
         }
         Ok(())
     }

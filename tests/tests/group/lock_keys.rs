@@ -196,7 +196,8 @@ async fn session_object_outlives_its_smk(group: &mut Group) {
         create(group, Persistence::Replicated, copy(idle.clone())).await.expect_err("would be lost");
     assert_eq!(refusal.kind, FailureKind::Refused, "{refusal}");
 
-    for member in 0..2 {
+    for member in 0..group.members.len() {
+        assert_eq!(encrypt(group, &idle).await.expect("a member still has its SMK"), expected);
         group.stop(member).await;
         group.start(member).await;
         group.wait_in_sync().await;
@@ -204,6 +205,11 @@ async fn session_object_outlives_its_smk(group: &mut Group) {
     assert_eq!(encrypt(group, &stored).await.expect("was rewrapped"), expected);
     let lost = encrypt(group, &idle).await.expect_err("has no SMK");
     assert!(lost.message.contains("create it again"), "{lost}");
+}
+
+#[tokio::test]
+async fn session_key_is_usable_until_the_last_member_restarts() {
+    session_object_outlives_its_smk(&mut locked::form(&[Embedded; 3]).await).await;
 }
 
 #[tokio::test]
