@@ -16,6 +16,7 @@ pub mod nemesis; // schedule and effect of faults
 pub mod netns; // real members, clients and faults
 pub mod observations; // observation of members
 pub mod report; // results, timeline and plots
+mod retired_smks; // when a locked group may lose a session key
 pub mod rng; // random numbers from a seed
 pub mod sim; // simulated members, one process per seed
 pub mod tenants; // the workload for keyraft's partitions

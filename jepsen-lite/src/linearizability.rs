@@ -4,6 +4,7 @@ use crate::history::{Event, Function, History, HistoryError, Operation, operatio
 use crate::isolation::IsolationPeriods;
 use crate::limits;
 use crate::model::{KeyStore, KeyStoreOp, Kv, KvOp, Register, RegisterOp, Scope, infer_created_ids};
+use crate::retired_smks::RetiredSmks;
 use crate::wgl::{Resumable, Search, SearchResult, Timed, Verdict, Violation, run_round_robin};
 use std::collections::BTreeMap;
 
@@ -57,7 +58,8 @@ pub fn check_linearizability(history: &History, budget: u64) -> Result<Lineariza
     }
     let operations = all.len();
     let mut keys: BTreeMap<Option<String>, Vec<Operation>> = BTreeMap::new();
-    for operation in all {
+    let retired_smks = RetiredSmks::of(history, &all);
+    for operation in all.into_iter().filter(|operation| !retired_smks.explains(operation)) {
         keys.entry(operation.key.clone()).or_default().push(operation);
     }
     let isolation = IsolationPeriods::of(history);

@@ -1,9 +1,10 @@
 //! A session key exists for all clients of its slot and at every member from the answer to its creation until
-//! its session is closed, and not longer. Only for runs with session keys.
+//! its session is closed, and not longer. A locked group may lose it with its SMK. Only for runs with session keys.
 
 use super::{Analysis, Finding};
 use crate::edn::Value;
 use crate::history::{Function, Operation, OperationOutcome};
+use crate::retired_smks::RetiredSmks;
 use std::collections::BTreeMap;
 
 pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {
@@ -26,14 +27,18 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {
         .map(|(at, _)| at)
         .collect();
     let mut complaints = Vec::new();
-    let (mut uses, mut used_after_fault) = (0, 0);
+    let (mut uses, mut used_after_fault, mut without_smk) = (0, 0, 0);
+    let retired_smks = RetiredSmks::of(analysis.history, &analysis.operations);
     for operation in analysis.of_function(&Function::SessionUse) {
         let Some(id) = operation.arguments.int() else { continue };
         let (end, returned) = (session_ends.get(&id), operation.returned.unwrap_or(usize::MAX));
         let position = analysis.describe_position(operation.called);
         if operation.absent() {
             let existed = created.get(&id).is_some_and(|created| *created < operation.called);
-            if existed && end.is_none_or(|end| end.called > returned) {
+            let is_missing = existed && end.is_none_or(|end| end.called > returned);
+            if is_missing && retired_smks.explains(&operation) {
+                without_smk += 1;
+            } else if is_missing {
                 complaints
                     .push(format!("session key {id} was missing at {position}, and its session was open"));
             }
@@ -56,6 +61,7 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Option<Finding> {
         ("made", created.len() as i64),
         ("ended", session_ends.len() as i64),
         ("used-after-a-fault", used_after_fault),
+        ("smk-retired", without_smk),
     ];
     Some(finding)
 }
@@ -100,6 +106,37 @@ mod tests {
                 None => assert!(finding.passes(), "{finding:?}"),
                 Some(complaint) => assert_complaint(&finding, complaint),
             }
+        }
+    }
+
+    #[test]
+    fn session_key_may_be_lost_only_after_a_ceremony_and_the_restart_of_all_reachable_members() {
+        for (events, is_excused) in [
+            ("ceremony kill:0 heal new-token:1 heal", true),
+            ("ceremony kill:0 heal partition:1", true),
+            ("kill:0 heal kill:1 heal", false),
+            ("ceremony kill:0 heal kill:0 heal", false),
+            ("ceremony kill:0 heal pause:1 heal", false),
+            ("ceremony kill:0 heal partition:1 heal", false),
+            ("ceremony partition:1", false),
+        ] {
+            let mut history = with_session();
+            use_session_key(&mut history, false);
+            for event in events.split(' ') {
+                match event.split_once(':') {
+                    Some((fault, member)) => {
+                        let members = || Value::numbers([member.parse().expect("is a number")]);
+                        let rows =
+                            [("fault", Value::keyword(fault)), ("members", members()), ("weak", members())];
+                        history.nemesis(Function::FaultBegin, Value::map(rows));
+                    }
+                    None if event == "heal" => history.nemesis(Function::Recovery, Value::Nil),
+                    None => history.nemesis(Function::Ceremony, Value::Nil),
+                }
+            }
+            use_session_key(&mut history, true);
+            let finding = history.check_with(|analysis| check(analysis).expect("has sessions"));
+            assert_eq!(finding.passes(), is_excused, "{events}: {finding:?}");
         }
     }
 
