@@ -4,8 +4,9 @@ use super::model::{Outcome, Versions};
 use super::run::{Check, Checked, Life, NEW_TOKEN, RECOVERY_KEY, recovery_key};
 use super::site::{Action, MACHINES};
 use super::state::{Change, Key, Place};
-use keyraft_core::domain::ObjectId;
+use keyraft_core::domain::{ObjectDifference, ObjectId};
 use keyraft_engine::member::VerifiedBackup;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::Path;
@@ -78,6 +79,31 @@ impl Life<'_> {
         let restored = if has_quorum && self.model.undecided() == 0 { versions.clone() } else { possible };
         self.backups.insert(number, Backup { versions: restored, listed: versions, keys, is_locked });
         Ok(true)
+    }
+
+    /// The comparison of a member's backup with one of the group has to name the keys that only this member has.
+    pub fn check_differences(&mut self, at: usize, number: u32, values: &BTreeSet<u32>) -> Checked {
+        let of_group = self.new_file();
+        if self.command(at, &format!("backup create {of_group}")).is_err() {
+            return Ok(());
+        }
+        let line = format!("backup list @backup-{number} {RECOVERY_KEY} --compare {of_group}");
+        let compared = self.command(at, &line).or_else(|error| Check::Keys.fails(error))?;
+        let rows = compared["conflict"]["objects"].as_array().cloned().unwrap_or_default();
+        let lost = self.backups[&number].keys.clone().into_iter();
+        for (object, key) in lost.filter(|(_, key)| values.contains(&key.value)) {
+            let names_it = |row: &Value| {
+                row["object"] == object.0
+                    && row["difference"] == ObjectDifference::Created.to_string()
+                    && row["partition"] == key.place.partition
+                    && row["label"] == key.place.label
+            };
+            if !rows.iter().any(names_it) {
+                return Check::Keys.fails(format!("the list of the conflict omits {}: {rows:?}", key.place));
+            }
+            self.count("lost keys named");
+        }
+        Ok(())
     }
 
     pub fn restore_key(&mut self, at: usize, number: u32, place: &Place) -> Checked {

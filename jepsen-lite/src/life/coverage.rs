@@ -42,10 +42,8 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["key protect", "key unprotect", "partition create", "partition set", "partition delete"]),
     (Drawn, &["client add", "client remove", "client grant", "client revoke", "pin set", "smk rotate"]),
     (Drawn, &["lock", "ceremony request", "ceremony answer", "ceremony apply", "ceremony cancel"]),
-    (
-        Drawn,
-        &["backup create", "backup restore", "force-quorum", "force-restore", "check", "member can-stop"],
-    ),
+    (Drawn, &["backup create", "backup list", "backup restore", "force-quorum", "force-restore"]),
+    (Drawn, &["check", "member can-stop"]),
     (
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],
@@ -58,10 +56,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Neutral("it changes the options and host configurations of another group"), &["settings push"]),
     (READS, &["coverage", "explain", "dashboard", "key list", "key show", "smk show", "ceremony show"]),
     (READS, &["client list", "client show", "client config", "client authority", "client quota list"]),
-    (
-        READS,
-        &["partition list", "partition show", "backup verify", "backup list", "member list", "kmip-ca show"],
-    ),
+    (READS, &["partition list", "partition show", "backup verify", "member list", "kmip-ca show"]),
     (READS, &["option list", "option get", "operator list", "host-config show", "host-config list"]),
     (READS, &["address list", "domain list", "audit verify", "audit export"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),

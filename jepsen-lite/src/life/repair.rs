@@ -144,7 +144,9 @@ impl Life<'_> {
                         format!("only m{machine} has the values {own:?}, but status names no conflict");
                     return Check::Keys.fails(format!("{text}: {}", status["findings"]));
                 }
-                self.rescue(machine, &in_group)?;
+                if let Some(number) = self.rescue(machine, &in_group)? {
+                    self.check_differences(at, number, &own)?;
+                }
             }
             if self.remove_member(row["member"].as_str().unwrap_or_default(), at)? {
                 machine.iter().for_each(|machine| self.erase(*machine));
@@ -166,11 +168,11 @@ impl Life<'_> {
         values.copied().filter(|_| !self.machines[machine].may_lack_token).collect()
     }
 
-    /// Backs up a member that is about to be erased, if it has keys that the group lacks.
-    fn rescue(&mut self, machine: usize, in_group: &BTreeSet<u32>) -> Checked {
+    /// Backs up a member that is about to be erased, if it has keys that the group lacks. Returns the backup's number.
+    fn rescue(&mut self, machine: usize, in_group: &BTreeSet<u32>) -> Checked<Option<u32>> {
         let own = &self.only_on(machine) - in_group;
         if own.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let number = self.backups.keys().copied().fold(FIRST_BACKUP, u32::max) + 1;
         if !self.back_up(machine, number)? {
@@ -178,7 +180,7 @@ impl Life<'_> {
                 .fails(format!("only m{machine} has the values {own:?}, and it writes no backup"));
         }
         match self.backups[&number].may_have(&own) {
-            true => Ok(()),
+            true => Ok(Some(number)),
             false => Check::Keys.fails(format!("the backup of m{machine} lacks some of its values {own:?}")),
         }
     }
@@ -186,7 +188,7 @@ impl Life<'_> {
     /// Begins a new epoch for a group that has lost its quorum for good. False if nothing is left of it.
     fn begin_again(&mut self, attempt: usize) -> Checked<bool> {
         let members = self.members();
-        members.iter().try_for_each(|machine| self.rescue(*machine, &BTreeSet::new()))?;
+        members.iter().try_for_each(|machine| self.rescue(*machine, &BTreeSet::new()).map(drop))?;
         for has_lost_token in [false, true].into_iter().skip(attempt) {
             for machine in &members {
                 if self.force(*machine, has_lost_token)? {

@@ -216,6 +216,9 @@ impl Site for SimulatedSite {
             Command::Ceremony(CeremonyCommand::Answer(options)) => {
                 block_on(self, command::answer_ceremony(options, true)).map(Some)
             }
+            Command::Backup(BackupCommand::List { options, compare: Some(other) }) => {
+                command::compare_backups(options, other).map(Some)
+            }
             _ => block_on(self, command::run(Requests::new(&*socket, cli.global.deadline()), &cli)),
         };
         Ok(output?.map(|output| output.json).unwrap_or_default())

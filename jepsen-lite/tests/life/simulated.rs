@@ -43,6 +43,7 @@ fn scripts_pass_and_have_every_operation() {
         "undecided changes",
         "uses by the user",
         "conflicts named",
+        "lost keys named",
         "keys got back",
     ];
     let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));

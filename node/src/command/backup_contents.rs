@@ -78,7 +78,10 @@ async fn compute_fingerprints(
 }
 
 /// Lists what only the backup of a member in conflict knows. `other` is a backup of the group.
-pub(crate) fn compare(options: &BackupFile, other: &Path) -> Result<CommandOutput, CommandError> {
+///
+/// # Errors
+/// A backup cannot be read, or they are of different groups.
+pub fn compare(options: &BackupFile, other: &Path) -> Result<CommandOutput, CommandError> {
     process::harden_process()?;
     let mut own = verify(&options.file, &options.recovery_key)?;
     let mut group = verify_with(other, own.recovery_key())?;

@@ -47,6 +47,7 @@ mod smk; // `smk`
 pub(crate) mod status; // `status`
 mod streams; // reads and writes files
 
+pub use backup_contents::compare as compare_backups;
 pub use ceremony_answer::answer as answer_ceremony;
 pub use group::status_view;
 
