@@ -89,3 +89,27 @@ impl Request {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClientRequest, FailureKind};
+
+    #[test]
+    fn older_member_is_not_forwarded_what_it_cannot_decode() {
+        let process = MemberProcess { id: 1, address: "a:1".into(), machine_address: None, is_copy: false };
+        let forms = |request: ClientRequest| {
+            let forward = || MemberRequest::Forward(request.clone().into());
+            [Request::Member(forward()), Request::Process(ProcessRequest::Call(process.clone(), forward()))]
+        };
+        for newer in forms(ClientRequest::Standing) {
+            let refusal =
+                newer.check_forwarded_level(FeatureLevel::LOCKED_GROUPS).expect_err("is unknown there");
+            assert_eq!(refusal.kind, FailureKind::Unsupported);
+            assert_eq!(newer.check_forwarded_level(FeatureLevel::EIGHTH), Ok(()));
+        }
+        for older in forms(ClientRequest::Status) {
+            assert_eq!(older.check_forwarded_level(FeatureLevel::FIRST), Ok(()));
+        }
+    }
+}
