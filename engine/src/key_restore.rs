@@ -142,23 +142,26 @@ impl KeyRestores {
         if let Some((object, _)) = found.iter().flatten().find(|(_, other)| *other != partition) {
             return Err(refused(&format!("the key already exists as object {object}, in another partition")));
         }
+        let ids =
+            |found: &[Option<(ObjectId, _)>]| found.iter().map(|found| Some(found.as_ref()?.0)).collect();
+        if let Some(ids) = ids(&found) {
+            return Ok(ids);
+        }
         let missing = sent.objects.iter().zip(&found).filter(|(_, found)| found.is_none());
         let (origins, contents): (Vec<_>, Vec<_>) = missing.map(|(object, _)| object.clone()).unzip();
-        if !origins.is_empty() {
-            let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
-            let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
-            let to = Destination { protected: sent.protected, ..Destination::of_operator(partition) };
-            let created = self.objects.create_and_replicate(context, &source, &to, until).await?;
-            // The first attempt of a repeated request may have created only one half of a pair.
-            if created.len() == origins.len() {
-                let record = Command::RecordOrigins(created.iter().copied().zip(origins).collect());
-                self.cx.propose_simple(record).await?;
-            }
-            if created.len() == sent.objects.len() {
-                return Ok(created);
-            }
+        let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
+        let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
+        let to = Destination { protected: sent.protected, ..Destination::of_operator(partition) };
+        let created = self.objects.create_and_replicate(context, &source, &to, until).await?;
+        // The first attempt of a repeated request may have created only one half of a pair.
+        if created.len() == origins.len() {
+            let record = Command::RecordOrigins(created.iter().copied().zip(origins).collect());
+            self.cx.propose_simple(record).await?;
         }
-        let ids = Option::<Vec<_>>::from_iter(find().await?.into_iter().map(|found| Some(found?.0)));
+        if created.len() == sent.objects.len() {
+            return Ok(created);
+        }
+        let ids: Option<_> = ids(&find().await?);
         ids.ok_or_else(|| refused("a part of the key was changed during the restore: run the command again"))
     }
 

@@ -33,14 +33,7 @@ impl Diagnostics {
             loop {
                 match self.quorum.wait_confirmed_index().await {
                     // The others may not be able to take its vote without its help, which they refuse.
-                    Ok(_)
-                        if !self
-                            .cx
-                            .consensus
-                            .voters()
-                            .iter()
-                            .all(|voter| self.cx.members().contains(voter)) =>
-                    {
+                    Ok(_) if self.has_removed_voter() => {
                         last = ApiError::new(
                             FailureKind::NoQuorum,
                             "a removed member still counts for the quorum",
@@ -56,5 +49,10 @@ impl Diagnostics {
         };
         let confirmed = tokio::time::timeout(patience, attempts).await;
         confirmed.map_err(|_| last)
+    }
+
+    fn has_removed_voter(&self) -> bool {
+        let members = self.cx.members();
+        self.cx.consensus.voters().iter().any(|voter| !members.contains(voter))
     }
 }

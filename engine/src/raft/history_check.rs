@@ -138,7 +138,7 @@ impl HistoryCheck {
             Admission::Diverged => Relation::Diverged,
             Admission::Execute | Admission::NotCompared => self.relation_of(position),
         };
-        let is_listed = self.is_listed(from);
+        let is_conflict = relation == Relation::Diverged && self.is_listed(from);
         let mut comparisons = self.comparisons.lock();
         let last = comparisons.answers.get(&from).copied();
         // A leader may apply an entry later than its follower.
@@ -150,7 +150,7 @@ impl HistoryCheck {
         }
         match relation {
             Relation::Contained => _ = comparisons.diverged.remove(&from),
-            Relation::Diverged if is_listed => _ = comparisons.diverged.insert(from),
+            Relation::Diverged if is_conflict => _ = comparisons.diverged.insert(from),
             Relation::Diverged | Relation::Ahead => {}
         }
         relation != Relation::Diverged
