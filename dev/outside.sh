@@ -62,7 +62,8 @@ END
     local newest
     newest=$(cargo info --quiet openssl | sed -n 's/^version: \([0-9.]*\).*/\1/p')
     echo "openssl = \"$newest\"" >>program/Cargo.toml
-    (cd program && cargo update openssl openssl-sys && cargo build)
+    # bindgen 0.73 accepts a locked prettyplease 0.2 beside syn 3, and then does not compile.
+    (cd program && cargo update openssl openssl-sys prettyplease && cargo build)
 }
 
 keyraft() {
