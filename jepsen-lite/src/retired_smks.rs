@@ -39,12 +39,15 @@ impl RetiredSmks {
                 fault.needs_restart() || matches!(fault, Fault::Membership | Fault::NewToken)
             });
             let cut = event.value.get("cut").and_then(Value::list).unwrap_or_default();
+            let cut_links = Vec::from_iter(cut.iter().filter_map(Value::ints));
+            // Some faults make all members weak, also those that they leave alone.
+            let affected = [list("members"), cut_links.concat()].concat();
             FaultPeriod {
                 begin,
                 end: recoveries.range(begin..).next().copied().unwrap_or(usize::MAX),
                 restarted: if restarts { list("members") } else { Vec::new() },
-                isolated: list("weak"),
-                cut_links: cut.iter().filter_map(Value::ints).collect(),
+                isolated: list("weak").into_iter().filter(|member| affected.contains(member)).collect(),
+                cut_links,
             }
         });
         let creations = operations
@@ -61,25 +64,26 @@ impl RetiredSmks {
     }
 
     /// True for a use that has found no session key, if a ceremony has followed the key's creation, and each member
-    /// has restarted since or is out of reach.
+    /// has restarted since that ceremony or is out of reach.
     pub fn explains(&self, operation: &Operation) -> bool {
-        let created = operation.arguments.int().and_then(|key| self.creations.get(&key));
-        let Some((&created, returned)) = created.zip(operation.returned) else { return false };
-        if operation.function != Function::SessionUse
-            || !operation.absent()
-            || self.ceremony_steps.range(created..).next().is_none_or(|step| *step > returned)
-        {
+        let is_missing = operation.function == Function::SessionUse && operation.absent();
+        let created =
+            operation.arguments.int().filter(|_| is_missing).and_then(|key| self.creations.get(&key));
+        let step = created.and_then(|created| self.ceremony_steps.range(created..).next().copied());
+        let Some((step, returned)) = step.zip(operation.returned).filter(|(step, returned)| step < returned)
+        else {
             return false;
-        }
-        let since = |event| self.faults.iter().filter(move |one| one.begin < returned && event < one.end);
-        let restarted = BTreeSet::from_iter(since(created).flat_map(|fault| fault.restarted.iter().copied()));
-        let is_out_of_reach = |from: i64, to: i64| {
-            since(operation.called).any(|fault| {
-                fault.isolated.contains(&to) || fault.cut_links.iter().any(|link| *link == [from, to])
-            })
         };
-        restarted.iter().any(|asked| {
-            (0..self.members).all(|other| restarted.contains(&other) || is_out_of_reach(*asked, other))
+        let since = |event| self.faults.iter().filter(move |one| one.begin < returned && event < one.end);
+        let restarted = BTreeSet::from_iter(since(step).flat_map(|fault| fault.restarted.iter().copied()));
+        let is_cut = |from: i64, to: i64| {
+            since(operation.called).any(|fault| fault.cut_links.iter().any(|link| *link == [from, to]))
+        };
+        let is_isolated = |member: i64| since(operation.called).any(|fault| fault.isolated.contains(&member));
+        let is_within_reach = |asked: &i64| operation.member.is_none_or(|own| !is_cut(own as i64, *asked));
+        restarted.iter().copied().filter(is_within_reach).any(|asked| {
+            (0..self.members)
+                .all(|other| restarted.contains(&other) || is_isolated(other) || is_cut(asked, other))
         })
     }
 }

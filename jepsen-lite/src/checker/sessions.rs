@@ -115,6 +115,7 @@ mod tests {
             ("ceremony kill:0 heal new-token:1 heal", true),
             ("ceremony kill:0 heal partition:1", true),
             ("kill:0 heal kill:1 heal", false),
+            ("kill:0 heal kill:1 heal ceremony", false),
             ("ceremony kill:0 heal kill:0 heal", false),
             ("ceremony kill:0 heal pause:1 heal", false),
             ("ceremony kill:0 heal partition:1 heal", false),
