@@ -40,19 +40,20 @@ pub(super) async fn create(
     };
     let summary = opened.summary;
     let text = format!("wrote {} to {place}", describe(&summary));
+    let mut view = CommandOutput::line(text, summary_json(&summary));
+    // Below feature level 4, the answer does not say whether there is a quorum.
+    let is_in_conflict =
+        (!opened.has_quorum || opened.point.is_none()) && add_conflict(client, &mut view).await;
     // The file is a good backup even if the group does not learn of it.
     let recorded = match (doubt, opened.point.clone()) {
         (Some(doubt), _) => Err(doubt),
+        (None, _) if is_in_conflict => Err("it has another history than the group".into()),
         (None, Some(_)) if !opened.has_quorum => Err("there is no quorum".into()),
         (None, Some(point)) => {
             client.change(ClientRequest::RecordBackup(point)).await.map_err(|error| error.message)
         }
         (None, None) => Err("not all members are upgraded".into()),
     };
-    let mut view = CommandOutput::line(text, summary_json(&summary));
-    // Below feature level 4, the answer does not say whether there is a quorum.
-    let is_in_conflict =
-        (!opened.has_quorum || opened.point.is_none()) && add_conflict(client, &mut view).await;
     let warnings = output::backup_created(&mut view, &opened, recorded, is_in_conflict);
     // Scripts compare the line on standard output.
     if !json {

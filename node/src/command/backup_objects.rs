@@ -26,6 +26,9 @@ use std::path::Path;
 /// The objects that the error about an ambiguous label names.
 const CANDIDATES_SHOWN: usize = 8;
 
+const CANNOT_COMPARE: &str = "a member of an older release cannot compare keys";
+const UPGRADE: &str = "run the command again when this member and the primary are upgraded";
+
 /// Restores keys into the running group. All names are checked before anything is created.
 pub(super) async fn restore(
     client: Requests<'_>,
@@ -59,6 +62,7 @@ pub(super) async fn restore(
         partitions,
         allow_duplicate,
         level: status.feature_level,
+        compares_keys: true,
         confirmed: options
             .confirm
             .as_deref()
@@ -97,6 +101,8 @@ struct KeyRestore<'a> {
     partitions: Vec<GrantedPartition>,
     allow_duplicate: bool,
     level: FeatureLevel,
+    /// False if a member of an older release has refused the last search.
+    compares_keys: bool,
     /// The fingerprint of the group's locked SMK, from the operator.
     confirmed: Option<String>,
     lines: Vec<String>,
@@ -133,10 +139,15 @@ impl<'a> KeyRestore<'a> {
         let (target, locked) = self.prepare(&missing).await?;
         let sealed = self.backup.rewrap(&self.token, &missing, &target, locked.as_ref(), nonce()?).await;
         let sealed = sealed.map_err(|error| not_restored(first, error, ""))?;
+        // An upgraded primary behind an older member returns the objects that exist.
+        let mut existing = Vec::new();
+        for object in missing.iter().filter(|_| !self.compares_keys) {
+            existing.extend(ids_of(&self.find_namesakes(object, partition).await?.1));
+        }
         let (partition, objects) = self.objects_of(partition)?;
         let created = objects.restore_from_backup(target.generation, &sealed).await?;
         for (object, new) in missing.iter().zip(created) {
-            self.report(object, (new, partition), true);
+            self.report(object, (new, partition), !existing.contains(&new));
         }
         Ok(())
     }
@@ -177,7 +188,7 @@ impl<'a> KeyRestore<'a> {
 
     /// For each object, the one in the group that is the same key, and has its origin or its name.
     async fn find(
-        &self,
+        &mut self,
         key: &[BackupObject],
         partition: &Name,
     ) -> Result<Vec<Option<(ObjectId, PartitionId)>>, CommandError> {
@@ -185,8 +196,9 @@ impl<'a> KeyRestore<'a> {
         let sealed = self.backup.rewrap_to_find(&self.token, key, &target, locked.as_ref(), nonce()?).await;
         let sealed = sealed.map_err(|error| not_restored(&key[0], error, ""))?;
         let id = self.partitions.iter().find(|row| row.name == *partition).map(|row| row.id);
-        let found = match self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await
-        {
+        let found = self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await;
+        self.compares_keys = found.is_ok();
+        let found = match found {
             Err(failure) if failure.kind == FailureKind::Unsupported && self.level < FeatureLevel::EIGHTH => {
                 let mut found = Vec::new();
                 for (object, of_origin) in key.iter().zip(target.existing) {
@@ -220,11 +232,8 @@ impl<'a> KeyRestore<'a> {
         if is_visibly_same(record, &self.client.objects()?.in_partition(partition).read(id).await?) {
             return Ok(of_origin);
         }
-        let why = format!(
-            "object {id} has its id but may be another key, and a group below feature level {} cannot tell",
-            FeatureLevel::EIGHTH
-        );
-        Err(not_restored(object, why, "upgrade all members, and run the command again"))
+        let why = format!("the group takes object {id} for this key, but {CANNOT_COMPARE}");
+        Err(not_restored(object, why, UPGRADE))
     }
 
     /// The objects in a partition that have the class and the label of this one.
@@ -267,13 +276,19 @@ impl<'a> KeyRestore<'a> {
                 Some(old) => self.find(&[old], name).await? == [Some((other, partition))],
                 None => false,
             };
-            if !was_beside {
-                return Err(not_restored(
-                    object,
-                    format!("object {other} in partition '{name}' now has its label"),
-                    "delete or move that object, choose another partition with --partition, or add --allow-duplicate",
-                ));
+            if was_beside {
+                continue;
             }
+            let why = format!("object {other} in partition '{name}' now has its label");
+            let ways = "choose another partition with --partition, or add --allow-duplicate";
+            return Err(match self.compares_keys {
+                true => not_restored(object, why, &format!("delete or move that object, {ways}")),
+                false => not_restored(
+                    object,
+                    format!("{why}. It may be this key, but {CANNOT_COMPARE}"),
+                    &format!("{UPGRADE}. If it is another key, {ways}"),
+                ),
+            });
         }
         Ok(())
     }

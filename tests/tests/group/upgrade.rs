@@ -10,6 +10,7 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::backups::{new_key, restore};
 use keyraft_tests::clients::{PIN, StepRunner, Target, add_client, module, set_user_pin};
+use keyraft_tests::commands;
 use keyraft_tests::keys::{list, wait_replicated};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::releases::{recorded, recording};
@@ -180,6 +181,46 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     if adds_post_quantum {
         check_old_clients_ignore_post_quantum_key(&mut group, &old).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolling_upgrade_keeps_restores_of_keys_truthful() {
+    let (old, new, new_release) = Build::pair();
+    let mut group = Group::prepare(&[Embedded; 3]);
+    old.select(&mut group);
+    let (public, _) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    for line in ["key create aes:256 --label kept", "backup create keys.backup"] {
+        commands::run(&group, 0, line, Exit::Done).await;
+    }
+    let compares_keys = group.status(0).await.feature_level >= FeatureLevel::EIGHTH;
+    let restore = "backup restore keys.backup --recovery-key recovery.key --key kept";
+    let check_old_member = async |group: &Group| {
+        let (exit, expected) = if compares_keys {
+            (Exit::Done, "already exists")
+        } else {
+            (Exit::Refused, "cannot compare keys")
+        };
+        let text = commands::run(group, 0, restore, exit).await;
+        assert!(text.contains(expected) && !text.contains("delete"), "{text}");
+    };
+    new.select(&mut group);
+    check_old_member(&group).await;
+    if !compares_keys {
+        let text = commands::run(&group, 0, "member can-stop m2", Exit::CheckFailed).await;
+        assert!(text.contains("cannot tell") && !text.contains("quorum"), "{text}");
+    }
+
+    new.install(&mut group, 1, new_release).await;
+    commands::make_primary(&group, 1).await;
+    check_old_member(&group).await;
+    for (at, options) in [(0, " --allow-duplicate"), (1, "")] {
+        let text = commands::run(&group, at, &format!("{restore}{options}"), Exit::Done).await;
+        assert!(text.contains("already exists"), "{text}");
+    }
+    commands::run(&group, 0, "key delete kept", Exit::Done).await;
+    assert!(commands::run(&group, 0, restore, Exit::Done).await.contains("was restored"));
+    assert_eq!(list(&group.members[0].socket).await.len(), 1);
 }
 
 const CREATE_POST_QUANTUM: &[&str] = &["key", "create", "ml-dsa:65", "--label", "quantum"];

@@ -26,11 +26,12 @@ pub fn can_stop(
         rows.iter().filter(|row| row.member.member != member && serves(row.member.member)).collect();
 
     let mut reasons: Vec<String> = risks.copies.iter().map(|copy| printable(copy)).collect();
-    match &risks.standing {
-        Some(standing) => reasons.extend(standing::unconfirmed(status, standing)),
-        None => reasons
-            .push(format!("{} runs a release that cannot tell: ask an upgraded member", status.answered_by)),
-    }
+    let Some(standing) = &risks.standing else {
+        let asked = status.answered_by;
+        reasons.push(format!("{asked} runs a release that cannot tell: ask an upgraded member"));
+        return verdict(member, &named, 0, &reasons);
+    };
+    reasons.extend(standing::unconfirmed(status, standing));
     let (voters, needed) =
         (remaining.iter().filter(|row| row.member.voter).count(), Quorum::of(&rows).needed);
     if remaining.is_empty() {
@@ -54,10 +55,12 @@ pub fn can_stop(
         reasons
             .extend(dependents.filter_map(|one| dependent_applications::effect(std::slice::from_ref(one))));
     }
+    verdict(member, &named, remaining.len(), &reasons)
+}
+
+fn verdict(member: MemberId, named: &str, remaining: usize, reasons: &[String]) -> CommandOutput {
     let text = match reasons.is_empty() {
-        true => {
-            format!("{named} can stop: {} other members are in sync, and keep the quorum", remaining.len())
-        }
+        true => format!("{named} can stop: {remaining} other members are in sync, and keep the quorum"),
         false => format!("{named} cannot stop now:\n  - {}", reasons.join("\n  - ")),
     };
     let json = json!({"member": member.to_string(), "can_stop": reasons.is_empty(), "reasons": reasons});
