@@ -112,18 +112,29 @@ impl Backups {
             .map(|member| async move { (member, self.left_out_of(member).await) });
         let left_out = futures::future::join_all(asked).await;
         // The backup of a member in conflict is the way to its keys.
-        let has_quorum = self.cx.consensus.conflict().is_none()
-            && tokio::select! {
-                biased;
-                reached = self.quorum.retry_read_index(limits::QUORUM_WAIT) => match reached {
-                    // Below feature level 8, a follower does not know that its primary has lost the quorum.
-                    Err(failure) if failure.kind == FailureKind::NoQuorum => false,
-                    Err(_) => self.quorum.wait_read_index_with_retry().await.map(|_| true)?,
-                    Ok(_) => true,
-                },
-                () = self.quorum.wait_until_quorum_is_lost() => false,
-            };
+        let has_quorum = tokio::select! {
+            biased;
+            () = self.wait_for_conflict() => false,
+            reached = self.reach_quorum() => reached?,
+            () = self.quorum.wait_until_quorum_is_lost() => false,
+        };
         Ok(OpenedBackup { left_out, ..self.begin_backup(has_quorum).await? })
+    }
+
+    /// A conflict can also be found while the member waits for a quorum.
+    async fn wait_for_conflict(&self) {
+        while self.cx.consensus.conflict().is_none() {
+            tokio::time::sleep(limits::RETRY_PAUSE).await;
+        }
+    }
+
+    async fn reach_quorum(&self) -> ApiResult<bool> {
+        match self.quorum.retry_read_index(limits::QUORUM_WAIT).await {
+            // Below feature level 8, a follower does not know that its primary has lost the quorum.
+            Err(failure) if failure.kind == FailureKind::NoQuorum => Ok(false),
+            Err(_) => self.quorum.wait_read_index_with_retry().await.map(|_| true),
+            Ok(_) => Ok(true),
+        }
     }
 
     async fn left_out_of(&self, member: MemberId) -> Option<Vec<LeftOutObject>> {
