@@ -3,6 +3,8 @@
 # Settings: the PIN is "user:password" of a crypto user. The library must be able to write to /opt/cloudhsm/run.
 #   Session keys exist on one HSM of the cluster only [guide], so set session_copies = false. Cloning and key
 #   agreement need "configure-pkcs11 --enable-ecdh-without-kdf", which is emulated; AWS files it under non-FIPS [samples].
+#   A cluster of one HSM needs "configure-pkcs11 --disable-key-availability-check" [guide]. To emulate one without it,
+#   set CLOUDHSM_CLUSTER=one-hsm.
 # Limits: RSA from 2,048 to 4,096 bits, secrets up to 800 bytes, GCM only with the HSM's IV, no readable derived keys.
 # Not emulated: five wrong logins lock the user, GCM takes 16 KB, and there is space for 1,024 sessions and 3,300 keys
 #   (hsm2m: 16,666) [guide]. 0x8000210A (PKCS#5 padding). Ed25519, which newer SDKs have as a curve of EC keys [tables].
@@ -35,6 +37,10 @@ mechanism 0x8000216F is CKM_AES_KEY_WRAP_PAD [mechanisms, header]
 C_WrapKey|C_UnwrapKey CKM_AES_CBC|CKM_AES_CBC_PAD fail CKR_MECHANISM_INVALID [mechanisms]
 # No source says when the IV is written. The sample reads it after C_Encrypt, so it is not written earlier.
 C_EncryptInit CKM_AES_GCM generate-iv [mechanisms, iv, samples, strict]
+
+# The library uses a stored key only once two HSMs have it.
+setting CLOUDHSM_CLUSTER one-hsm;disable-key-availability-check [guide, assumed]
+C_EncryptInit|C_DecryptInit|C_SignInit $one-hsm !$disable-key-availability-check CKA_TOKEN=true fail CKR_FUNCTION_FAILED [guide]
 
 # Key types and sizes. The length of a blob stands for the size of its key.
 mechanism CKM_RSA_PKCS_KEY_PAIR_GEN sizes 2048 4096 [guide]

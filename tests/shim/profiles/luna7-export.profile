@@ -45,3 +45,6 @@ C_DeriveKey CKM_ECDH1_DERIVE !der-point fail CKR_MECHANISM_PARAM_INVALID [xipki]
 # Ed25519 has the OID 1.3.6.1.4.1.11591.15.1. Whether the standard one is accepted is unknown.
 new CKK_EC_EDWARDS CKA_EC_PARAMS !CKA_EC_PARAMS=hex:06092b06010401da470f01 fail CKR_CURVE_NOT_SUPPORTED [edwards, strict]
 new CKK_EC_EDWARDS CKA_EC_PARAMS set CKA_EC_PARAMS=hex:06032b6570 [edwards]
+# The source only never reads these from this device. That is weak evidence, and all profiles take it for a refusal.
+new CKA_UNWRAP_TEMPLATE|CKA_ALLOWED_MECHANISMS fail CKR_ATTRIBUTE_TYPE_INVALID [xipki, strict]
+C_GetAttributeValue drop CKA_UNWRAP_TEMPLATE CKA_ALLOWED_MECHANISMS [xipki, strict]

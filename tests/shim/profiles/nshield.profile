@@ -47,3 +47,6 @@ new !$all|$explicitness CKA_SENSITIVE=true CKA_EXTRACTABLE=true fail CKR_TEMPLAT
 new !$all|$unwrap_mech CKA_UNWRAP=true CKA_DECRYPT=false fail CKR_TEMPLATE_INCONSISTENT [unverified, strict]
 C_UnwrapKey !$all|$unwrap_kek CKA_SENSITIVE=true fail CKR_TEMPLATE_INCONSISTENT [unverified, strict]
 C_CreateObject !$all|$import CKA_SENSITIVE=true fail CKR_TEMPLATE_INCONSISTENT [unverified, strict]
+# The source only never reads it from this device. That is weak evidence, and all profiles take it for a refusal.
+new CKA_UNWRAP_TEMPLATE fail CKR_ATTRIBUTE_TYPE_INVALID [xipki, strict]
+C_GetAttributeValue drop CKA_UNWRAP_TEMPLATE [xipki, strict]

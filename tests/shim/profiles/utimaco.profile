@@ -20,6 +20,6 @@ mechanism 0x210A is CKM_AES_KEY_WRAP_PAD [unverified]
 C_DeriveKey der-point fail CKR_MECHANISM_PARAM_INVALID [standard, strict]
 # The report is about ECB.
 C_UnwrapKey CKA_VALUE_LEN fail CKR_TEMPLATE_INCONSISTENT [length, strict]
-# The source never sends these to this device.
+# The source only never reads these from this device. That is weak evidence, and all profiles take it for a refusal.
 new CKA_UNWRAP_TEMPLATE|CKA_WRAP_TEMPLATE|CKA_ALLOWED_MECHANISMS fail CKR_ATTRIBUTE_TYPE_INVALID [xipki, strict]
 C_GetAttributeValue drop CKA_UNWRAP_TEMPLATE CKA_WRAP_TEMPLATE CKA_ALLOWED_MECHANISMS [xipki, strict]

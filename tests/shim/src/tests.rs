@@ -80,6 +80,9 @@ fn profiles_refuse_a_call_and_accept_its_corrected_form() {
     let answers = [None, Some("import;tokenkeys"), Some("none")]
         .map(|setting| answer("nshield", setting, "C_GenerateKey", readable));
     assert_eq!(answers, [None, None, Some(CKR_TEMPLATE_INCONSISTENT)]);
+    let answers =
+        [None, Some("one-hsm")].map(|setting| answer("cloudhsm", setting, "C_SignInit", "CKA_TOKEN=true"));
+    assert_eq!(answers, [None, Some(CKR_FUNCTION_FAILED)]);
 }
 
 /// Calls a function of the shim.

@@ -56,8 +56,7 @@ impl Make {
 
     /// True if a locked group finds no way to take a key from it.
     pub fn keeps_keys_locked(self) -> bool {
-        let is_softhsm = matches!(self, Self::SoftHsm | Self::SoftHsm27 | Self::Proxy);
-        is_softhsm || matches!(self, Self::Profile("luna7" | "luna7-export" | "nshield" | "securosys"))
+        matches!(self, Self::SoftHsm | Self::Proxy | Self::Profile("securosys"))
     }
 
     fn is_nss(self) -> bool {
