@@ -2,14 +2,19 @@
 //! members and joining members all follow these rules. They differ only in how they wait.
 
 use super::dns_cache::DnsCache;
+use arc_swap::ArcSwapOption;
 use keyraft_core::clock::Clock;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The time of an attempt is divided into at most this many shares. Smaller ones would be too short for a distant
 /// member. The next attempt begins with the addresses that had no turn.
 const SHARES_MAX: usize = 4;
+/// The names whose addresses a process remembers. With more, it begins anew.
+const KNOWN_NAMES_MAX: usize = 1024;
 
 /// Resolves `host:port`, as [`look_up`] does.
 pub type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
@@ -84,6 +89,23 @@ pub fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     let addresses: Vec<_> = address.to_socket_addrs()?.collect();
     if addresses.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address")));
+    }
+    Ok(addresses)
+}
+
+/// The same, but with the last result in this process or its parent if the lookup fails, as it does in a chroot.
+pub(super) fn look_up_or_recall(address: &str) -> io::Result<Vec<SocketAddr>> {
+    /// It has no lock, because a fork could leave that locked.
+    static KNOWN: ArcSwapOption<BTreeMap<String, Vec<SocketAddr>>> = ArcSwapOption::const_empty();
+    let known = KNOWN.load().as_ref().and_then(|all| all.get(address).cloned());
+    let addresses = look_up(address).or_else(|error| known.clone().ok_or(error))?;
+    if known.as_ref() != Some(&addresses) {
+        KNOWN.rcu(|all| {
+            let mut all =
+                all.as_deref().filter(|all| all.len() < KNOWN_NAMES_MAX).cloned().unwrap_or_default();
+            all.insert(address.into(), addresses.clone());
+            Some(Arc::new(all))
+        });
     }
     Ok(addresses)
 }

@@ -3,11 +3,11 @@
 
 mod connector; // the order and the time in which addresses are tried
 mod dns_cache; // resolves host names
-mod local; // a member's Unix socket
 mod pending_connect; // connects without blocking
-mod permits; // limits the connections to one member
-mod pool; // the idle connections to one member
+mod pool; // sends calls over the connections to one member
+mod queue; // hands those connections out
 mod remote; // TLS with a client certificate
+mod socket; // a descriptor that the application may close
 mod sockets; // the failover's `Io` over these connections
 mod wait; // timeouts
 
@@ -26,33 +26,32 @@ use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::frames::spin::Spinning;
 use keyraft_protocol::{Answer, ApiError, Channel, ClientRequest, FailureKind, Hello, Request, Response};
-use local::LocalStream;
 use remote::TlsStream;
-use rustix::fs::fstat;
+use rustix::net::SocketAddrUnix;
+use socket::Socket;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use wait::Deadlines;
-
-/// Identifies an open file: its device and inode.
-type FileId = (u64, u64);
+use wait::{DeadlineStream, Deadlines};
 
 /// The two kinds of connection.
 #[derive(Debug)]
 enum Stream {
-    Local(Spinning<LocalStream>),
+    Local(Spinning<DeadlineStream<Socket>>),
     Remote(Box<TlsStream>),
 }
 
 impl Stream {
-    /// The file that the descriptor refers to now. None if it is closed.
-    fn file(&self) -> Option<FileId> {
-        let stat = match self {
-            Self::Local(local) => fstat(&local.socket),
-            Self::Remote(remote) => fstat(remote.as_ref()),
-        };
-        stat.ok().map(|file| (file.st_dev, file.st_ino))
+    /// Connects to a member on this machine.
+    fn local(
+        path: &Path,
+        deadlines: Deadlines,
+        connect: impl FnOnce(&SocketAddrUnix) -> io::Result<Socket>,
+    ) -> Result<Self, CallError> {
+        let socket = SocketAddrUnix::new(path).map_err(io::Error::from).and_then(|address| connect(&address));
+        let socket = socket.map_err(|error| not_connected(path, error))?;
+        Ok(Self::Local(Spinning::new(DeadlineStream::new(socket, deadlines))))
     }
 
     /// Sets the timeouts.
@@ -60,14 +59,6 @@ impl Stream {
         match self {
             Self::Local(local) => local.socket.deadlines = deadlines,
             Self::Remote(remote) => remote.set_deadlines(deadlines),
-        }
-    }
-
-    /// Makes the stream blocking again if it was not.
-    fn set_blocking(&self) -> io::Result<()> {
-        match self {
-            Self::Local(local) => local.socket.set_blocking(),
-            Self::Remote(_) => Ok(()),
         }
     }
 }
@@ -94,8 +85,8 @@ pub struct Connection {
     frames: FrameStream<Stream>,
     channel: Channel,
     next_id: u64,
-    /// The socket behind the descriptor.
-    file: Option<FileId>,
+    /// True if the member has closed it for a newer one, and has not executed the last request.
+    was_evicted: bool,
     /// The member that has answered the hello.
     member: Option<MemberId>,
     /// The highest feature level that it supports.
@@ -119,14 +110,13 @@ impl Connection {
     /// No member listens there, or it refuses this process.
     pub fn open_for_commands(path: &Path) -> Result<Self, CallError> {
         let deadlines = Deadlines { byte_timeout: limits::CONNECT, ..handshake_deadlines(limits::CONNECT) };
-        let local = LocalStream::connect(path, deadlines).map_err(|error| not_connected(path, error))?;
-        Self { channel: Channel::Calls, ..Self::new(Stream::Local(Spinning::new(local))) }
-            .handshake(deadlines)
+        let local = Stream::local(path, deadlines, |address| Socket::connect(address, deadlines))?;
+        Self { channel: Channel::Calls, ..Self::new(local) }.handshake(deadlines)
     }
 
     fn connect_local(path: &Path, deadlines: Deadlines) -> Result<Self, CallError> {
-        let local = LocalStream::connect(path, deadlines).map_err(|error| not_connected(path, error))?;
-        Self::new(Stream::Local(Spinning::new(local))).handshake(deadlines)
+        let local = Stream::local(path, deadlines, |address| Socket::connect(address, deadlines))?;
+        Self::new(local).handshake(deadlines)
     }
 
     /// Connects to the member at `host:port` with an application's credentials, within the same limits.
@@ -152,25 +142,20 @@ impl Connection {
     }
 
     fn new(stream: Stream) -> Self {
-        let file = stream.file();
         Self {
             frames: FrameStream::new(stream),
             channel: Channel::Slot,
             next_id: NO_REQUEST + 1,
-            file,
+            was_evicted: false,
             member: None,
             level: FeatureLevel::FIRST,
         }
     }
 
-    /// Closes the connection in a forked child, which inherited it. A child that closed all descriptors and
-    /// opened other files, as daemons do, may have reused the number. In that case nothing is closed.
-    pub fn close_in_child(mut self) {
-        let current = self.frames.stream().file();
-        if current.is_some() && current == self.file {
-            drop(self);
-        } else {
-            std::mem::forget(self);
+    fn socket(&self) -> &Socket {
+        match self.frames.get_ref() {
+            Stream::Local(local) => &local.socket.stream,
+            Stream::Remote(remote) => remote.socket(),
         }
     }
 
@@ -180,13 +165,15 @@ impl Connection {
         Ok(self)
     }
 
-    /// False if the member has closed the connection since its last use. A request sent on it would look as
-    /// if the member had failed while processing it. On a Unix socket, sending fails by itself.
+    /// False if the application or the member has closed the connection since its last use. A request sent on it would
+    /// go to a file of the application, or look as if the member had failed while processing it. If the member has closed
+    /// a Unix socket, sending fails by itself.
     pub fn is_open(&mut self) -> bool {
-        match self.frames.stream() {
-            Stream::Local(_) => true,
-            Stream::Remote(remote) => remote.is_open(),
-        }
+        self.socket().is_owned()
+            && match self.frames.stream() {
+                Stream::Local(_) => true,
+                Stream::Remote(remote) => remote.is_open(),
+            }
     }
 
     fn send_hello(&mut self, deadlines: Deadlines) -> Result<(), CallError> {
@@ -288,7 +275,10 @@ impl Connection {
                 (id, ResponseFrame::Working) if id == pending.0 => return Ok(Received::Working),
                 // The answer may arrive before an earlier sign of progress.
                 (_, ResponseFrame::Pong | ResponseFrame::Working) => {}
-                (_, ResponseFrame::Refused(failure)) => return Err(failure.into()),
+                (_, ResponseFrame::Refused(failure)) => {
+                    self.was_evicted = failure.kind == FailureKind::Busy;
+                    return Err(failure.into());
+                }
                 _ => return Err(CallError::Lost(io::Error::other(ApiError::unexpected_answer()))),
             }
         }

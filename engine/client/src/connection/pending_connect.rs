@@ -2,19 +2,18 @@
 //! how far it got. So no call has to wait for a member that is down.
 
 use super::connector::share;
-use super::local::LocalStream;
 use super::remote::TlsStream;
+use super::socket::Socket;
 use super::wait::Deadlines;
-use super::{Connection, Credentials, Stream, handshake_deadlines, not_connected};
+use super::{Connection, Credentials, Stream, handshake_deadlines};
 use crate::CallError;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
-use keyraft_protocol::frames::spin::Spinning;
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, connect, recv, socket_with};
+use rustix::net::{RecvFlags, connect, recv};
 use rustls::ClientConnection;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -39,7 +38,7 @@ enum Stage {
 
 #[derive(Debug)]
 struct Connecting {
-    stream: TcpStream,
+    stream: Socket,
     address: SocketAddr,
     started: Instant,
     other_addresses: Vec<SocketAddr>,
@@ -53,9 +52,7 @@ impl PendingConnect {
     /// Nobody serves there, or the member accepts no connections now.
     pub fn to_socket(path: &Path) -> Result<Self, CallError> {
         let deadlines = handshake_deadlines(limits::CONNECT);
-        let local =
-            LocalStream::connect_nonblocking(path, deadlines).map_err(|error| not_connected(path, error))?;
-        let mut connection = Connection::new(Stream::Local(Spinning::new(local)));
+        let mut connection = Connection::new(Stream::local(path, deadlines, Socket::connect_nonblocking)?);
         connection.send_hello(deadlines)?;
         Ok(Self(Stage::Greeting(Box::new(connection))))
     }
@@ -66,6 +63,15 @@ impl PendingConnect {
     /// Nobody serves there.
     pub fn to_addresses(addresses: Vec<SocketAddr>, credentials: &Credentials) -> Result<Self, CallError> {
         Ok(Self(connecting(addresses, credentials.clone())?))
+    }
+
+    /// See [`Socket::is_owned`].
+    pub(super) fn is_owned(&self) -> bool {
+        match &self.0 {
+            Stage::Greeting(connection) => connection.socket().is_owned(),
+            Stage::Connecting(started) | Stage::Handshaking(started, _) => started.stream.is_owned(),
+            Stage::Finished => false,
+        }
     }
 
     /// Continues, and returns the connection once it is established. Waits at most `limit`, and only for a
@@ -83,7 +89,7 @@ impl PendingConnect {
                         Ok(None)
                     }
                     Ok(()) => {
-                        connection.frames.stream().set_blocking().map_err(CallError::Unreachable)?;
+                        connection.socket().set_blocking().map_err(CallError::Unreachable)?;
                         Ok(Some(*connection))
                     }
                     Err(error) => Err(error),
@@ -143,7 +149,7 @@ impl Connecting {
 
     /// The member has answered.
     fn finish(self, session: ClientConnection, deadlines: Deadlines) -> Result<Connection, CallError> {
-        self.stream.set_nonblocking(false).map_err(CallError::Unreachable)?;
+        self.stream.set_blocking().map_err(CallError::Unreachable)?;
         let remote = TlsStream::finish_handshake(self.stream, session, &self.credentials, deadlines)
             .map_err(CallError::Unreachable)?;
         Connection::new(Stream::Remote(Box::new(remote))).handshake(deadlines)
@@ -155,7 +161,7 @@ fn connecting(addresses: Vec<SocketAddr>, credentials: Credentials) -> Result<St
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "there is no address");
     let mut addresses = addresses.into_iter();
     while let Some(address) = addresses.next() {
-        match begin(address) {
+        match Socket::connect_nonblocking(&address) {
             Ok(stream) => {
                 let (started, other_addresses) = (Clock.now(), addresses.collect());
                 return Ok(Stage::Connecting(Connecting {
@@ -170,14 +176,4 @@ fn connecting(addresses: Vec<SocketAddr>, credentials: Credentials) -> Result<St
         }
     }
     Err(CallError::Unreachable(last_error))
-}
-
-fn begin(address: SocketAddr) -> io::Result<TcpStream> {
-    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = socket_with(family, SocketType::STREAM, flags, None)?;
-    match connect(&socket, &address) {
-        Ok(()) | Err(Errno::INPROGRESS | Errno::INTR) => Ok(TcpStream::from(socket)),
-        Err(error) => Err(error.into()),
-    }
 }

@@ -1,11 +1,12 @@
 //! The connections to one member. Each is used by one call at a time. Idle connections are kept for a while
 //! and reused.
 
-use super::permits::Permits;
+use super::connector::look_up_or_recall;
+use super::queue::{ConnectionQueue, Turn};
 use super::wait::Deadlines;
 use super::{
     Connection, Connector, MemberAddress, PendingConnect, PendingRequest, Received, handshake_deadlines,
-    look_up, run_blocking,
+    run_blocking,
 };
 use crate::CallError;
 use crate::failover::{Attempt, AttemptEnd, AttemptResult};
@@ -19,10 +20,6 @@ use std::time::{Duration, Instant};
 
 /// The size of a pool without a host configuration.
 pub(super) const UNLIMITED: PoolSize = PoolSize { max: u16::MAX, min: 0, step: 1 };
-/// Idle connections per member, unless the minimum of the pool is higher.
-const IDLE_MAX: usize = 64;
-/// A connection that was idle for this long is closed: it is not needed any more, and may be broken.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest wait after a hedged request has failed. It reads what has arrived in the meantime.
 const WAIT_AFTER_HEDGE_MIN: Duration = Duration::from_millis(1);
 
@@ -32,11 +29,9 @@ pub(super) struct ConnectionPool {
     pub address: MemberAddress,
     /// The number of its connections.
     pub size: PoolSize,
-    permits: Permits,
+    queue: ConnectionQueue,
     /// Not used for a socket.
     connector: Connector,
-    /// Idle connections with the time since they are idle, most recently used last.
-    idle: Mutex<Vec<(Instant, Connection)>>,
     /// A connection attempt to a member that was down.
     pending_connect: Mutex<Option<PendingConnect>>,
 }
@@ -44,11 +39,10 @@ pub(super) struct ConnectionPool {
 impl ConnectionPool {
     pub fn new(address: MemberAddress, size: PoolSize) -> Self {
         Self {
-            connector: Connector::new(address.to_string(), look_up),
+            connector: Connector::new(address.to_string(), look_up_or_recall),
             address,
             size,
-            permits: Permits::new(size.max.into()),
-            idle: Mutex::default(),
+            queue: ConnectionQueue::new(size),
             pending_connect: Mutex::default(),
         }
     }
@@ -78,7 +72,11 @@ impl ConnectionPool {
     }
 
     /// Opens a connection for an attempt. None if the member was silent, and another one has answered the call.
-    fn connect_or_hedge(&self, attempt: &mut Attempt<'_>) -> Result<Option<Connection>, CallError> {
+    fn connect_or_hedge(
+        &self,
+        turn: &mut Turn<'_>,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<Option<Connection>, CallError> {
         let Some(hedge) = attempt.hedge.take_if(|hedge| hedge.delay < limits::MEMBER_DEAD) else {
             return self.connect(attempt.deadline, false).map(Some);
         };
@@ -89,6 +87,9 @@ impl ConnectionPool {
                 return result.map(Some);
             }
         }
+        // The hedged request may have to wait for a turn, whose holder may be hedging at this member.
+        self.queue.dismiss_waiting();
+        turn.finish_opening();
         if run_blocking(hedge.attempt) {
             return Ok(None);
         }
@@ -98,7 +99,7 @@ impl ConnectionPool {
     /// Continues or starts a connection attempt without waiting. None if it is not complete yet. Waits at
     /// most `limit`, as [`PendingConnect::poll`] does.
     pub fn poll_connect(&self, limit: Duration) -> Result<Option<Connection>, CallError> {
-        let pending = self.pending_connect.lock().take();
+        let pending = self.pending_connect.lock().take().filter(PendingConnect::is_owned);
         let start = || match &self.address {
             MemberAddress::Socket(path) => PendingConnect::to_socket(path),
             MemberAddress::HostPort(_, credentials) => {
@@ -123,84 +124,123 @@ impl ConnectionPool {
 
     /// Sends a request, and waits for the answer.
     pub fn call(&self, attempt: &mut Attempt<'_>) -> AttemptResult {
-        let wait = attempt.deadline.saturating_duration_since(Clock.now()).min(attempt.silence_max);
-        let Some(_permit) = self.permits.acquire(wait) else {
-            let text = format!("all {} connections are in use: raise --connections-max", self.size.max);
-            let error = io::Error::new(io::ErrorKind::ResourceBusy, text);
-            return AttemptResult::done(Err(CallError::Unreachable(error)));
+        let until = attempt.deadline.min(Clock.now() + attempt.silence_max);
+        // Set once a kept connection has broken during the call: the member at its other end.
+        let mut lost_at = None;
+        let mut refusal = None;
+        let unsent = |error, lost_at: Option<_>| AttemptResult {
+            member_lost: lost_at.is_some(),
+            ..AttemptResult::done(Err(error))
         };
-        // A call that needs a new connection closes an idle one, so that the maximum holds.
-        let idle = self.take_idle().filter(|_| attempt.may_resend);
-        let first_member = idle.as_ref().and_then(|connection| connection.member);
-        let mut member_was_lost = None;
-        if let Some(mut connection) = idle
-            && connection.is_open()
-        {
-            let result = self.call_on(connection, attempt);
-            if !matches!(&result.end, AttemptEnd::Done(Err(error)) if is_broken(error)) {
-                return result;
-            }
-            // The connection may have been broken since its last use, and the other idle ones are as old. So
-            // a new one is tried immediately.
-            self.close_idle();
-            member_was_lost = Some(result.member_lost);
-            // The failover has to count a loss before the request goes to another member.
-            attempt.hedge.take_if(|_| result.member_lost);
-        }
-        let mut result = match self.connect_or_hedge(attempt) {
-            Ok(None) => AttemptResult::superseded(false),
+        let mut result = loop {
+            let needs_new = !attempt.may_resend || lost_at.is_some();
+            let Some((mut turn, idle)) = self.queue.take(needs_new, until) else {
+                break unsent(refusal.unwrap_or_else(|| self.all_in_use()), lost_at);
+            };
+            let is_new = idle.is_none();
+            let opened =
+                idle.map_or_else(|| self.connect_or_hedge(&mut turn, attempt), |idle| Ok(Some(idle)));
+            let mut connection = match opened {
+                Ok(Some(connection)) => connection,
+                Ok(None) => break AttemptResult::superseded(false),
+                Err(error) if spares_open_connections(&error) => {
+                    drop(turn);
+                    if !self.queue.pause_opening() {
+                        break unsent(error, lost_at);
+                    }
+                    refusal = Some(error);
+                    continue;
+                }
+                Err(error) => {
+                    self.queue.dismiss_waiting();
+                    break unsent(error, lost_at);
+                }
+            };
             // A load balancer or a virtual address leads to another member now. The call may have crashed the first
             // one, so the failover has to count that before it is sent again.
-            Ok(Some(connection)) if member_was_lost == Some(true) && connection.member != first_member => {
+            if lost_at.is_some_and(|member| member != connection.member) {
                 let text = "the member behind this address was lost during a call";
-                AttemptResult::done(Err(ApiError::new(FailureKind::MemberLost, text).into()))
+                break AttemptResult::done(Err(ApiError::new(FailureKind::MemberLost, text).into()));
             }
-            // The member is alive. Only the connection was broken.
-            Ok(Some(connection)) => self.call_on(connection, attempt),
-            Err(error) => AttemptResult {
-                member_lost: member_was_lost == Some(true),
-                ..AttemptResult::done(Err(error))
-            },
+            if is_new {
+                turn.finish_opening();
+                if needs_new {
+                    self.queue.close_replaced();
+                }
+                let result = self.call_on(connection, attempt).unwrap_or_else(|error| unsent(error, None));
+                drop(turn);
+                if matches!(result.end, AttemptEnd::Done(Ok(_))) {
+                    self.grow(attempt.deadline);
+                }
+                break result;
+            }
+            let member = connection.member;
+            match connection.is_open().then(|| self.call_on(connection, attempt)) {
+                // The connection may have been broken since its last use, and the other idle ones are as old. So a new
+                // one is tried immediately.
+                Some(Ok(result)) if result.member_lost && !needs_new => {
+                    self.close_idle();
+                    lost_at = Some(member);
+                    // The failover has to count a loss before the request goes to another member.
+                    attempt.hedge = None;
+                }
+                Some(Ok(result)) => break result,
+                // The member may have closed it for a newer one. If each were replaced at once, that would never end.
+                None | Some(Err(_)) => {
+                    drop(turn);
+                    self.queue.pause_opening();
+                }
+            }
         };
-        result.answer_lost |= member_was_lost.is_some();
-        if matches!(result.end, AttemptEnd::Done(Ok(_))) {
-            self.grow(attempt.deadline);
-        }
+        result.answer_lost |= lost_at.is_some();
         result
+    }
+
+    fn all_in_use(&self) -> CallError {
+        let text = match self.size {
+            UNLIMITED => "all connections to it are in use".into(),
+            PoolSize { max, .. } => format!("all {max} connections are in use: raise --connections-max"),
+        };
+        CallError::Unreachable(io::Error::new(io::ErrorKind::ResourceBusy, text))
     }
 
     /// Opens the rest of a step after a call needed a new connection, or more to reach the minimum.
     fn grow(&self, deadline: Instant) {
-        // The caller still has its permit, although its connection is idle again.
-        let open = || self.idle.lock().len() + self.permits.in_use() - 1;
         let [max, min, step] = [self.size.max, self.size.min, self.size.step].map(usize::from);
-        let before = open();
+        let before = self.queue.count();
         let wanted = (before + step).saturating_sub(1).max(min).min(max);
-        for _ in (before..wanted).take_while(|_| open() < wanted) {
+        for _ in (before..wanted).take_while(|_| self.queue.count() < wanted) {
             // The call has its answer. The next one finds out what is wrong with the member.
             let Ok(connection) = self.connect(deadline, false) else { return };
             self.keep_idle(connection);
         }
     }
 
-    /// Sends a request on a connection, which is kept if it can be reused.
-    fn call_on(&self, mut connection: Connection, attempt: &mut Attempt<'_>) -> AttemptResult {
+    /// Sends a request on a connection, which is kept if it can be reused. An error if the member had closed the
+    /// connection, and has not executed the request.
+    fn call_on(
+        &self,
+        mut connection: Connection,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<AttemptResult, CallError> {
         let mut pending = match connection.send(attempt.request, attempt.deadline, attempt.silence_max) {
             Ok(pending) => pending,
-            Err(error) => return AttemptResult::done(Err(error)),
+            Err(error) if is_broken(&error) => return Err(error),
+            Err(error) => return Ok(AttemptResult::done(Err(error))),
         };
         loop {
             let Some(received) = receive_or_hedge(&mut connection, &mut pending, attempt) else {
-                return AttemptResult::superseded(true);
+                return Ok(AttemptResult::superseded(true));
             };
             match received {
                 Ok(Received::Working) if (attempt.keep_waiting)() => {}
                 // The answer may arrive later on this connection, so it cannot be reused.
-                Ok(Received::Working) => return AttemptResult::abandoned(),
+                Ok(Received::Working) => return Ok(AttemptResult::abandoned()),
                 Ok(Received::Answer(answer)) => {
                     self.keep_idle(connection);
-                    return AttemptResult::done(Ok(answer));
+                    return Ok(AttemptResult::done(Ok(answer)));
                 }
+                Err(error) if connection.was_evicted => return Err(error),
                 Err(error) => {
                     let member_lost = is_broken(&error);
                     match &error {
@@ -215,64 +255,32 @@ impl ConnectionPool {
                         }
                         _ => {}
                     }
-                    return AttemptResult { member_lost, ..AttemptResult::done(Err(error)) };
+                    return Ok(AttemptResult { member_lost, ..AttemptResult::done(Err(error)) });
                 }
             }
         }
     }
 
-    /// The idle connection that was used last.
-    fn take_idle(&self) -> Option<Connection> {
-        let now = Clock.now();
-        let mut idle = self.idle.lock();
-        let (since, connection) = idle.pop()?;
-        if self.size.min == 0 && is_expired(since, now) {
-            // The others are older.
-            let expired = std::mem::take(&mut *idle);
-            drop(idle);
-            drop(expired);
-            return None;
-        }
-        Some(connection)
-    }
-
     /// Closes the idle connections, because the member has ended.
     pub fn close_idle(&self) {
-        // The lock is released first, because closing may take a moment.
-        let idle = std::mem::take(&mut *self.idle.lock());
-        drop(idle);
+        self.queue.close_idle();
     }
 
-    /// Closes the idle connections that a forked child has inherited, unless another thread was using the
-    /// list at the time of the fork.
+    /// Closes the connections that a forked child has inherited, except those that another thread was using.
     pub fn close_idle_in_child(&self) {
-        let idle = self.idle.try_lock().map(|mut idle| std::mem::take(&mut *idle));
-        idle.into_iter().flatten().for_each(|(_, connection)| connection.close_in_child());
+        self.queue.close_idle_in_child();
+        drop(self.pending_connect.try_lock().and_then(|mut pending| pending.take()));
     }
 
     /// Keeps a connection for the next call.
     pub fn keep_idle(&self, connection: Connection) {
-        let now = Clock.now();
-        let mut idle = self.idle.lock();
-        let expired = idle.partition_point(|(since, _)| is_expired(*since, now));
-        let (min, max) = (usize::from(self.size.min), usize::from(self.size.max));
-        let above_min = (idle.len() + 1).saturating_sub(min);
-        let expired: Vec<_> = idle.drain(..expired.min(above_min)).collect();
-        if idle.len() < IDLE_MAX.max(min).min(max) {
-            idle.push((now, connection));
-        }
-        drop(idle);
-        drop(expired);
+        self.queue.keep_idle(connection);
     }
-}
 
-#[cfg(test)]
-impl ConnectionPool {
     /// For tests: makes the idle connections look old.
+    #[cfg(test)]
     pub fn backdate_idle(&self) {
-        for (since, _) in &mut *self.idle.lock() {
-            *since = since.checked_sub(IDLE_TIMEOUT).expect("the machine runs for longer");
-        }
+        self.queue.backdate_idle();
     }
 }
 
@@ -303,8 +311,14 @@ fn needs_other_member(address: &MemberAddress, request: &ClientRequest, failure:
         && matches!(failure.kind, NotInSync | Standby | NoQuorum | NotPrimary { .. })
 }
 
-fn is_expired(since: Instant, now: Instant) -> bool {
-    now.saturating_duration_since(since) >= IDLE_TIMEOUT
+/// True if the open connections may still work although no new one can be opened: the client has used its quota, or the
+/// process has no descriptor left, or has entered a chroot.
+fn spares_open_connections(error: &CallError) -> bool {
+    match error {
+        CallError::Failed(failure) => failure.kind == FailureKind::Busy,
+        CallError::Unreachable(cause) => cause.kind() == io::ErrorKind::NotFound || error.is_local(),
+        CallError::Lost(_) => false,
+    }
 }
 
 /// True if a connection cannot be used any more although the member may be alive, so that a new one may work.

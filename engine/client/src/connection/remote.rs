@@ -3,6 +3,7 @@
 //! to the application.
 
 use super::Connector;
+use super::socket::Socket;
 use super::wait::{DeadlineStream, Deadlines};
 use crate::tcp;
 use crate::tls::{self, OwnCertificate, Renewed};
@@ -18,8 +19,8 @@ use rustls::{ClientConfig, ClientConnection};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 /// An application's certificate and key. Clones share them. Never printed.
@@ -100,7 +101,7 @@ impl fmt::Debug for Credentials {
 
 /// A TLS connection to a member.
 pub(super) struct TlsStream {
-    tls: TlsPipe<DeadlineStream<TcpStream>>,
+    tls: TlsPipe<DeadlineStream<Socket>>,
     certificates: Vec<CertificateDer<'static>>,
     trust: Arc<Trust>,
     /// The version of the member list with which the server was checked.
@@ -123,7 +124,10 @@ impl TlsStream {
     ) -> io::Result<Self> {
         let mut last_error = io::ErrorKind::TimedOut.into();
         for (address, limit) in Connector::turns(addresses, deadlines.deadline) {
-            let connected = TcpStream::connect_timeout(&address, limit.min(deadlines.byte_timeout));
+            let connected = Socket::connect(
+                &address,
+                Deadlines { byte_timeout: limit.min(deadlines.byte_timeout), ..deadlines },
+            );
             match connected.and_then(|stream| Self::handshake(stream, credentials, deadlines)) {
                 Ok(remote) => return Ok(remote),
                 Err(error) => last_error = error,
@@ -134,14 +138,14 @@ impl TlsStream {
     }
 
     /// Performs the TLS handshake over a connected stream.
-    pub fn handshake(stream: TcpStream, credentials: &Credentials, deadlines: Deadlines) -> io::Result<Self> {
+    pub fn handshake(stream: Socket, credentials: &Credentials, deadlines: Deadlines) -> io::Result<Self> {
         let session = Self::begin_handshake(&stream, credentials, deadlines)?;
         Self::finish_handshake(stream, session, credentials, deadlines)
     }
 
     /// Sends the first message of the handshake, which fits into the buffer of a new socket.
     pub fn begin_handshake(
-        stream: &TcpStream,
+        stream: &Socket,
         credentials: &Credentials,
         deadlines: Deadlines,
     ) -> io::Result<ClientConnection> {
@@ -154,7 +158,7 @@ impl TlsStream {
 
     /// Performs the rest of the handshake.
     pub fn finish_handshake(
-        stream: TcpStream,
+        stream: Socket,
         mut session: ClientConnection,
         credentials: &Credentials,
         deadlines: Deadlines,
@@ -187,11 +191,9 @@ impl TlsStream {
         self.checked = version;
         self.tls.is_open()
     }
-}
 
-impl AsFd for TlsStream {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.tls.socket.as_fd()
+    pub fn socket(&self) -> &Socket {
+        &self.tls.socket.stream
     }
 }
 
@@ -210,13 +212,13 @@ fn timeout_error(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::WouldBlock { io::ErrorKind::TimedOut.into() } else { error }
 }
 
-impl Read for DeadlineStream<TcpStream> {
+impl Read for DeadlineStream<Socket> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         self.receive(bytes).map_err(timeout_error)
     }
 }
 
-impl<S: Read + AsFd> Write for DeadlineStream<S> {
+impl<S: AsFd> Write for DeadlineStream<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.send(bytes).map_err(timeout_error)
     }

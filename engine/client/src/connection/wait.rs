@@ -5,8 +5,8 @@ use keyraft_core::clock::Clock;
 use keyraft_protocol::frames::blocking::Pipe;
 use rustix::io::Errno;
 use rustix::net::sockopt::{self, Timeout};
-use rustix::net::{SendFlags, send};
-use std::io::{self, Read};
+use rustix::net::{RecvFlags, SendFlags, recv, send};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
@@ -63,7 +63,7 @@ pub(super) struct DeadlineStream<S> {
     send_timeout: SocketTimeout,
 }
 
-impl<S: Read + AsFd> DeadlineStream<S> {
+impl<S: AsFd> DeadlineStream<S> {
     pub fn new(stream: S, deadlines: Deadlines) -> Self {
         let (receive_timeout, send_timeout) = (SocketTimeout::default(), SocketTimeout::default());
         Self { stream, deadlines, receive_timeout, send_timeout }
@@ -88,7 +88,7 @@ impl<S: AsFd> AsFd for DeadlineStream<S> {
     }
 }
 
-impl<S: Read + AsFd> Pipe for DeadlineStream<S> {
+impl<S: AsFd> Pipe for DeadlineStream<S> {
     fn send_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let sent = self.send(bytes)?;
@@ -101,9 +101,9 @@ impl<S: Read + AsFd> Pipe for DeadlineStream<S> {
         let mut limit = self.deadlines.begin();
         loop {
             self.receive_timeout.set(&self.stream, Timeout::Recv, limit.remaining()?)?;
-            match self.stream.read(bytes) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => limit.interrupted(),
-                result => return result,
+            match recv(&self.stream, &mut *bytes, RecvFlags::empty()) {
+                Err(Errno::INTR) => limit.interrupted(),
+                received => return Ok(received?.0),
             }
         }
     }

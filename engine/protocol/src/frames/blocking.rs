@@ -138,6 +138,11 @@ impl<S: Pipe> FrameStream<S> {
         Self { stream, buffer: ReadBuffer::default() }
     }
 
+    /// The stream.
+    pub fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
     /// The stream, to set its timeouts.
     pub fn stream(&mut self) -> &mut S {
         &mut self.stream

@@ -29,6 +29,21 @@ fn connection_is_reused_unless_it_was_idle_for_long() {
     assert_eq!(connections(&member), 2);
 }
 
+/// As in a chroot.
+#[test]
+fn idle_connection_is_kept_while_no_other_can_be_opened() {
+    let ([member], client) = start([IMMEDIATE]);
+    client.sign(1).answer.expect("is answered");
+    std::fs::remove_file(&member.path).expect("exists");
+    // The longer data is never sent twice, so it would get a new connection.
+    for bytes in [1, 101] {
+        client.io().backdate_idle(0);
+        let result = client.sign(bytes);
+        assert!(result.answer.is_ok() && !result.answer_lost, "{result:?}");
+    }
+    assert_eq!(connections(&member), 1);
+}
+
 /// A member whose token hangs closes the connection after this answer.
 #[test]
 fn connection_is_not_reused_after_a_token_failure() {
