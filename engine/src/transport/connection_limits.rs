@@ -1,12 +1,14 @@
 //! Limits the number of connections. Each kind of caller has its own limit, and within it each origin (an
 //! address, a user, a client) has a share, so that no caller can use up the connections of others.
 
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ApplicationName, MemberId, Name};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// The origin that a connection is counted for.
@@ -61,19 +63,36 @@ pub(super) struct ConnectionLimits {
 struct Open {
     next: u64,
     /// By age, oldest first.
-    connections: BTreeMap<u64, (Origin, Arc<Notify>)>,
+    connections: BTreeMap<u64, (Origin, Arc<Usage>)>,
+}
+
+/// What a connection shares with its limits.
+#[derive(Default)]
+struct Usage {
+    activity: Mutex<Activity>,
+    evicted: Notify,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Activity {
+    /// It has a call in progress, or its caller would not connect again.
+    #[default]
+    Busy,
+    /// From this time on it gives way to a new one.
+    Idle(Instant),
+    Evicted,
 }
 
 /// A counted connection, until this is dropped.
 pub(super) struct ConnectionSlot {
     number: u64,
-    evicted: Arc<Notify>,
+    usage: Arc<Usage>,
     open: Arc<Mutex<Open>>,
 }
 
 impl ConnectionLimits {
-    /// Counts a new connection, if the limits allow it. The error is a message with the limit that was
-    /// reached.
+    /// Counts a new connection, if the limits allow it or an idle one gives way. The error is a message with the
+    /// limit that was reached.
     pub(super) fn take(&self, origin: Origin) -> Result<ConnectionSlot, String> {
         self.take_within(origin, None)
     }
@@ -83,13 +102,15 @@ impl ConnectionLimits {
         let mut open = self.open.lock();
         let Shares { total, each } = self.shares;
         let each = quota.map_or(each, |quota| quota.min(each));
-        if open.connections.len() >= total {
-            return Err(format!("{total} connections are open already: try again later"));
+        while open.count_of(&origin) >= each {
+            if !open.evict_idle(|other| *other == origin) {
+                return Err(format!(
+                    "{each} connections of {origin} are open already: close some, or try again later"
+                ));
+            }
         }
-        if open.count_of(&origin) >= each {
-            return Err(format!(
-                "{each} connections of {origin} are open already: close some, or try again later"
-            ));
+        if open.connections.len() >= total && !open.evict_idle(|_| true) {
+            return Err(format!("{total} connections are open already: try again later"));
         }
         Ok(self.add(&mut open, origin))
     }
@@ -100,18 +121,18 @@ impl ConnectionLimits {
         let mut open = self.open.lock();
         let evicted_origin =
             open.excess(&origin, self.shares).and_then(|number| open.connections.remove(&number));
-        let evicted_origin = evicted_origin.map(|(origin, evicted)| {
-            evicted.notify_one();
+        let evicted_origin = evicted_origin.map(|(origin, usage)| {
+            usage.evicted.notify_one();
             origin
         });
         (self.add(&mut open, origin), evicted_origin)
     }
 
     fn add(&self, open: &mut Open, origin: Origin) -> ConnectionSlot {
-        let (number, evicted) = (open.next, Arc::new(Notify::new()));
+        let (number, usage) = (open.next, Arc::<Usage>::default());
         open.next += 1;
-        open.connections.insert(number, (origin, evicted.clone()));
-        ConnectionSlot { number, evicted, open: self.open.clone() }
+        open.connections.insert(number, (origin, usage.clone()));
+        ConnectionSlot { number, usage, open: self.open.clone() }
     }
 
     #[cfg(test)]
@@ -123,6 +144,28 @@ impl ConnectionLimits {
 impl Open {
     fn count_of(&self, origin: &Origin) -> usize {
         self.connections.values().filter(|(other, _)| other == origin).count()
+    }
+
+    /// Closes the longest idle connection of the origin that has the most, among the chosen origins. False if none of
+    /// them has an idle one.
+    fn evict_idle(&mut self, is_chosen: impl Fn(&Origin) -> bool) -> bool {
+        let now = Clock.now();
+        let mut counts: BTreeMap<&Origin, usize> = BTreeMap::new();
+        let mut idle = Vec::new();
+        for (number, (origin, usage)) in self.connections.iter().filter(|(_, (origin, _))| is_chosen(origin))
+        {
+            *counts.entry(origin).or_default() += 1;
+            if let Activity::Idle(since) = *usage.activity.lock()
+                && since <= now
+            {
+                idle.push((*number, origin, usage, since));
+            }
+        }
+        idle.sort_by_key(|(_, origin, _, since)| (Reverse(counts[origin]), *since));
+        // A call may have begun on it in the meantime.
+        let evicted =
+            idle.into_iter().find(|(_, _, usage, _)| usage.evict_if_idle()).map(|(number, ..)| number);
+        evicted.and_then(|number| self.connections.remove(&number)).is_some()
     }
 
     /// The connection that is closed for a new one of this origin. None if no limit is reached.
@@ -144,10 +187,46 @@ impl Open {
     }
 }
 
+impl Usage {
+    fn evict_if_idle(&self) -> bool {
+        let mut activity = self.activity.lock();
+        let is_idle = matches!(*activity, Activity::Idle(_));
+        if is_idle {
+            *activity = Activity::Evicted;
+            self.evicted.notify_one();
+        }
+        is_idle
+    }
+
+    /// False if the connection was evicted.
+    fn set(&self, next: Activity) -> bool {
+        let mut activity = self.activity.lock();
+        if *activity != Activity::Evicted {
+            *activity = next;
+        }
+        *activity == next
+    }
+}
+
 impl ConnectionSlot {
+    /// After `delay`, and until its next call, the connection gives way to a new one.
+    pub(super) fn set_idle(&self, delay: Duration) {
+        self.usage.set(Activity::Idle(Clock.now() + delay));
+    }
+
+    /// False if it has given way. The call must not be executed then, because its caller is told so.
+    pub(super) fn begin_call(&self) -> bool {
+        self.usage.set(Activity::Busy)
+    }
+
+    /// True if it has given way while it was idle.
+    pub(super) fn has_given_way(&self) -> bool {
+        *self.usage.activity.lock() == Activity::Evicted
+    }
+
     /// Resolves when this connection has to be closed for another one.
     pub(super) async fn evicted(&self) {
-        self.evicted.notified().await;
+        self.usage.evicted.notified().await;
     }
 }
 
@@ -182,6 +261,22 @@ mod tests {
         drop((slots, other));
         assert_eq!(connections.count(), 0);
         connections.take(web).expect("free again");
+    }
+
+    #[test]
+    fn longest_idle_connection_gives_way_and_executes_nothing_more() {
+        let connections = ConnectionLimits::new(Shares { total: 4, each: 3 });
+        let take = |user| connections.take(Origin::User(user));
+        let [other, busy, older, newer] = [70, 33, 33, 33].map(|user| take(user).expect("free"));
+        [&other, &busy, &older, &newer].iter().for_each(|slot| slot.set_idle(Duration::ZERO));
+        assert!(busy.begin_call());
+        let added = take(33).expect("an idle one gives way");
+        assert!(is_evicted(&older) && !older.begin_call() && !newer.has_given_way());
+        let _third = take(80).expect("the origin with the most connections gives way");
+        assert!(newer.has_given_way() && !other.has_given_way());
+        added.set_idle(Duration::from_secs(600));
+        assert!(other.begin_call());
+        assert!(take(33).is_err(), "each has a call, or time for its first one");
     }
 
     #[test]

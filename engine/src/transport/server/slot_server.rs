@@ -19,6 +19,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -74,6 +75,12 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
         _ = &mut ended => {}
         () = closing.cancelled() => {}
         () = removed, if peer.subject.is_some() => closing.cancel(),
+        () = peer.slot.evicted() => closing.cancel(),
+    }
+    if peer.slot.has_given_way() {
+        // A request may be on its way. Without this answer it would count as one that has crashed the member.
+        let text = "the connection was idle, and was closed for a newer one: connect again";
+        socket.try_send(&encode(NO_REQUEST, ResponseFrame::Refused(ApiError::new(FailureKind::Busy, text))));
     }
     if !ended.is_terminated() {
         // Over TLS, a call in progress is still answered, because the application may know no other member.
@@ -119,7 +126,9 @@ struct ApplicationConnection {
 impl ApplicationConnection {
     /// Answers requests until the connection ends, and returns the reason.
     fn run(&self, mut frames: FrameStream<impl Pipe>) -> String {
-        let Peer { caller, level, origin, .. } = &*self.peer;
+        let Peer { caller, level, origin, slot, .. } = &*self.peer;
+        // It was probably opened for a call, which is on its way.
+        slot.set_idle(limits::MEMBER_DEAD);
         while !self.closing.is_cancelled() {
             let (id, request) = match frames.read::<RequestFrame<Request>>(limits::FRAME_MAX_BYTES) {
                 Ok(Some((id, RequestFrame::Request(request)))) => (id, request),
@@ -138,6 +147,9 @@ impl ApplicationConnection {
                     return error.to_string();
                 }
             };
+            if !slot.begin_call() {
+                break;
+            }
             let response = if let Some(refusal) = self.server.refusal(&self.peer, &request) {
                 Response::Failed(refusal)
             } else {
@@ -150,6 +162,7 @@ impl ApplicationConnection {
             if let Err(error) = reply::send(&mut frames, id, response) {
                 return error.to_string();
             }
+            slot.set_idle(Duration::ZERO);
         }
         "this member closed it".into()
     }
