@@ -5,16 +5,16 @@ use crate::module::{key, object};
 use crate::object::{Object, ObjectContent};
 use crate::output::{Output, OutputBuffer};
 use crate::precheck;
-use crate::rv::{Result, Rv, debug_log};
+use crate::rv::{Result, Rv, debug_log, print_unasked};
 use crate::session::Session;
 use cryptoki_sys::{
     CK_INVALID_HANDLE, CKF_DECAPSULATE, CKF_ENCAPSULATE, CKR_DEVICE_ERROR, CKR_KEY_TYPE_INCONSISTENT,
-    CKR_SESSION_READ_ONLY, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
+    CKR_SESSION_READ_ONLY, CKR_TEMPLATE_INCONSISTENT, CKR_UNWRAPPING_KEY_HANDLE_INVALID,
+    CKR_USER_NOT_LOGGED_IN, CKR_WRAPPED_KEY_LEN_RANGE,
 };
 use keyraft_client::domain::{AttributeType as A, Attributes, KeyAlgorithm, Mechanism, ObjectClass};
 use keyraft_client::limits;
 use keyraft_client::protocol::{CreateMethod, CreatedObject, KeyRef, Persistence, SlotRequest};
-use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -56,12 +56,10 @@ fn print_warnings(warnings: &[String]) {
     if warnings.is_empty() || WAS_PRINTED.swap(true, Ordering::Relaxed) {
         return warnings.iter().for_each(|warning| debug_log(warning));
     }
-    // The object exists, so the call must succeed even if standard error cannot be written.
-    let _ = writeln!(
-        std::io::stderr(),
-        "keyraft-pkcs11: warning: {}. This is printed only once: 'keyraft coverage' shows all such objects",
+    print_unasked(&format_args!(
+        "warning: {}. This is printed only once: 'keyraft coverage' shows all such objects",
         keyraft_client::escape::line(&warnings.join("; "))
-    );
+    ));
 }
 
 fn store_created(session: &Session, created: CreatedObject) -> Result<u64> {
@@ -101,7 +99,13 @@ pub(crate) fn generate_pair(
         public: public.clone(),
         private: private.clone(),
     };
-    match create_at_member(session, persistence, &[], method)?.as_slice() {
+    let is_mixed = attribute::flag(public, A::TOKEN) == Some(false) && persistence != Persistence::Session;
+    let created = create_at_member(session, persistence, &[], method).map_err(|rv| match rv {
+        // Tokens refuse such a pair for its templates, whether or not the caller is logged in.
+        Rv(CKR_USER_NOT_LOGGED_IN) if is_mixed => Rv(CKR_TEMPLATE_INCONSISTENT),
+        rv => rv,
+    });
+    match created?.as_slice() {
         [public, private] => Ok((*public, *private)),
         _ => Err(Rv(CKR_DEVICE_ERROR)),
     }

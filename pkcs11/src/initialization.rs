@@ -5,7 +5,7 @@
 
 use crate::config::{self, Config, ConfigNotFound};
 use crate::module::Module;
-use crate::rv::{Result, Rv, debug_log, enable_debug};
+use crate::rv::{Result, Rv, debug_log, enable_debug, note_standard_error, print_message};
 use arc_swap::ArcSwapOption;
 use cryptoki_sys::{
     CK_C_INITIALIZE_ARGS, CKF_OS_LOCKING_OK, CKR_ARGUMENTS_BAD, CKR_CANT_LOCK,
@@ -31,19 +31,36 @@ static CURRENT: ArcSwapOption<Initialised> = ArcSwapOption::const_empty();
 
 /// The initialised module of this process.
 pub(crate) fn current() -> Result<Arc<Module>> {
-    let current = CURRENT.load();
-    let own = current.as_ref().filter(|initialised| initialised.process == std::process::id());
-    own.and_then(|initialised| initialised.module.clone()).ok_or(Rv(CKR_CRYPTOKI_NOT_INITIALIZED))
+    find_current().map_err(|why| {
+        enable_debug();
+        debug_log(&why);
+        Rv(CKR_CRYPTOKI_NOT_INITIALIZED)
+    })
+}
+
+fn find_current() -> std::result::Result<Arc<Module>, &'static str> {
+    match CURRENT.load().as_deref() {
+        Some(Initialised { module: Some(module), process, .. }) if *process == std::process::id() => {
+            Ok(module.clone())
+        }
+        Some(Initialised { module: Some(_), .. }) => Err(
+            "this process has not called C_Initialize since its fork. The sessions and the login of its parent do \
+             not exist here: call C_Initialize, open a session, and log in",
+        ),
+        Some(_) => Err("C_Initialize was not called again after C_Finalize"),
+        None => Err("C_Initialize was not called"),
+    }
 }
 
 /// C_Initialize. Reads the configuration, unless it was inherited from a parent process. Does not connect to
 /// any member.
 pub(crate) fn initialize(arguments: Option<CK_C_INITIALIZE_ARGS>) -> Result<()> {
-    if current().is_ok() {
+    if find_current().is_ok() {
         return Err(Rv(CKR_CRYPTOKI_ALREADY_INITIALIZED));
     }
     arguments.map_or(Ok(()), check_arguments)?;
     enable_debug();
+    note_standard_error();
     let process = std::process::id();
     let before = CURRENT.load_full();
     let inherited = before.as_ref().filter(|before| before.inherited || before.process != process);
@@ -79,7 +96,7 @@ fn read_config() -> Result<Config> {
         Ok(path) => path,
         Err(ConfigNotFound::NoPermission(text)) if std::io::stderr().is_terminal() => {
             if !WAS_PRINTED.swap(true, Ordering::Relaxed) {
-                eprintln!("keyraft-pkcs11: {text}");
+                print_message(&text);
             }
             return Ok(Config::default());
         }
@@ -90,7 +107,7 @@ fn read_config() -> Result<Config> {
     };
     config::load(&path).map_err(|text| {
         // Printed even without KEYRAFT_DEBUG, because nothing works until the problem is solved.
-        eprintln!("keyraft-pkcs11: {text}");
+        print_message(&text);
         Rv(CKR_GENERAL_ERROR)
     })
 }

@@ -7,25 +7,23 @@ use crate::object::{Object, ObjectContent};
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
-use crate::session::{OperationCategory, Search, Session};
+use crate::session::{OperationCategory, Session};
 use crate::slot::Slot;
 use cryptoki_sys::{
     CKF_ASYNC_SESSION, CKF_DIGEST, CKF_DONT_BLOCK, CKF_FIND_OBJECTS, CKF_RW_SESSION, CKF_SERIAL_SESSION,
     CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR, CKR_FUNCTION_NOT_SUPPORTED, CKR_NO_EVENT,
-    CKR_OBJECT_HANDLE_INVALID, CKR_OPERATION_ACTIVE, CKR_OPERATION_NOT_INITIALIZED,
-    CKR_SESSION_ASYNC_NOT_SUPPORTED, CKR_SESSION_CLOSED, CKR_SESSION_COUNT, CKR_SESSION_EXISTS,
-    CKR_SESSION_HANDLE_INVALID, CKR_SESSION_PARALLEL_NOT_SUPPORTED, CKR_SESSION_READ_ONLY,
-    CKR_SESSION_READ_ONLY_EXISTS, CKR_SESSION_READ_WRITE_SO_EXISTS, CKR_SLOT_ID_INVALID,
-    CKR_USER_NOT_LOGGED_IN, CKR_USER_TYPE_INVALID, CKU_CONTEXT_SPECIFIC, CKU_SO, CKU_USER,
+    CKR_OBJECT_HANDLE_INVALID, CKR_OPERATION_NOT_INITIALIZED, CKR_SESSION_ASYNC_NOT_SUPPORTED,
+    CKR_SESSION_CLOSED, CKR_SESSION_COUNT, CKR_SESSION_EXISTS, CKR_SESSION_HANDLE_INVALID,
+    CKR_SESSION_PARALLEL_NOT_SUPPORTED, CKR_SESSION_READ_ONLY, CKR_SESSION_READ_ONLY_EXISTS,
+    CKR_SESSION_READ_WRITE_SO_EXISTS, CKR_SLOT_ID_INVALID, CKR_USER_NOT_LOGGED_IN, CKR_USER_TYPE_INVALID,
+    CKU_CONTEXT_SPECIFIC, CKU_SO, CKU_USER,
 };
-use keyraft_client::clock::Clock;
-use keyraft_client::domain::{AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId};
+use keyraft_client::domain::{AttributeType as A, AttributeValue as V, Attributes, Mechanism};
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{CreatedObject, KeyRef, Role, SecretBytes, SlotRequest};
-use keyraft_client::session::{CallResult, Found};
 use parking_lot::RwLock;
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use zeroize::Zeroizing;
@@ -262,9 +260,18 @@ pub(crate) fn destroy_object(session: &Session, handle: u64) -> Result<()> {
                 return Err(Rv(CKR_SESSION_READ_ONLY));
             }
             session.slot.attribute_cache.remove(object);
-            session.slot.change(|change| SlotRequest::Destroy { change, object }).map(|_| ())
+            let destroyed = session.slot.change(|change| SlotRequest::Destroy { change, object });
+            destroyed.map(|_| ()).map_err(|rv| invalid_handle_first(session, &Object::Replicated(object), rv))
         }
     }
+}
+
+/// Members refuse a change without a login before they look for its object. Other tokens name an invalid handle first.
+fn invalid_handle_first(session: &Session, object: &Object, refusal: Rv) -> Rv {
+    let invalid = Rv(CKR_OBJECT_HANDLE_INVALID);
+    let is_unknown =
+        refusal == Rv(CKR_USER_NOT_LOGGED_IN) && session.slot.record(object).is_err_and(|rv| rv == invalid);
+    if is_unknown { invalid } else { refusal }
 }
 
 /// The results of C_GetAttributeValue, one per attribute.
@@ -300,7 +307,10 @@ pub(crate) fn set_attributes(session: &Session, handle: u64, attributes: &Attrib
         key: keys.remove(0),
         attributes: attributes.clone(),
     };
-    let answer = session.slot.change_with_keys(&[&object], request)?;
+    let answer = session
+        .slot
+        .change_with_keys(&[&object], request)
+        .map_err(|rv| invalid_handle_first(session, &object, rv))?;
     if let (Ok(created), Object::Session(session_object)) = (answer.created(), &object)
         && let Some(CreatedObject {
             key: KeyRef::Session { name, sealed: Some(sealed) },
@@ -311,76 +321,6 @@ pub(crate) fn set_attributes(session: &Session, handle: u64, attributes: &Attrib
         session_object.replace(ObjectContent { record: Arc::new(record), name, sealed: *sealed });
     }
     Ok(())
-}
-
-/// C_FindObjectsInit.
-pub(crate) fn find_init(session: &Session, mut template: Attributes) -> Result<()> {
-    if session.is_searching() {
-        return Err(Rv(CKR_OPERATION_ACTIVE));
-    }
-    session.slot.check_granted()?;
-    let is_token = attribute::flag(&template, A::TOKEN);
-    let mut found = VecDeque::new();
-    if is_token != Some(true) {
-        found.extend(session.slot.session_objects.find(&template, session.slot.role() == Some(Role::User)));
-    }
-    template.remove(&A::TOKEN);
-    let start = Some(ObjectId(0));
-    let mut search =
-        Search { found, template, continue_after: start, started: Clock.now(), page: Vec::new() };
-    if is_token == Some(false) {
-        search.continue_after = None;
-    } else {
-        match find_more(session, &mut search) {
-            // Programs search for their keys again after a fork, and never retry if that fails. So the known
-            // objects are returned. Members still check every operation. In a group with fencing the search
-            // fails, because the objects may have been deleted.
-            Err(error) if error.is_temporary() && !session.slot.has_fencing() => {
-                let known = cached_objects(session, &search.template);
-                // An empty result would be unreliable.
-                if known.is_empty() {
-                    return Err(error.into());
-                }
-                search.found.extend(known.iter().map(|object| object.0));
-            }
-            result => result?,
-        }
-    }
-    session.begin_search(search);
-    Ok(())
-}
-
-/// The objects that this application knows, if no member answers.
-fn cached_objects(session: &Session, template: &Attributes) -> Vec<ObjectId> {
-    let with_private = session.slot.role() == Some(Role::User);
-    session.slot.attribute_cache.matching(template, with_private)
-}
-
-fn find_more(session: &Session, search: &mut Search) -> CallResult<()> {
-    let after = search.continue_after.take().filter(|after| *after != ObjectId(0));
-    let request = SlotRequest::Find { template: search.template.clone(), after };
-    let Found { objects, more, .. } = session.slot.request(request, CallClass::Search)?.found()?;
-    search.continue_after = objects.last().copied().filter(|_| more);
-    search.found.extend(objects.iter().map(|object| object.0));
-    search.page = objects;
-    Ok(())
-}
-
-/// C_FindObjects: returns at most `max` handles.
-pub(crate) fn find(session: &Session, max: usize) -> Result<Vec<u64>> {
-    let mut search = session.take_search()?;
-    while search.found.len() < max && search.continue_after.is_some() {
-        find_more(session, &mut search)?;
-    }
-    let count = max.min(search.found.len());
-    let handles = search.found.drain(..count).collect();
-    session.begin_search(search);
-    Ok(handles)
-}
-
-/// C_FindObjectsFinal.
-pub(crate) fn find_final(session: &Session) -> Result<()> {
-    session.take_search().map(|_| ())
 }
 
 /// The category of a kind of operation.
@@ -463,7 +403,7 @@ pub(crate) fn cancel_all(session: &Session, flags: u64) -> Result<()> {
         }
     }
     if is_selected(CKF_FIND_OBJECTS) && session.is_searching() {
-        find_final(session)?;
+        crate::search::find_final(session)?;
     }
     Ok(())
 }

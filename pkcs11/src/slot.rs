@@ -41,6 +41,8 @@ pub(crate) struct Slot {
     pub name: SlotName,
     /// See [`GroupConfig::generate_ivs`].
     pub generate_ivs: bool,
+    /// See [`GroupConfig::list_rsa_and_ec_only`].
+    pub list_rsa_and_ec_only: bool,
     /// The application's session objects.
     pub session_objects: SessionObjects,
     /// Additional state if this is the slot of a single member.
@@ -124,7 +126,12 @@ impl GroupInfo {
 impl Slot {
     /// The slot of a group's partition `default`.
     pub fn new(config: &GroupConfig) -> Self {
-        Self::build(config.slot, config.generate_ivs, Arc::new(BlockingGroupClient::new(config)))
+        let GroupConfig { generate_ivs, list_rsa_and_ec_only, .. } = *config;
+        Self {
+            generate_ivs,
+            list_rsa_and_ec_only,
+            ..Self::build(config.slot, Arc::new(BlockingGroupClient::new(config)))
+        }
     }
 
     /// The slot of a single member.
@@ -138,20 +145,23 @@ impl Slot {
 
     /// The slot of another partition of the same group.
     pub fn of_partition(&self, id: u64, partition: PartitionId) -> Self {
-        let slot = Self::build(id, self.generate_ivs, self.group.clone());
+        let slot = Self::build(id, self.group.clone());
         Self {
             name: partition.into(),
+            generate_ivs: self.generate_ivs,
+            list_rsa_and_ec_only: self.list_rsa_and_ec_only,
             last_info_timeout: self.last_info_timeout.clone(),
             info_waited: self.info_waited.clone(),
             ..slot
         }
     }
 
-    fn build(id: u64, generate_ivs: bool, group: Arc<BlockingGroupClient>) -> Self {
+    fn build(id: u64, group: Arc<BlockingGroupClient>) -> Self {
         Self {
             id,
             name: SlotName::Default,
-            generate_ivs,
+            generate_ivs: false,
+            list_rsa_and_ec_only: false,
             session_objects: SessionObjects::default(),
             member_slot: None,
             group,

@@ -408,7 +408,9 @@ fn unexpected_differences(client: &str, name: &str, direct: &[Step], in_group: &
 pub async fn add_client(group: &Group) -> std::path::PathBuf {
     set_user_pin(group).await;
     let dir = group.path("web");
-    group.json(1, &["client", "add", "web", "--out", &dir.display().to_string()]).await;
+    group
+        .json(1.min(group.members.len() - 1), &["client", "add", "web", "--out", &dir.display().to_string()])
+        .await;
     // A member refuses a client that it does not know yet.
     group.wait_applied().await;
     dir

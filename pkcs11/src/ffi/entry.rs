@@ -169,9 +169,11 @@ macro_rules! function {
         [] $body:expr) => {
         #[unsafe(no_mangle)]
         pub(super) unsafe extern "C" fn $name($($c)*) -> CK_RV {
-            super::entry::$run($($handle)* |$($scope)*| {
-                $($let)*
-                function!(@return $write $body)
+            super::host::run_shielded(&mut || {
+                super::entry::$run($($handle)* |$($scope)*| {
+                    $($let)*
+                    function!(@return $write $body)
+                })
             })
         }
     };

@@ -86,13 +86,9 @@ static INTERFACES: Interfaces = Interfaces([
     interface((&raw const LIST_2_40).cast_mut().cast()),
 ]);
 
-/// All interfaces are fork-safe, because a forked child does not use any resource of its parent.
+/// CKF_INTERFACE_FORK_SAFE would promise that a forked child keeps the sessions of its parent.
 const fn interface(list: *mut c_void) -> CK_INTERFACE {
-    CK_INTERFACE {
-        pInterfaceName: NAME.as_ptr().cast_mut().cast(),
-        pFunctionList: list,
-        flags: CKF_INTERFACE_FORK_SAFE,
-    }
+    CK_INTERFACE { pInterfaceName: NAME.as_ptr().cast_mut().cast(), pFunctionList: list, flags: 0 }
 }
 
 /// C_GetInterface: an interface by name, version and flags. NULL and 0 match any.
@@ -108,7 +104,7 @@ fn find_interface(
     let found = [VERSION_3_2, VERSION_3_0, VERSION_2_40]
         .iter()
         .position(matches)
-        .filter(|_| name.is_none_or(|name| name == NAME) && flags & !CKF_INTERFACE_FORK_SAFE == 0)
+        .filter(|_| name.is_none_or(|name| name == NAME) && flags == 0)
         .ok_or(Rv(CKR_FUNCTION_FAILED))?;
     Ok((&raw const INTERFACES.0[found]).cast_mut())
 }

@@ -1,7 +1,7 @@
 //! Object management functions.
 
 use super::input::{ObjectHandle, to_usize};
-use crate::{create, module};
+use crate::{create, module, search};
 use cryptoki_sys::*;
 
 functions! {
@@ -16,7 +16,7 @@ functions! {
         module::read_attributes(session, object, &attributes);
     C_SetAttributeValue(session: Session, object: ObjectHandle, template: Template) =>
         module::set_attributes(session, object, &template);
-    C_FindObjectsInit(session: Session, template: Template) => module::find_init(session, template);
-    C_FindObjects(session: Session, found: Found) => module::find(session, to_usize(found)?);
-    C_FindObjectsFinal(session: Session) => module::find_final(session);
+    C_FindObjectsInit(session: Session, template: Template) => search::find_init(session, template);
+    C_FindObjects(session: Session, found: Found) => search::find(session, to_usize(found)?);
+    C_FindObjectsFinal(session: Session) => search::find_final(session);
 }

@@ -1,11 +1,10 @@
 //! Random number generation functions.
 
-use super::input::BytePtr;
 use crate::module;
 use cryptoki_sys::*;
 
 functions! {
     // The tokens seed themselves, so the seed is ignored.
-    C_SeedRandom(_session: Session, _seed: BytePtr, _length: CK_ULONG) => Ok(());
+    C_SeedRandom(_session: Session, _seed: Bytes) => Ok(());
     C_GenerateRandom(session: Session, length: Random) => module::random(session, length);
 }

@@ -14,9 +14,9 @@ functions! {
     C_CloseAllSessions(module: Module, slot: CK_SLOT_ID) => module.close_all(slot);
     C_GetSessionInfo(session: Session, info: Out<CK_SESSION_INFO>) => Ok(info::session(session));
     C_GetOperationState(session: Session, state: Buffer) => digest::save_state(session, state);
-    C_SetOperationState(session: Session, state: Bytes, encryption: ObjectHandle,
+    C_SetOperationState(session: Session, state: Option<Bytes>, encryption: ObjectHandle,
         authentication: ObjectHandle) =>
-        digest::restore_state(session, state, [encryption, authentication]);
+        digest::restore_state(session, state.ok_or(super::input::BAD)?, [encryption, authentication]);
     C_Login(module: Module, session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: Option<Bytes>) =>
         module.login(session, user, pin);
     C_Logout(session: Session) => session.slot.logout();

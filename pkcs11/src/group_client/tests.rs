@@ -26,6 +26,7 @@ fn group(members: &[SimulatedMember]) -> GroupConfig {
         replay_bytes_max: 100,
         ha_only: true,
         generate_ivs: false,
+        list_rsa_and_ec_only: false,
     }
 }
 

@@ -6,6 +6,7 @@ mod edge_cases; // special cases of PKCS#11
 mod exports; // exported functions
 mod faults; // killed members, misbehaving applications
 mod gnutls; // GnuTLS
+mod host; // what the module uses of its host
 mod import; // `key import`
 mod java; // Java
 mod key_formats; // the key files that these programs write

@@ -59,6 +59,9 @@ pub(super) struct GroupTable {
     /// With `true`, the module replaces an IV of 12 zero bytes for encryption by CKM_AES_GCM with a fresh one, and
     /// writes it to the application's `pIv`. The default is `false`.
     pub generate_ivs: Option<bool>,
+    /// With `true`, a search for all private or all public keys finds only those of type RSA and EC. libp11 0.4.12 finds
+    /// no key beside one of another type. Searches by label, id or type find all. The default is `false`.
+    pub list_rsa_and_ec_only: Option<bool>,
     /// With `true`, only the members in this file are used, and none that the group or a host configuration
     /// names. The default is `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -67,6 +67,8 @@ pub struct GroupConfig {
     pub ha_only: bool,
     /// True if a zeroed IV of AES-GCM asks the module for a fresh one.
     pub generate_ivs: bool,
+    /// True if a search by class alone leaves out the keys of other types.
+    pub list_rsa_and_ec_only: bool,
 }
 
 impl GroupConfig {
@@ -258,6 +260,7 @@ pub fn parse(text: &str, dir: &Path) -> Result<Config, String> {
             replay_bytes_max,
             ha_only,
             generate_ivs: table.generate_ivs.unwrap_or(false),
+            list_rsa_and_ec_only: table.list_rsa_and_ec_only.unwrap_or(false),
         };
         check_weights(&group)?;
         groups.push(group);

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::config::Config;
-use crate::module::{Module, find, find_final, find_init, read_attributes};
+use crate::module::{Module, read_attributes};
+use crate::search::{find, find_final, find_init};
 use cryptoki_sys::CKF_SERIAL_SESSION;
 use keyraft_client::domain::{AttributeRecord, AttributeType, Attributes, ObjectClass};
 

@@ -3,10 +3,11 @@
 use super::*;
 use crate::config::Config;
 use crate::info;
-use crate::module::{Module, find_init};
+use crate::module::Module;
 use crate::object::Object;
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::output::OutputBuffer;
+use crate::search::find_init;
 use crate::slot::Slot;
 use cryptoki_sys::{CKF_SERIAL_SESSION, CKF_SIGN, CKM_ECDSA, CKU_USER};
 use keyraft_client::clock::Clock;

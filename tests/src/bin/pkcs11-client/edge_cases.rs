@@ -128,8 +128,8 @@ fn interfaces(module: &Module) -> Outcome {
     }
     // A forked child has to initialise the module itself. NSS asks for a fork-safe interface first, and then
     // without this flag.
-    if module.interface(standard, None, CKF_INTERFACE_FORK_SAFE).is_ok_and(|version| version != default) {
-        return Err("other functions with CKF_INTERFACE_FORK_SAFE".into());
+    if module.interface(standard, None, CKF_INTERFACE_FORK_SAFE).is_ok() {
+        return Err("CKF_INTERFACE_FORK_SAFE is claimed".into());
     }
     for (name, version) in [(c"Vendor NSS FIPS Interface", None), (c"PKCS 11", Some((3, 3))), (c"", None)] {
         if module.interface(Some(name), version, 0).is_ok() {

@@ -1,0 +1,38 @@
+//! Shields the calling thread from a call, and the call from the thread's cancellation.
+
+use corosensei::stack::DefaultStack;
+use cryptoki_sys::{CK_RV, CKR_HOST_MEMORY};
+use std::cell::Cell;
+use std::ffi::c_int;
+
+/// Only the pages that a call touches occupy memory. A TLS handshake of a debug build takes a quarter of it, and the rest
+/// is for the resolver and for signal handlers.
+const STACK_BYTES: usize = 512 * 1024;
+/// The same in glibc and musl.
+const PTHREAD_CANCEL_DISABLE: c_int = 1;
+
+unsafe extern "C" {
+    fn pthread_setcancelstate(state: c_int, previous: *mut c_int) -> c_int;
+}
+
+thread_local! {
+    static STACK: Cell<Option<DefaultStack>> = const { Cell::new(None) };
+}
+
+/// Runs a call on a stack of the module, because callers have as little as 32 KiB, some without a guard page. The C
+/// library would cancel the thread by unwinding, which Rust's frames do not allow, so that waits until the call has returned.
+pub(super) fn run_shielded(call: &mut dyn FnMut() -> CK_RV) -> CK_RV {
+    let mut previous = 0;
+    // SAFETY: the state is valid, and so is the pointer.
+    unsafe { pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &raw mut previous) };
+    // The kept one is gone when a destructor of the thread calls.
+    let kept = STACK.try_with(Cell::take).ok().flatten();
+    let rv = kept.map_or_else(|| DefaultStack::new(STACK_BYTES), Ok).map_or(CKR_HOST_MEMORY, |mut stack| {
+        let rv = corosensei::on_stack(&mut stack, call);
+        let _ = STACK.try_with(|kept| kept.set(Some(stack)));
+        rv
+    });
+    // SAFETY: as above.
+    unsafe { pthread_setcancelstate(previous, &raw mut previous) };
+    rv
+}
