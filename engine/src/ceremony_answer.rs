@@ -63,12 +63,12 @@ pub async fn answer(
     Ok(CeremonyAnswer { tag: tags::answer_tag(&key, &answer)?, ..answer })
 }
 
-/// Wraps one locked key for a member of another group, which gets no SMK.
+/// Wraps one locked key for a member of another group, which gets no SMK. Also returns that key's fingerprint.
 pub async fn answer_copy(
     request: &CopyRequest,
     recovery: Arc<RecoveryKey>,
     scratch: &Token,
-) -> Result<CopyAnswer, AnswerError> {
+) -> Result<(CopyAnswer, keyraft_core::domain::KeyFingerprint), AnswerError> {
     unaltered(request.is_well_formed())?;
     let (summary, key) = (request.summary.clone(), envelope_key(&request.recovery, &recovery)?);
     let LockedExport { answer_key, smk, mut contents } =
@@ -81,15 +81,15 @@ pub async fn answer_copy(
     unaltered(
         record.algorithm.is_some_and(|kind| Unlocked::by_attributes(kind, &record.attributes).is_none()),
     )?;
-    let wrapped = locked.wrapped.as_mut().ok_or(AnswerError::Altered)?;
-    let blob = wrapped.bytes.clone();
+    let key = locked.clone();
     let exported = scratch.with_recovery_key(recovery, move |session| {
-        session.export(&smk, (&receiver.transport_key, hash_of(&receiver)), &record, &blob)
+        session.export(&smk, (&receiver.transport_key, hash_of(&receiver)), &key)
     });
-    wrapped.bytes = exported.await?;
+    let fingerprint;
+    (locked.wrapped.as_mut().ok_or(AnswerError::Altered)?.bytes, fingerprint) = exported.await?;
     let nonce = random_bytes().map_err(|_| AnswerError::Random)?;
     let objects = CopiedObjects { source: summary.source, contents }.seal(answer_key, nonce)?;
-    Ok(CopyAnswer { summary, objects })
+    Ok((CopyAnswer { summary, objects }, fingerprint))
 }
 
 /// Decrypts an envelope key. Its MAC shows that the author knew it, and has not put an SMK in its place.

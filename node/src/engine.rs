@@ -39,7 +39,9 @@ use zeroize::Zeroizing;
 
 pub use crate::socket_client::SocketClient;
 pub use keyraft_engine::admission::Invitation;
-pub use keyraft_engine::member::{FatalError, Findings, Health, InitGroup, Monitor, RecoveryCheck};
+pub use keyraft_engine::member::{
+    FatalError, Findings, Health, InitGroup, Monitor, RecoveryCheck, short_pin_note,
+};
 pub use keyraft_token::RecoveryKey;
 
 /// A group that has lost all of its tokens, as stored by one of its members.

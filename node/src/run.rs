@@ -164,6 +164,7 @@ fn dispatch(cli: &Cli) -> Result<(), CommandError> {
         _ => runtime(false)?.block_on(async {
             check_running_recovery(&cli.command)?;
             confirm_command(cli)?;
+            warn_about_short_pin(cli);
             match command::run(Requests::new(&*connect(cli).await?, cli.global.deadline()), cli).await? {
                 Some(output) => print(cli, &output),
                 None => Ok(()),
@@ -283,6 +284,21 @@ fn prepare_offline_command(cli: &Cli) -> Result<Config, CommandError> {
     confirm_command(cli)?;
     serve::start_log(&LogSection { json: false, filter: "warn".into() })?;
     Ok(config)
+}
+
+/// The check of a running member reads its PIN too, if that is in a file that this user may read.
+fn warn_about_short_pin(cli: &Cli) {
+    if matches!(cli.command, Command::Check(_))
+        && cli.global.socket.is_none()
+        && cli.global.operator.is_none()
+        && let Ok(config) = Config::load(&cli.global.config)
+        && matches!(config.token.pin, Some(crate::secret::SecretSource::File(_)))
+        && let Ok(pin) = engine::read_token_pin(&config)
+        && let Some(note) =
+            engine::short_pin_note(&engine::token_config(&config, engine::slot_choice(&config), pin))
+    {
+        eprintln!("note: {}", output::printable(&note));
+    }
 }
 
 fn socket_path(cli: &Cli) -> Result<PathBuf, CommandError> {
@@ -564,36 +580,4 @@ fn check(cli: &Cli, is_deep: bool) -> Result<(), CommandError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::Parser;
-
-    #[test]
-    fn explicit_deadline_ends_a_join() {
-        let mut global =
-            Cli::try_parse_from(["keyraft", "join", "-", "--deadline", "1"]).expect("parses").global;
-        global.has_explicit_deadline = true;
-        assert_eq!(run_join::<()>(&global, std::future::pending()).expect_err("ends").exit, Exit::TryAgain);
-    }
-
-    #[test]
-    fn invalid_configuration_returns_its_exit_code() {
-        let dir = tempfile::tempdir().expect("creates a directory");
-        let config = dir.path().join("k.toml").display().to_string();
-        let cli = Cli::try_parse_from(["keyraft", "status", "--config", &config]).expect("parses");
-        assert_eq!(dispatch(&cli).expect_err("is refused").exit, Exit::Config);
-    }
-
-    #[test]
-    fn missing_socket_returns_the_unreachable_exit_code() {
-        let dir = tempfile::tempdir().expect("creates a directory");
-        let [socket, config] = ["k.sock", "k.toml"].map(|name| dir.path().join(name).display().to_string());
-        for line in ["status", "check", "recover", "key list", "coverage"] {
-            // The default configuration could be that of a member on this machine.
-            let arguments =
-                ["keyraft", "--socket", &socket, "--config", &config].into_iter().chain(line.split(' '));
-            let cli = Cli::try_parse_from(arguments).expect("parses");
-            assert_eq!(dispatch(&cli).expect_err(line).exit, Exit::Unreachable);
-        }
-    }
-}
+mod tests;

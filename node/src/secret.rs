@@ -104,12 +104,7 @@ impl SecretPurpose {
 
 /// A path, quoted for a shell if necessary.
 pub fn shell_quote(path: &Path) -> String {
-    let text = path.display().to_string();
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
-        return text;
-    }
-    format!("'{}'", text.replace('\'', "'\\''"))
+    keyraft_core::escape::shell_word(&path.display().to_string())
 }
 
 /// The source of a secret. Contains no secret itself.

@@ -286,8 +286,6 @@ pub const LOG_KEPT_ENTRIES: u64 = 5_000;
 pub const TOKEN_QUEUE_MAX: usize = 1024;
 /// Worker threads of one token. Each owns a session.
 pub const TOKEN_THREADS: usize = 4;
-/// How many of them may compute an SLH-DSA signature.
-pub const TOKEN_SLOW_SIGNATURES_MAX: usize = 2;
 /// A task may exceed its timeout by this factor while other tasks still return from the token. Some tokens
 /// process one call at a time, so the factor covers as many tasks as can be queued there.
 pub const TOKEN_TURNS_MAX: u32 = 8;

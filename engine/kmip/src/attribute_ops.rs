@@ -64,6 +64,10 @@ impl Call<'_> {
                 names.iter().position(|name| *name == own)
             });
         }
+        if let Some(at) = all.iter().position(|item| item.tag == Tag::DIGEST && object.has_secret_digest()) {
+            let digest = Object::new(self.objects.fetch(object.row.object).await?).compute_digest();
+            all.splice(at..=at, digest);
+        }
         for item in all.iter_mut().filter(|item| item.tag == Tag::DIGEST && self.version == Version(1, 0)) {
             item.value = Value::Structure(
                 item.fields().iter().filter(|field| field.tag != Tag::KEY_FORMAT_TYPE).cloned().collect(),

@@ -6,6 +6,7 @@ use crate::key_material::PKCS1;
 use crate::object::Object;
 use crate::ttlv::{self, Item, Value};
 use crate::{Tag, key_block, usage_mask};
+use keyraft_core::domain::HmacHash;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, KeyAlgorithm, ObjectClass, ObjectId,
 };
@@ -96,16 +97,25 @@ impl Object {
         recorded.into_iter().chain(planned).max()?
     }
 
-    /// None if this client cannot get the value.
+    /// True if its Digest computes its MACs. This client may have it, but only as the value itself: with an audit record.
+    pub fn has_secret_digest(&self) -> bool {
+        let is = |attribute, value| self.row.attributes.get(&attribute) == Some(&V::Bool(value));
+        self.row.algorithm.is_some_and(|kind| kind.equals_its_digest(HmacHash::Sha256))
+            && is(A::SENSITIVE, false)
+            && is(A::EXTRACTABLE, true)
+    }
+
+    /// None if this client cannot get the value. Empty if it is secret.
     fn digest(&self) -> Option<Item> {
         match self.row.bytes(A::KMIP_DIGEST) {
             Some(added) => ttlv::decode(added).ok()?.pop(),
+            None if self.has_secret_digest() => Some(Tag::DIGEST.structure([])),
             None if self.row.class.is_resident() => None,
             None => self.compute_digest(),
         }
     }
 
-    fn compute_digest(&self) -> Option<Item> {
+    pub fn compute_digest(&self) -> Option<Item> {
         const SHA_256: u32 = 6;
         let format = match (self.row.algorithm, self.stored.get(Tag::KEY_FORMAT_TYPE)) {
             (Some(KeyAlgorithm::Rsa { .. }), None) => PKCS1,

@@ -75,7 +75,10 @@ impl Search {
                 Some((from, to)) => {
                     instances.any(|item| item.date().is_ok_and(|date| (from..=to).contains(&date)))
                 }
-                None if matches!(wanted.tag, Tag::FRESH | Tag::DIGEST) && instances.peek().is_none() => {
+                None if matches!(wanted.tag, Tag::FRESH | Tag::DIGEST) && instances.peek().is_none()
+                    || wanted.tag == Tag::DIGEST
+                        && instances.peek().is_some_and(|own| own.fields().is_empty()) =>
+                {
                     unknown = Some(wanted.tag);
                     true
                 }

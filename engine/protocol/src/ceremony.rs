@@ -245,6 +245,8 @@ pub enum CeremonyStep {
     RetireTransportKey,
     /// Tells it the key that has replaced that one. SubjectPublicKeyInfo, DER.
     SetTransportKey(Vec<u8>),
+    /// Tells it up to which entry the sender has erased the earlier versions of keys. From feature level 8.
+    Erased(keyraft_core::domain::LogIndex),
 }
 
 /// What a member has after a [`CeremonyStep`].

@@ -2,7 +2,8 @@
 
 use super::{Answer, KeyAdoptionAnswer, Response, SlotAnswer};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, AttributeValue, FeatureLevel, KeyAlgorithm, LeaveReason,
+    AttributeRecord, AttributeType, AttributeValue, FeatureLevel, KeyAlgorithm, KeyLock, LeaveReason,
+    Unlocked,
 };
 use zeroize::Zeroize;
 
@@ -35,6 +36,14 @@ impl Response {
                 SlotAnswer::Created(created) => {
                     let records = created.iter_mut().filter_map(|object| object.record.as_mut());
                     records.for_each(restrict);
+                }
+                SlotAnswer::Locks(Some(locks)) if level < FeatureLevel::EIGHTH => {
+                    locks.keys.values_mut().for_each(|lock| match lock {
+                        KeyLock::Unlocked(why @ Unlocked::NotErased) => *why = Unlocked::NotYet,
+                        // Such a caller holds the ceremony for a copy only if it takes the key for locked.
+                        KeyLock::Unlocked(Unlocked::Digestible) => *lock = KeyLock::WasUnlocked,
+                        _ => {}
+                    });
                 }
                 _ => {}
             },

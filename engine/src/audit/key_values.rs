@@ -3,7 +3,9 @@
 
 use crate::virtual_slot::{has_secret_value, key_owner, remove_secret_value};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, ObjectId};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, HmacHash, ObjectId,
+};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CallerKind, ClientRequest, InDoubt, KeyRef, SlotAnswer, SlotRequest,
 };
@@ -68,7 +70,10 @@ impl ValueRequest {
         let mut released = Vec::new();
         for (key, record) in self.records(answer) {
             let permitted = key_owner::check_caller(record, certificate, CKR_ACTION_PROHIBITED);
-            if permitted.is_ok() && self.purpose == Purpose::Unused && has_secret_value(record) {
+            // A digest that is as good as the key comes from a Get, which is recorded.
+            let is_as_key = record.algorithm.is_some_and(|kind| kind.equals_its_digest(HmacHash::Sha256));
+            if permitted.is_ok() && self.purpose == Purpose::Unused && has_secret_value(record) && !is_as_key
+            {
                 keyraft_kmip::add_digest(record);
             }
             if permitted.is_err() || self.purpose == Purpose::Unused {

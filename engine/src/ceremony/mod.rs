@@ -18,6 +18,7 @@ use crate::telemetry::LogThrottle;
 use crate::timer::next_tick;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use keyraft_core::domain::{FeatureLevel, KeyLock};
 use keyraft_core::domain::{Fingerprint, LockedSmkId, MemberId, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
@@ -103,6 +104,7 @@ impl Ceremonies {
                     self.end_part_if_over().await?;
                 }
                 CeremonyStep::Report(report) => self.propose(LockChange::Report(from, report)).await?,
+                CeremonyStep::Erased(up_to) => self.propose(LockChange::Erased(from, up_to)).await?,
                 CeremonyStep::RetireTransportKey => {
                     self.propose(LockChange::RetireTransportKey(from)).await?
                 }
@@ -142,8 +144,22 @@ impl Ceremonies {
             }
         }
         let [locked, was_unlocked, unlocked] = self.index.lock_counts();
+        let unerased = self.cx.state.read(|state| {
+            let is_counted =
+                |id| self.index.entry(id).is_some_and(|entry| entry.lock == Some(KeyLock::WasUnlocked));
+            state
+                .erasure()
+                .locked_keys()
+                .filter(|(id, _)| state.awaits_erasure(*id) && is_counted(*id))
+                .count()
+        });
+        let unerased = was_unlocked.min(unerased as u64);
+        if was_unlocked > 0 && self.cx.feature_level() < FeatureLevel::EIGHTH {
+            let text = "until all members are upgraded, they keep what they stored of a key before 'keyraft key lock'";
+            status.reasons.push(text.into());
+        }
         Some(LockStatus {
-            keys: KeyCounts { locked, was_unlocked, unlocked },
+            keys: KeyCounts { locked, was_unlocked: was_unlocked - unerased, unlocked: unlocked + unerased },
             own: self.own_reply().into(),
             ..status
         })

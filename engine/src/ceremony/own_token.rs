@@ -31,7 +31,23 @@ impl Ceremonies {
         }
         let destroyed = self.destroy_obsolete_smk().await;
         let Some(first) = first else { return destroyed };
-        destroyed.and(self.report_token().await).and(self.finish_locking(first).await)
+        let reported = self.report_token().await.and(self.report_erasure().await);
+        destroyed.and(reported).and(self.finish_locking(first).await)
+    }
+
+    /// Tells the primary that neither the files nor the token have an unlocked version of a key that was locked.
+    async fn report_erasure(&self) -> ApiResult<()> {
+        let erased = self.cx.consensus.erased_up_to();
+        let is_due = self.cx.state.read(|state| {
+            let is_replaced = |(object, _)| {
+                let current = state.object(object).map(|row| row.content.version);
+                self.token.imported_version(object).is_none_or(|imported| Some(imported) == current)
+            };
+            let erasure = state.erasure();
+            erasure.erased_by(self.cx.me) < erased.min(erasure.locked)
+                && erasure.locked_keys().filter(|(_, index)| *index <= erased).all(is_replaced)
+        });
+        if is_due { self.tell_primary(CeremonyStep::Erased(erased)).await } else { Ok(()) }
     }
 
     /// The locked SMKs that keys of this member's own slot are under.

@@ -24,7 +24,8 @@ impl KeyCopies {
         let (receiver, expires) = self.ceremonies.begin_copy().await?;
         let running = self.ceremonies.copy_delivery(&receiver.transport_key);
         let (id, _) = running.ok_or_else(|| refused("the ceremony was cancelled: run the command again"))?;
-        let target = CopyCeremony { group, is_locked: self.cx.state.read(State::is_locked), id, expires };
+        let target =
+            CopyCeremony { group, is_locked: self.cx.state.read(State::keeps_locked_keys), id, expires };
         let proofs = key_copy::proofs(&(&target, &receiver), &domains).map_err(internal)?;
         Ok(CopyRecipient { target, receiver, proofs })
     }

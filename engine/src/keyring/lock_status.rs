@@ -1,7 +1,7 @@
 //! Whether a locked group keeps its promise, and what is due. Pure.
 
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::list_ways_out;
+use keyraft_core::domain::{accept_command, list_ways_out};
 use keyraft_protocol::{CeremonyStatus, LockStatus, MemberLock};
 use keyraft_state::State;
 
@@ -37,6 +37,13 @@ pub(crate) fn lock_status(state: &State, now: UnixMillis) -> Option<LockStatus> 
         );
     }
     add_members(state, &mut status);
+    for member in state.members_with_unlocked_versions() {
+        let name = state.member(member).map(|row| row.info.name.as_str()).unwrap_or_default();
+        status.reasons.push(format!(
+            "{member} ('{name}') has not yet erased what it stored of keys before they were locked. A running member \
+             does that within seconds. Remove one that does not return, and destroy its disk"
+        ));
+    }
 
     let age = lock.installed.map(|installed| installed.0.abs_diff(now.0));
     status.rotation_due = lock.is_exposed
@@ -65,8 +72,8 @@ fn add_members(state: &State, status: &mut LockStatus) {
         }
         if !ways_out.is_empty() && !is_accepted {
             status.due.push(format!(
-                "the token of {named} has ways out, and takes part in no ceremony: replace it, or run 'keyraft token \
-                 accept {name}'"
+                "the token of {named} has ways out, and takes part in no ceremony: replace it, or run \"{}\"",
+                accept_command(&name)
             ));
         }
         if state.lacks_locked_smk(member) {

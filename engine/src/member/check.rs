@@ -25,6 +25,10 @@ pub struct Findings {
     pub notes: Vec<String>,
 }
 
+/// A random PIN of this length has about 60 bits.
+const PIN_CHARACTERS_MIN: usize = 12;
+const PIN_DIGITS_MIN: usize = 18;
+
 /// The encrypted certificate objects of a store, which only the member's token can open.
 #[derive(Default)]
 pub struct StoredCertificates(BTreeMap<ContentKey, Envelope>);
@@ -81,6 +85,28 @@ pub struct Examination {
     pub is_token_unavailable: bool,
 }
 
+/// A warning if the PIN of an embedded token is so short that a copy of its directory would give the keys.
+pub fn short_pin_note(token: &keyraft_token::TokenConfig) -> Option<String> {
+    let (keyraft_token::ModuleSource::Embedded { dir }, Some(pin)) = (&token.source, &token.pin) else {
+        return None;
+    };
+    let is_number = pin.expose().bytes().all(|byte| byte.is_ascii_digit());
+    if pin.expose().chars().count() >= if is_number { PIN_DIGITS_MIN } else { PIN_CHARACTERS_MIN } {
+        return None;
+    }
+    let cost = if keyraft_token::is_pin_stretched(dir) {
+        "some tens of milliseconds"
+    } else {
+        "about a millisecond"
+    };
+    Some(format!(
+        "the embedded token's PIN is short enough to be guessed from a copy of {}, at {cost} for each guess. Configure \
+         a random one of at least {PIN_CHARACTERS_MIN} letters and digits, and set it at the stopped member with 'keyraft \
+         recover --token-so-pin-file FILE'. The security officer's PIN has to be as strong",
+        dir.display()
+    ))
+}
+
 /// Checks the member of this configuration, which must not be running.
 pub async fn check(config: &MemberConfig) -> Findings {
     check_with_certificates(config, &StoredCertificates::default()).await
@@ -120,6 +146,7 @@ pub async fn examine(config: &MemberConfig, certificates: &StoredCertificates) -
             return Examination { findings, token: None, is_token_unavailable: error.is_token_unavailable() };
         }
     };
+    findings.notes.extend(short_pin_note(&config.token));
     let profile = token.profile().clone();
     let token_identity = &profile.identity;
     findings.notes.push(format!(

@@ -25,7 +25,7 @@ pub use crate::keyring::{Dependencies, Dependency, DependencyKind};
 pub use backup_objects::{BackupObject, LockedTarget, RewrapError};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
-    unlock_stopped,
+    short_pin_note, unlock_stopped,
 };
 pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
@@ -261,7 +261,8 @@ pub enum StartError {
     /// The first token of a locked group has ways out.
     #[error(
         "the token of '{name}' would let a stolen host take the keys of a locked group: {}. Use another token, or \
-         accept that with --accept-token {name}", keyraft_core::domain::list_ways_out(.ways_out)
+         accept that with --accept-token{}{}", keyraft_core::domain::list_ways_out(.ways_out),
+        if .name.starts_with('-') { "=" } else { " " }, keyraft_core::escape::shell_word(.name)
     )]
     TokenNotAccepted {
         /// The member's name.

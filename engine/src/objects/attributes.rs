@@ -3,7 +3,7 @@
 use super::{Objects, SlotError, SlotResult};
 use crate::context::{rejection_failure, unexpected};
 use crate::virtual_slot::policy::{CallerContext, may_touch};
-use crate::virtual_slot::{ObjectFlags, key_lock, key_owner, kmip_change, template, visible};
+use crate::virtual_slot::{ObjectFlags, key_lock, key_owner, kmip_change, template, usages, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, ObjectId, Version,
@@ -115,6 +115,8 @@ impl Objects {
             certificate: None,
             partition,
             now: self.unix_seconds(),
+            share: 0,
+            may_change: true,
         };
         match self.swap(&swap, caller).await? {
             RequestState::Replaced(object) => {
@@ -192,6 +194,7 @@ impl Objects {
         // A caller that may destroy a key may also revoke it, regardless of CKA_MODIFIABLE and of quotas.
         let is_state_only = swap.attributes.keys().eq([&A::STATE]);
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
+        let (before, was_locked) = (old.record.clone(), old.locked_smk().is_some());
         let condition = self.unique_name(swap, old.record.bytes(A::LABEL));
         let (content, grows) = if let Some(client) = &swap.release_to {
             let change = Change { request: request.id, watermark: request.watermark };
@@ -229,7 +232,12 @@ impl Objects {
             if grows {
                 self.quotas.assign_owner(std::slice::from_mut(&mut object), swap.author)?;
             }
-            self.cx.object_command(request, swap.author, ObjectChange::Replace(object))
+            let locks = !was_locked && content.locked_smk().is_some();
+            let change = match locks || usages::permits_less(&before, &content.record) {
+                true => ObjectChange::Restrict { object, locks },
+                false => ObjectChange::Replace(object),
+            };
+            self.cx.object_command(request, swap.author, change)
         };
         let result = match condition {
             Some(condition) => {

@@ -51,11 +51,13 @@ impl Objects {
         &self,
         parts: &[PartSource],
         generation: Generation,
+        share: u64,
     ) -> ApiResult<Vec<EnvelopeContent>> {
         parts.iter().try_for_each(|part| self.check_key_type(part.source.key_algorithm()).map(drop))?;
         let mut contents = Vec::new();
         for PartSource { source, public } in parts {
-            contents.extend(Box::pin(self.create_on_token(source, generation)).await?.into_iter().rev());
+            contents
+                .extend(Box::pin(self.create_on_token(source, generation, share)).await?.into_iter().rev());
             if let (Some(public), Some(private)) = (public, contents.last()) {
                 contents.extend(public_key_of(&private.record, public)?);
             }

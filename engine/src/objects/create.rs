@@ -10,7 +10,7 @@ use crate::virtual_slot::mechanisms::unusable_hmac_warning;
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
 use crate::virtual_slot::{
-    ObjectFlags, certificate, check_usable, inputs, key_lock, key_owner, template, visible_to_creator,
+    ObjectFlags, certificate, check_usable, inputs, key_lock, key_owner, template, usages, visible_to_creator,
 };
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID,
@@ -210,7 +210,7 @@ impl Objects {
             }
             _ => self.plan_create(by, caller).await?,
         };
-        let created = self.create_session_objects(caller.partition, &source).await?;
+        let created = self.create_session_objects(&source, caller).await?;
         self.serving.check_lease()?;
         self.check_source_exists(caller.partition, by)?;
         Ok(created)
@@ -246,6 +246,7 @@ impl Objects {
     pub async fn create_local_objects(
         &self,
         source: &ObjectSource,
+        caller: CallerContext,
     ) -> ApiResult<(Generation, Vec<EnvelopeContent>)> {
         let generation = self.keyring.writable_generation().await?;
         let limit = if source.has_large_rsa() {
@@ -253,27 +254,26 @@ impl Objects {
         } else {
             self.token.timeouts().generate
         };
-        let creation = tokio::time::timeout(limit, self.create_on_token(source, generation));
-        let text = format!("the token of {} did not answer in time", self.cx.me);
-        Ok((generation, creation.await.map_err(|_| ApiError::new(FailureKind::TokenFailed, text))??))
+        let creation = tokio::time::timeout(limit, self.create_on_token(source, generation, caller.share));
+        Ok((generation, creation.await.map_err(|_| self.timeout_error(limit))??))
     }
 
     /// Creates session objects. Nothing of them is stored here.
     async fn create_session_objects(
         &self,
-        partition: PartitionId,
         source: &ObjectSource,
+        caller: CallerContext,
     ) -> ApiResult<Vec<CreatedObject>> {
         let is_readable = matches!(source, ObjectSource::Key { plan, .. } | ObjectSource::Value { plan, .. }
             if plan.attributes.get(&A::SENSITIVE) == Some(&V::Bool(false)));
         self.check_session_key_type(source.key_algorithm(), is_readable)?;
-        let (generation, contents) = self.create_local_objects(source).await?;
+        let (generation, contents) = self.create_local_objects(source, caller).await?;
         // The type of an unwrapped or derived key is only known now.
         for content in contents.iter().filter(|content| content.record.class.is_resident()) {
             self.check_session_key_type(content.record.algorithm, content.wrapped.is_none())?;
         }
         let seal = |mut content: EnvelopeContent| {
-            let unique = self.new_session_name(partition)?;
+            let unique = self.new_session_name(caller.partition)?;
             set_storage_attributes(&mut content.record, false, data_encoding::HEXLOWER.encode(&unique.0));
             let record = visible_to_creator(&content.record);
             Ok(CreatedObject {
@@ -351,7 +351,7 @@ impl Objects {
             CreateMethod::Copy { of, template } => {
                 let original = self.open_object(caller.partition, of, CKR_OBJECT_HANDLE_INVALID).await?;
                 may_touch(&ObjectFlags::of(&original.content.record), A::COPYABLE, caller.role)?;
-                copy(&original, template, caller.role)?
+                copy(&original, &self.record_for(&original, caller), template, caller.role)?
             }
             CreateMethod::Unwrap { mechanism, unwrapping, wrapped, template } => {
                 let by =
@@ -418,6 +418,7 @@ impl Objects {
         let (record, base) = (&opened.content.record, opened.used_key());
         may_use(&ObjectFlags::of(record), KeyUsage::Derive, mechanism.number, caller)?;
         key_owner::check_derive(record, caller.certificate)?;
+        let demanded = usages::check_derive(&self.record_for(&opened, caller), mechanism.number)?;
         let mechanism = mechanism.clone();
         if mechanism.number == CKM_HKDF_DATA {
             let (data, length) = template::derived_data(template, record)?;
@@ -430,7 +431,8 @@ impl Objects {
             always_sensitive: record.flag(A::ALWAYS_SENSITIVE),
             never_extractable: record.flag(A::NEVER_EXTRACTABLE),
         };
-        let plan = template::unwrap_or_derive_template(template, required, default)?;
+        let template = template::with_required(template, Some(&V::Template(demanded)))?;
+        let plan = template::unwrap_or_derive_template(&template, required, default)?;
         template::check_trusted(&plan.attributes, caller.role)?;
         inputs::check_derive(record.algorithm, &mechanism, plan.value_len)?;
         Ok(ObjectSource::Derived { plan, mechanism, base, provenance })
@@ -441,9 +443,10 @@ impl Objects {
         &self,
         source: &ObjectSource,
         generation: Generation,
+        share: u64,
     ) -> ApiResult<Vec<EnvelopeContent>> {
         let token_error = |error| token_failure(self.cx.me, &error);
-        let (token, mut mode) = (&self.token, self.keyring.transfer_mode(generation)?);
+        let (token, mut mode) = (self.token.for_client(share), self.keyring.transfer_mode(generation)?);
         let key_content = |plan: KeyPlan, created: WrappedNewKey, provenance| EnvelopeContent {
             record: template::key_record(plan, &created.public_attributes, provenance),
             wrapped: created.wrapped,
@@ -483,7 +486,7 @@ impl Objects {
                 };
                 futures::future::try_join_all(kept.iter().cloned().map(rewrap)).await
             }
-            ObjectSource::Batch(parts) => self.create_parts(parts, generation).await,
+            ObjectSource::Batch(parts) => self.create_parts(parts, generation, share).await,
             ObjectSource::Delegated(contents) => of_generation(contents, generation),
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {
                 let ImportPlan { class, key_type, attributes, .. } = plan;
@@ -543,8 +546,13 @@ fn of_generation(
     Ok(contents.iter().map(|(_, content)| content.clone()).collect())
 }
 
-fn copy(original: &OpenedObject, template: &Attributes, role: Option<Role>) -> ApiResult<ObjectSource> {
-    let mut record = template::copy(&original.content.record, template, role)?;
+fn copy(
+    original: &OpenedObject,
+    record: &AttributeRecord,
+    template: &Attributes,
+    role: Option<Role>,
+) -> ApiResult<ObjectSource> {
+    let mut record = template::copy(record, template, role)?;
     // It is only for the caller that has encapsulated the original.
     record.attributes.remove(&A::CIPHERTEXT);
     let content = Box::new(key_lock::with_record(&original.content, record)?);

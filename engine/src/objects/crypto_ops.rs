@@ -6,14 +6,14 @@ use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use, may_wrap};
 use crate::virtual_slot::{ObjectFlags, inputs};
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{
-    ContentKey, Mechanism, ObjectClass, ObjectId, PartitionId, UseKind, is_slow_signature,
+    ContentKey, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, UseKind, is_slow_signature,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall,
     SlotRequest,
 };
-use keyraft_token::{TokenError, UsedKey};
+use keyraft_token::{Pace, TokenError, UsedKey};
 use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -31,12 +31,13 @@ impl Objects {
         if let KeyRef::Object(object) = key {
             self.linearizable_lookup(caller.partition, *object, usage.bad_handle()).await?;
         }
-        let used = self.permitted_key(key, kind, mechanism, data, caller)?;
+        let (used, pace) = self.permitted_key(key, kind, mechanism, data, caller)?;
         let before = self.version_of(caller.partition, key);
+        let token = self.token.for_client(caller.share).at_pace(pace);
         let output = self
             .with_timeout(
                 use_limit(kind, mechanism, self.token.timeouts()),
-                self.token.operate(used, kind, mechanism, data),
+                token.operate(used, kind, mechanism, data),
             )
             .await?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
@@ -89,16 +90,18 @@ impl Objects {
             let text = format!("{} does not know object {object} yet", self.cx.me);
             return Err(ApiError::new(FailureKind::NotInSync, text).into());
         }
-        let used = self.permitted_key(key, kind, mechanism, data, caller)?;
+        let (used, Pace::Quick) = self.permitted_key(key, kind, mechanism, data, caller)? else {
+            return Err(ApiError::new(FailureKind::Busy, "the operation has to wait for its turn").into());
+        };
         let before = self.version_of(caller.partition, key);
-        let output = self.token.operate_blocking(&used, kind, mechanism, data);
+        let output = self.token.for_client(caller.share).operate_blocking(&used, kind, mechanism, data);
         let output = output.map_err(|error| token_failure(self.cx.me, &error))?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
         self.operation_log.record_caller(call);
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
 
-    /// The key for the token, if the operation is permitted and its inputs fit.
+    /// The key for the token and how long it takes, if the operation is permitted and its inputs fit.
     pub(super) fn permitted_key(
         &self,
         key: &KeyRef,
@@ -106,31 +109,34 @@ impl Objects {
         mechanism: &Mechanism,
         data: &[u8],
         caller: CallerContext,
-    ) -> Result<UsedKey, SlotError> {
+    ) -> Result<(UsedKey, Pace), SlotError> {
         self.check_may_serve(caller)?;
         let usage = KeyUsage::from(kind);
         let check = |traits: &ObjectFlags| {
             may_use(traits, usage, mechanism.number, caller)?;
-            inputs::check_use(traits.algorithm, kind, mechanism, data)
+            inputs::check_use(traits.algorithm, kind, mechanism, data)?;
+            let is_private = matches!(usage, KeyUsage::Sign | KeyUsage::SignRecover | KeyUsage::Decrypt);
+            let is_slow = is_private && traits.algorithm.is_some_and(KeyAlgorithm::is_large_rsa);
+            ApiResult::Ok(if is_slow { Pace::Slow } else { Pace::Quick })
         };
         match key {
             KeyRef::Object(object) => {
                 let name =
                     self.cx.active_content(caller.partition, *object).ok_or_else(|| usage.unknown())?;
                 let (traits, used) = self.known_key(*object, name)?;
-                check(&traits)?;
-                Ok(used)
+                Ok((used, check(&traits)?))
             }
             KeyRef::Session { name, sealed } => {
                 let opened = self.open_session_object(*name, sealed.as_deref(), usage.bad_handle())?;
-                check(&opened.traits)?;
-                Ok(match &opened.public {
+                let pace = check(&opened.traits)?;
+                let used = match &opened.public {
                     Some(public) => UsedKey::Public(public.clone()),
                     None => UsedKey::Session {
                         name: *name,
                         content: Some((opened.generation, opened.content.clone())),
                     },
-                })
+                };
+                Ok((used, pace))
             }
         }
     }
@@ -161,10 +167,11 @@ impl Objects {
         let before = (self.version_of(caller.partition, wrapping), self.version_of(caller.partition, key));
         let by = self.open_object(caller.partition, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
         let target = self.open_object(caller.partition, key, CKR_KEY_HANDLE_INVALID).await?;
-        may_wrap(&by.content.record, &target.content.record, mechanism.number, caller)?;
+        may_wrap(&by.content.record, &self.record_for(&target, caller), mechanism.number, caller)?;
         let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
         inputs::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
-        let wrap = self.token.wrap_key(mechanism, by.used_key(), target.used_key());
+        let token = self.token.for_client(caller.share);
+        let wrap = token.wrap_key(mechanism, by.used_key(), target.used_key());
         let wrapped = self.with_timeout(self.token.timeouts().use_key, wrap).await?;
         self.serving.check_lease()?;
         self.check_still_exists(caller.partition, wrapping, KeyUsage::Wrap)?;
@@ -172,19 +179,20 @@ impl Objects {
         if before != (self.version_of(caller.partition, wrapping), self.version_of(caller.partition, key)) {
             let by = self.open_object(caller.partition, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
             let target = self.open_object(caller.partition, key, CKR_KEY_HANDLE_INVALID).await?;
-            may_wrap(&by.content.record, &target.content.record, mechanism.number, caller)?;
+            may_wrap(&by.content.record, &self.record_for(&target, caller), mechanism.number, caller)?;
         }
         Ok(SlotAnswer::Output(SecretBytes(Zeroizing::new(wrapped))))
     }
 
-    pub(super) async fn slot_random(&self, bytes: u32) -> SlotResult {
+    pub(super) async fn slot_random(&self, bytes: u32, caller: CallerContext) -> SlotResult {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         if bytes > limits::RANDOM_MAX_BYTES {
             let text = format!("more than {} random bytes in one call", limits::RANDOM_MAX_BYTES);
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }
         self.serving.check_may_answer()?;
-        let random = self.with_timeout(self.token.timeouts().use_key, self.token.random(bytes)).await;
+        let token = self.token.for_client(caller.share);
+        let random = self.with_timeout(token.timeouts().use_key, token.random(bytes)).await;
         let output = random.map_err(|failure| match failure.kind {
             // The request is valid: another member's token can execute what this one cannot.
             FailureKind::Refused => ApiError::new(FailureKind::TokenFailed, failure.message),
@@ -205,7 +213,7 @@ impl Objects {
     }
 
     /// The token did not complete the operation in time.
-    fn timeout_error(&self, limit: Duration) -> ApiError {
+    pub(super) fn timeout_error(&self, limit: Duration) -> ApiError {
         let me = self.cx.named(self.cx.me);
         if self.token.is_hung() {
             return ApiError::new(FailureKind::TokenFailed, format!("the token of {me} does not answer"));

@@ -1,23 +1,21 @@
-//! Lists, restores and expires the deleted objects that are kept, and erases purged ones from this member's files.
+//! Lists, restores and expires the deleted objects that are kept.
 
 use super::{Destination, ObjectSource, Objects, SlotResult};
 use crate::context::{Tasks, rejection_failure};
-use crate::raft::ConsensusError;
 use crate::timer::next_tick;
 use crate::virtual_slot::{remove_secret_value, visible};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, PartitionId};
-use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreatedObject, DeletedObject, FailureKind, KeyRef, SlotAnswer,
 };
-use keyraft_state::{Command, KeptMarks, State};
+use keyraft_state::{Command, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::time::{sleep, timeout};
-use tracing::{debug, error};
+use tokio::time::timeout;
+use tracing::debug;
 
 impl Objects {
     /// Without a quorum, this member answers from its own state.
@@ -104,7 +102,7 @@ impl Objects {
 
     pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
         tasks.spawn(self.clone().age_kept_objects());
-        tasks.spawn(self.clone().erase_purged_objects());
+        tasks.spawn(self.clone().erase_unused_envelopes());
         tasks.spawn(self.clone().expire_streams());
     }
 
@@ -137,50 +135,6 @@ impl Objects {
         self.cx.state.read(|state| due.retain(|(_, id)| state.kept(*id).is_none()));
         self.audit.audit_expiry(due);
     }
-
-    /// Begins anew after a start, because the last process may have been interrupted.
-    async fn erase_purged_objects(self: Arc<Self>) {
-        let mut schedule = ErasureSchedule::default();
-        loop {
-            let marks = self.cx.state.read(State::kept_marks);
-            // Meanwhile the other members receive these entries, so that they need no snapshot.
-            sleep(limits::KEPT_CHECK_INTERVAL).await;
-            if !schedule.is_due(marks, self.cx.clock.now()) {
-                continue;
-            }
-            match self.cx.consensus.erase_up_to(marks.purged.max(marks.expired)).await {
-                Ok(true) => schedule.record(marks, self.cx.clock.now()),
-                Err(error @ ConsensusError::Store(_)) => {
-                    error!(code = Event::ContentsNotDeleted.code(), %error, "purged objects could not be erased");
-                    sleep(limits::KEPT_AGING_INTERVAL).await;
-                }
-                result => debug!(?result, "the erasure of purged objects is repeated"),
-            }
-        }
-    }
-}
-
-/// Spaces erasures, because each drops the log and rewrites files.
-#[derive(Default)]
-struct ErasureSchedule {
-    erased: LogIndex,
-    next_for_purged: Option<Instant>,
-    next_for_expired: Option<Instant>,
-}
-
-impl ErasureSchedule {
-    fn is_due(&self, marks: KeptMarks, now: Instant) -> bool {
-        let is_due = |mark, next| mark > self.erased && next <= Some(now);
-        is_due(marks.purged, self.next_for_purged) || is_due(marks.expired, self.next_for_expired)
-    }
-
-    fn record(&mut self, marks: KeptMarks, now: Instant) {
-        if marks.purged > self.erased {
-            self.next_for_purged = Some(now + limits::ERASE_PURGED_INTERVAL);
-        }
-        self.next_for_expired = Some(now + limits::ERASE_EXPIRED_INTERVAL);
-        self.erased = marks.purged.max(marks.expired);
-    }
 }
 
 fn not_a_pair() -> ApiError {
@@ -188,29 +142,4 @@ fn not_a_pair() -> ApiError {
         FailureKind::BadRequest,
         "a restore names one deleted object or a key pair: restore others separately",
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use keyraft_core::clock::Clock;
-
-    #[test]
-    fn first_purge_is_erased_at_once_and_the_next_after_an_interval() {
-        let marks = |purged, expired| KeptMarks {
-            purged: LogIndex(purged),
-            expired: LogIndex(expired),
-            aged: LogIndex(0),
-        };
-        let (mut schedule, now) = (ErasureSchedule::default(), Clock.now());
-        for first in [marks(0, 1), marks(2, 1)] {
-            assert!(schedule.is_due(first, now));
-            schedule.record(first, now);
-        }
-        let times = [now, now + limits::ERASE_PURGED_INTERVAL, now + limits::ERASE_EXPIRED_INTERVAL];
-        let due = |marks| times.map(|at| schedule.is_due(marks, at));
-        assert_eq!(due(marks(2, 1)), [false; 3]);
-        assert_eq!(due(marks(3, 1)), [false, true, true]);
-        assert_eq!(due(marks(2, 3)), [false, false, true]);
-    }
 }

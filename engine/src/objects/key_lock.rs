@@ -2,7 +2,9 @@
 
 use super::{Objects, SlotResult};
 use crate::virtual_slot::key_lock;
-use keyraft_core::domain::{AttributeRecord, EnvelopeContent, Generation, LockedSmk, ObjectId, PartitionId};
+use keyraft_core::domain::{
+    AttributeRecord, EnvelopeContent, Generation, KeyLock, LockedSmk, ObjectId, PartitionId, Unlocked,
+};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyLocks, SlotAnswer};
 
@@ -48,7 +50,15 @@ impl Objects {
         let Some(refuses_unlocked) = setting else { return Ok(SlotAnswer::Locks(None)) };
         let mut locks = KeyLocks { refuses_unlocked, keys: [].into() };
         for name in objects.iter().filter_map(|object| self.cx.active_content(partition, *object)) {
-            locks.keys.extend(key_lock::of(&self.keyring.content(name)?).map(|lock| (name.object, lock)));
+            let lock = match key_lock::of(&self.keyring.content(name)?) {
+                Some(KeyLock::WasUnlocked)
+                    if self.cx.state.read(|state| state.awaits_erasure(name.object)) =>
+                {
+                    Some(KeyLock::Unlocked(Unlocked::NotErased))
+                }
+                lock => lock,
+            };
+            locks.keys.extend(lock.map(|lock| (name.object, lock)));
         }
         Ok(SlotAnswer::Locks(Some(locks)))
     }

@@ -11,6 +11,7 @@ mod delegation; // calls that need another member's token
 mod delete; // deletes objects
 mod deleted; // deleted objects that are kept
 mod encapsulation; // checks encapsulations
+mod erasure; // erases purged objects and earlier versions from this member's files
 mod fallback; // the result of a request that is tried at several members (pure)
 mod find; // searches and reads objects
 mod forwarding; // calls that this member cannot execute
@@ -39,14 +40,15 @@ use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::serving::Serving;
 use crate::transport::random_bytes;
-use crate::virtual_slot::policy::CallerContext;
-use crate::virtual_slot::sealed;
+use crate::virtual_slot::policy::{CallerContext, token_share};
 use crate::virtual_slot::sealed::{DecryptedSessionObjects, Opened};
+use crate::virtual_slot::{sealed, usages};
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use futures::FutureExt;
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, LoginForChanges, Mechanism, ObjectId,
-    PartitionId, Principal, SessionObjectId, SupportedMechanism, UseKind, is_slow_signature,
+    AttributeRecord, AttributeType as A, ClientRole, ContentKey, EnvelopeContent, Generation,
+    IsolatedService, LogIndex, LoginForChanges, Mechanism, ObjectId, PartitionId, Principal, SessionObjectId,
+    SupportedMechanism, UseKind, is_slow_signature,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -252,7 +254,7 @@ impl Objects {
                 to_slot_result(self.slot_wrap(mechanism, wrapping, key, caller).await)
             }
             SlotRequest::Stream { .. } => to_slot_result(Box::pin(self.slot_stream(call, caller)).await),
-            SlotRequest::Random { bytes } => self.slot_random(*bytes).await,
+            SlotRequest::Random { bytes } => self.slot_random(*bytes, caller).await,
             SlotRequest::Reseal { name, sealed } => {
                 Box::pin(self.rotation.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)
             }
@@ -300,6 +302,13 @@ impl Objects {
             certificate: self.cx.certificate_of(&call.who),
             partition: call.partition(),
             now: self.unix_seconds(),
+            share: token_share(&call.who),
+            may_change: !matches!(call.request, SlotRequest::Create { .. } | SlotRequest::Wrap { .. })
+                || self
+                    .cx
+                    .state
+                    .read(|state| state.check_role(&call.who, call.partition(), ClientRole::Officer))
+                    .is_ok(),
         })
     }
 
@@ -353,6 +362,18 @@ impl Objects {
                 Ok(OpenedObject { which: ObjectRef::Session(*name), generation, content })
             }
         }
+    }
+
+    /// The record of a key from which a caller makes another one: see [`usages`].
+    fn record_for(&self, opened: &OpenedObject, caller: CallerContext) -> AttributeRecord {
+        let mut record = opened.content.record.clone();
+        let is_protected = matches!(opened.which,
+            ObjectRef::Replicated(object) if self.cx.state.read(|state| state.placement(object).protected));
+        // The creator of a session object could have chosen any attributes.
+        if is_protected || record.flag(A::TOKEN) && !(caller.may_change && record.flag(A::MODIFIABLE)) {
+            usages::fix_permissions(&mut record);
+        }
+        record
     }
 
     /// The envelope name of a finalized object. The error has the given code.

@@ -7,7 +7,7 @@ use crate::context::{failpoints, rejection_failure, unexpected};
 use crate::envelope;
 use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
-use crate::virtual_slot::policy::CallerContext;
+use crate::virtual_slot::policy::{CallerContext, token_share};
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
     ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId, PartitionId, RequestId, WeakKeys, fips,
@@ -52,7 +52,7 @@ impl Objects {
             self.quotas.check_object_quota(&to.author, source.count())?;
             let expected = self.cx.consensus.expect_proposal();
             let mut objects =
-                self.cx.run_until(until, Box::pin(self.new_objects(source, to.author.partition))).await?;
+                self.cx.run_until(until, Box::pin(self.new_objects(source, &to.author))).await?;
             drop(expected);
             self.quotas.assign_owner(&mut objects, &to.author)?;
             step_ended("generate");
@@ -93,7 +93,7 @@ impl Objects {
     }
 
     /// Generates the objects in the token, and encrypts them.
-    async fn new_objects(&self, source: &ObjectSource, partition: PartitionId) -> ApiResult<Vec<NewObject>> {
+    async fn new_objects(&self, source: &ObjectSource, author: &Author) -> ApiResult<Vec<NewObject>> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
         if source.needs_token() {
@@ -103,14 +103,14 @@ impl Objects {
         let generation = self.keyring.writable_generation().await?;
         failpoints::point("create.checked").await;
         let ids = self.primary.take_ids(source.count()).await?;
-        let mut created = self.create_on_token(source, generation).await?;
+        let mut created = self.create_on_token(source, generation, token_share(&author.who)).await?;
         self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
         let sealed = ids.iter().zip(&mut created).map(|(id, content)| {
             // The type of an unwrapped or derived key is only known now.
             let record = &content.record;
             let excluded = self.check_key_type(record.algorithm.filter(|_| record.class.is_resident()))?;
-            self.check_lock(partition, generation, content)?;
+            self.check_lock(author.partition, generation, content)?;
             set_storage_attributes(&mut content.record, true, format!("{:016x}", id.0));
             let name = ContentKey { object: *id, version: FIRST_VERSION, generation };
             self.seal(name, content, &excluded)

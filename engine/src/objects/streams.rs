@@ -68,7 +68,7 @@ impl Objects {
             }
             StreamStep::Continue { id, offset, action, .. } => (*id, *offset, action),
         };
-        let used = self.permitted_key(key, kind, mechanism, &SOME_DATA, caller)?;
+        let (used, _) = self.permitted_key(key, kind, mechanism, &SOME_DATA, caller)?;
         let before = self.version_of(caller.partition, key);
         let stream = self.streams.lock().get(id, &of, self.cx.clock.now()).ok_or_else(|| {
             ApiError::stream_lost(format!(
@@ -131,8 +131,9 @@ impl Objects {
         if let KeyRef::Object(object) = key {
             self.linearizable_lookup(caller.partition, *object, KeyUsage::from(kind).bad_handle()).await?;
         }
-        let used = self.permitted_key(key, kind, &of.mechanism, &SOME_DATA, caller)?;
-        let begin = self.token.begin_stream(used, kind.clone(), of.mechanism.clone(), ciphertext_bytes);
+        let (used, _) = self.permitted_key(key, kind, &of.mechanism, &SOME_DATA, caller)?;
+        let token = self.token.for_client(caller.share);
+        let begin = token.begin_stream(used, kind.clone(), of.mechanism.clone(), ciphertext_bytes);
         let stream = Arc::new(self.with_timeout(self.token.timeouts().use_key, begin).await?);
         let id = StreamId { member: self.cx.me, name: random_bytes().map_err(internal)? };
         if !self.streams.lock().insert(id, stream, of, ciphertext_bytes, self.cx.clock.now()) {

@@ -274,8 +274,10 @@ impl OwnSlot {
                 return Err(internal("a call became another one").into());
             };
             let source = self.cx.run_until(until, Box::pin(self.objects.plan_create(&by, caller))).await?;
-            let (generation, contents) =
-                self.cx.run_until(until, Box::pin(self.objects.create_local_objects(&source))).await?;
+            let (generation, contents) = self
+                .cx
+                .run_until(until, Box::pin(self.objects.create_local_objects(&source, caller)))
+                .await?;
             // A source key may have been deleted, or this member isolated, while the token was working.
             self.serving.check_lease()?;
             self.with_local_keys(request)?;

@@ -11,11 +11,12 @@ pub(super) struct CallRates(BTreeMap<Principal, Instant>);
 
 impl CallRates {
     /// Counts a call, and returns how long it has to wait. A call that would wait longer than `delay_max` is not
-    /// counted, and gets None.
+    /// counted, and gets None. What it costs beyond one call delays the following ones.
     pub fn schedule_call(
         &mut self,
         client: &Principal,
         per_second: u64,
+        cost: u32,
         now: Instant,
         delay_max: Duration,
     ) -> Option<Duration> {
@@ -29,7 +30,7 @@ impl CallRates {
         if delay > delay_max {
             return None;
         }
-        *end = next_end;
+        *end = next_end + interval * cost.saturating_sub(1);
         Some(delay)
     }
 }
@@ -44,7 +45,7 @@ mod tests {
         let (mut rates, start) = (CallRates::default(), Clock.now());
         let mut call = |client: &str, at_ms| {
             let now = start + Duration::from_millis(at_ms);
-            let delay = rates.schedule_call(&Principal(client.into()), 2, now, Duration::from_secs(1));
+            let delay = rates.schedule_call(&Principal(client.into()), 2, 1, now, Duration::from_secs(1));
             delay.map(|delay| delay.as_millis())
         };
         assert_eq!([0; 6].map(|at| call("a", at)), [Some(0), Some(0), Some(500), Some(1000), None, None]);
@@ -53,5 +54,23 @@ mod tests {
         assert_eq!([60_000; 3].map(|at| call("a", at)), [Some(0), Some(0), Some(500)], "one burst is saved");
         assert_eq!(call("c", 120_000), Some(0));
         assert_eq!(rates.0.len(), 1, "idle clients are dropped");
+    }
+
+    #[test]
+    fn slow_call_runs_at_once_and_delays_the_following_ones() {
+        let (mut rates, start) = (CallRates::default(), Clock.now());
+        let mut call = |cost, at| {
+            rates.schedule_call(
+                &Principal("a".into()),
+                5,
+                cost,
+                start + Duration::from_secs(at),
+                Duration::ZERO,
+            )
+        };
+        assert_eq!(
+            [call(200, 0), call(1, 38), call(1, 40)].map(|delay| delay.is_some()),
+            [true, false, true]
+        );
     }
 }

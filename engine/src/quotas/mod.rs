@@ -101,7 +101,8 @@ impl Quotas {
         request: &mut ClientRequest,
     ) -> ApiResult<()> {
         let delay_max = limits::QUOTA_DELAY_MAX.min(request.time_left());
-        let delay = self.rates.lock().schedule_call(client, quota, self.cx.clock.now(), delay_max);
+        let cost = if let ClientRequest::Slot(call) = request { call.request.cost() } else { 1 };
+        let delay = self.rates.lock().schedule_call(client, quota, cost, self.cx.clock.now(), delay_max);
         if delay.is_some_and(|delay| delay.is_zero()) {
             return Ok(());
         }

@@ -216,6 +216,17 @@ impl ModelDisk {
         copy
     }
 
+    /// The names of all envelopes on it, also those in the log.
+    pub fn stored_contents(&self) -> Vec<ContentKey> {
+        let layout = self.journal.lock().written();
+        let commands = layout.entries.values().filter_map(|entry| match &entry.payload {
+            openraft::EntryPayload::Normal(command) => Some(command),
+            _ => None,
+        });
+        let in_log = commands.flat_map(keyraft_state::Command::new_objects).map(|object| object.content);
+        layout.contents.keys().copied().chain(in_log).collect()
+    }
+
     /// The number of checkpoints written by all processes.
     pub fn checkpoints(&self) -> u64 {
         self.journal.lock().checkpoints

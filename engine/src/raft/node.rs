@@ -31,7 +31,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{EmptyNode, Instant, Raft, RaftMetrics, ReadPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -64,6 +64,8 @@ pub(super) struct Inner {
     rollback_detector: Arc<RollbackDetector>,
     pub(super) history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
+    /// See [`Consensus::erased_up_to`].
+    erased: AtomicU64,
     /// For this long after a message from the leader, this member votes for no other.
     pub(super) lease: Duration,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -128,6 +130,7 @@ impl Consensus {
         let changing = tokio::sync::Mutex::new(());
         let inner = Arc::new(Inner {
             me,
+            erased: AtomicU64::new(0),
             proposals: Proposals::start(
                 raft.clone(),
                 TermMarker::new(Arc::downgrade(snapshot_store.state()), leadership.clone()),
@@ -267,7 +270,14 @@ impl Consensus {
         let purged = self.inner.raft.wait(Some(OVERALL)).metrics(is_purged, "the log is purged").await;
         purged.map_err(|_| ConsensusError::Deadline("purging the log"))?;
         let snapshot_store = self.inner.snapshot_store.clone();
-        Ok(blocking(move || snapshot_store.erase_up_to(index)).await?)
+        let is_erased = blocking(move || snapshot_store.erase_up_to(index)).await?;
+        self.inner.erased.fetch_max(if is_erased { index.0 } else { 0 }, Ordering::Relaxed);
+        Ok(is_erased)
+    }
+
+    /// The entry up to which this process has erased.
+    pub fn erased_up_to(&self) -> LogIndex {
+        LogIndex(self.inner.erased.load(Ordering::Relaxed))
     }
 
     /// The applied state. The store keeps its envelopes until the last handle is dropped.

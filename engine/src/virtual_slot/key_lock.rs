@@ -16,6 +16,7 @@ pub fn of(EnvelopeContent { record, wrapped }: &EnvelopeContent) -> Option<KeyLo
     let by_attributes = Unlocked::by_attributes(algorithm, &record.attributes);
     let reason = match (wrapped.as_ref().map(|key| key.algorithm), by_attributes) {
         (Some(WrapAlgorithm::InToken), _) => return None,
+        (Some(WrapAlgorithm::Locked { .. }), _) if algorithm.equals_a_digest() => Unlocked::Digestible,
         (Some(WrapAlgorithm::Locked { was_unlocked: false, .. }), _) => return Some(KeyLock::Locked),
         (Some(WrapAlgorithm::Locked { .. }), _) => return Some(KeyLock::WasUnlocked),
         (_, Some(reason)) if reason.is_permanent() => reason,
@@ -62,7 +63,8 @@ pub fn check_partition(state: &State, id: PartitionId, content: &EnvelopeContent
         Unlocked::Derives => "Set CKA_DERIVE = false ('keyraft key lock' for an existing key)",
         Unlocked::OnlyDerives | Unlocked::ByValue => "Choose another key type",
         Unlocked::Releasable => "Register it again with Extractable = false",
-        Unlocked::NotYet => "Wait for the end of the rotation",
+        Unlocked::Digestible => "Choose a secret of at most 64 bytes",
+        Unlocked::NotYet | Unlocked::NotErased => "Wait for the end of the rotation",
     };
     let text = format!(
         "the partition '{partition}' refuses unlocked keys, and this key is one because {reason}. {help}, use another \

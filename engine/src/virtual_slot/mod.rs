@@ -16,6 +16,7 @@ mod redact; // the attributes that applications may read
 pub mod sealed; // encrypted session objects
 pub mod template; // converts an application's template into a record
 pub mod ticket; // proves a login
+pub mod usages; // keys that are made from others permit no more
 mod value; // converts the parts of a key into its encoded form
 
 pub use index::Entry;

@@ -10,9 +10,10 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, Mechanism, MechanismError,
-    ObjectClass, PartitionId, SupportedMechanism, UseKind,
+    ObjectClass, PartitionId, Principal, SupportedMechanism, UseKind,
 };
 use keyraft_protocol::{ApiError, ApiResult, Role};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// The caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,15 @@ pub struct CallerContext {
     pub partition: PartitionId,
     /// The time of its call, in seconds since 1970.
     pub now: i64,
+    /// Its share of the token: see [`token_share`].
+    pub share: u64,
+    /// For calls that create or wrap a key: false if its role in the partition lets it change no token object.
+    pub may_change: bool,
+}
+
+/// The number under which a token shares its threads with a client. It is a hash, which is cheaper to pass than a name.
+pub fn token_share(client: &Principal) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(client)
 }
 
 /// The operation that a key is used for.
@@ -184,6 +194,7 @@ pub fn may_wrap(
     if !key.flag(A::EXTRACTABLE) {
         return Err(ApiError::pkcs11(CKR_KEY_UNEXTRACTABLE, "the key is not extractable"));
     }
+    super::usages::check_wrap(wrapping, key)?;
     if key.flag(A::WRAP_WITH_TRUSTED) && !wrapping.flag(A::TRUSTED) {
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, "only a trusted key may wrap this one"));
     }

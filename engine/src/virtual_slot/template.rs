@@ -374,7 +374,10 @@ pub fn unwrap_or_derive_template(
 }
 
 /// Adds the requirements of the template in the key that is used.
-fn with_required(template: &Attributes, required: Option<&V>) -> ApiResult<Attributes> {
+///
+/// # Errors
+/// TEMPLATE_INCONSISTENT.
+pub fn with_required(template: &Attributes, required: Option<&V>) -> ApiResult<Attributes> {
     let mut template = template.clone();
     if let Some(V::Template(required)) = required {
         for (attribute, value) in required {
@@ -438,6 +441,9 @@ pub fn copy(
     template: &Attributes,
     role: Option<Role>,
 ) -> ApiResult<AttributeRecord> {
+    if template.get(&A::CLASS).is_some_and(|class| *class != V::Number(original.class.number())) {
+        return Err(refuse(CKR_ATTRIBUTE_READ_ONLY, "a copy has the CKA_CLASS of its original"));
+    }
     check(original.class, template)?;
     if original.class == ObjectClass::Certificate {
         certificate::check_new(&original.attributes)?;
@@ -447,6 +453,7 @@ pub fn copy(
         check_copied(original, *attribute, value, role)?;
         record.attributes.insert(*attribute, value.clone());
     }
+    super::usages::mark_narrowed(original, &mut record);
     Ok(record)
 }
 
@@ -485,6 +492,7 @@ pub fn change(
         check_change(original, *attribute, value, role)?;
         record.attributes.insert(*attribute, value.clone());
     }
+    super::usages::mark_narrowed(original, &mut record);
     Ok(record)
 }
 
@@ -496,6 +504,7 @@ fn check_change(original: &AttributeRecord, attribute: A, value: &V, role: Optio
     if is_same_flag(original, attribute, value) {
         return Ok(());
     }
+    super::usages::check_change(original, attribute, value)?;
     let class = original.class;
     let allowed = match attribute {
         A::SENSITIVE | A::WRAP_WITH_TRUSTED => *value == V::Bool(true),

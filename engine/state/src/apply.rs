@@ -70,6 +70,9 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
                     state.create_objects(index, &request, &author, objects, protected)
                 }
                 ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
+                ObjectChange::Restrict { object, locks } => {
+                    state.restrict_object(&request, &author, object, locks)
+                }
                 ObjectChange::Remove { objects, kind, at } => {
                     state.delete_objects(index, &request, &author, objects, kind, at)
                 }

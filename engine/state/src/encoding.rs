@@ -1,6 +1,7 @@
 //! How the state is encoded in checkpoints, snapshots and backups. Its feature level selects the format: from level 3
 //! on, the vacant places follow the fields of the earlier levels, from level 4 on the partitions, from level 6 on what
-//! KMIP clients need, from level 7 on the lock, and from level 8 on the digest of the history.
+//! KMIP clients need, from level 7 on the lock, and from level 8 on the digest of the history and the
+//! erasure of earlier versions.
 
 use super::State;
 use keyraft_core::domain::FeatureLevel;
@@ -25,7 +26,8 @@ impl Serialize for State {
         let fourth = (&self.partitions, &self.backups, &self.deleted);
         let sixth = (&self.clients, &self.kmip_authorities);
         if self.feature_level >= FeatureLevel::EIGHTH {
-            (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock, &self.history).serialize(serializer)
+            (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock, (&self.history, &self.erasure))
+                .serialize(serializer)
         } else if self.feature_level >= FeatureLevel::LOCKED_GROUPS {
             (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock).serialize(serializer)
         } else if self.feature_level >= FeatureLevel::SIXTH {
@@ -73,7 +75,8 @@ impl<'de> Visitor<'de> for Parts {
             state.lock = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?);
         }
         if state.feature_level >= FeatureLevel::EIGHTH {
-            state.history = parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
+            (state.history, state.erasure) =
+                parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
         }
         Ok(state)
     }

@@ -30,6 +30,10 @@ impl State {
         for (_, member) in self.members() {
             member.info.release.check_level(level).map_err(Rejection::UnsupportedLevel)?;
         }
+        // Earlier releases have erased nothing when they locked a key.
+        if self.is_locked() && self.feature_level < FeatureLevel::EIGHTH && level >= FeatureLevel::EIGHTH {
+            self.erasure = super::Erasure::of_everything(self.applied);
+        }
         self.feature_level = level;
         self.recount_newer_keys();
         Ok(Effects { group_data_changed: true, ..Effects::default() })
@@ -48,6 +52,9 @@ impl Command {
         match change {
             ObjectChange::Create { objects, protected: false } if is_older => {
                 Self::CreateObjects { request, objects }
+            }
+            ObjectChange::Restrict { object, .. } if level < FeatureLevel::EIGHTH => {
+                Self::of_objects(level, request, author, ObjectChange::Replace(object))
             }
             ObjectChange::Replace(object) if is_older => Self::Replace { request, object },
             ObjectChange::Remove { objects, .. } if is_older => Self::Remove { request, objects },
@@ -99,6 +106,8 @@ impl Command {
             {
                 FeatureLevel::PARTITIONS
             }
+            Self::ChangeObjects { change: ObjectChange::Restrict { .. }, .. } => FeatureLevel::EIGHTH,
+            Self::Lock(change) if matches!(**change, super::LockChange::Erased(..)) => FeatureLevel::EIGHTH,
             Self::AgeKept { .. } | Self::ChangePin { .. } | Self::ChangeObjects { .. } => {
                 FeatureLevel::PARTITIONS
             }

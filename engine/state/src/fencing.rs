@@ -83,6 +83,10 @@ impl State {
         next.reserved = OrdMap::new();
         next.invites = OrdMap::new();
         next.history = Default::default();
+        // The entries of a restored group have other indexes. A survivor still has its files.
+        if self.erasure != super::Erasure::default() {
+            next.erasure = super::Erasure::of_everything(applied);
+        }
         if let Some(fence) = &mut next.fence {
             fence.unconfirmed = BTreeSet::new();
         }

@@ -17,12 +17,14 @@ mod certification; // new TLS keys of clients and operators
 mod clients; // the settings and certificates of clients
 mod cloning; // groups without an SMK
 pub mod command; // commands and their results
+mod command_summary; // one line for each command
 mod conflict; // members with another history
 mod deleted; // restores, purges and expires deleted objects
 #[cfg(all(test, feature = "test-hooks"))]
 mod deliberate_defects; // tests that deliberate defects are detected
 mod encoding; // the formats of checkpoints
 mod epoch_ids; // where the ids of a new epoch begin
+mod erasure; // earlier versions of keys that members erase
 mod feature_level; // which commands the members may use
 mod fencing; // members without a quorum
 mod fips; // keys that members in FIPS mode may not hold
@@ -65,6 +67,7 @@ pub use command::{
     NewObject, ObjectChange, Refusal, RequestContext, RequestState,
 };
 pub use deleted::KeptMarks;
+pub use erasure::Erasure;
 pub use fencing::Fence;
 pub use grants::Grants;
 pub use history::{EntryDigest, Relation};
@@ -258,6 +261,8 @@ pub struct State {
     lock: Arc<Lock>,
     #[serde(skip)]
     history: history::History,
+    #[serde(skip)]
+    erasure: Erasure,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.

@@ -137,6 +137,17 @@ impl State {
         self.lock.first.is_some()
     }
 
+    /// True if a stolen host would not yield a key that is locked from now on: no token with ways out has had the locked
+    /// SMK, or may get it.
+    pub fn keeps_locked_keys(&self) -> bool {
+        let lock = &self.lock;
+        let is_weak = |token: &ReportedToken| !token.report.ways_out.is_empty() && !token.needs_acceptance();
+        self.is_locked()
+            && lock.weak_holders.is_empty()
+            && lock.accepted_names.is_empty()
+            && !lock.tokens.values().any(is_weak)
+    }
+
     /// The locked SMK of a live generation.
     pub fn locked_smk(&self, generation: Generation) -> Option<&LockedSmk> {
         self.lock.smks.get(&self.lock.generations.get(&generation)?.0)
@@ -267,6 +278,7 @@ impl State {
             LockChange::End(id) => drop(next.lock_mut().ceremony.take_if(|ceremony| ceremony.id == id)),
             LockChange::RetireTransportKey(member) => next.retire_transport_key(member)?,
             LockChange::SetTransportKey(member, key) => next.set_transport_key(member, key)?,
+            LockChange::Erased(member, up_to) => next.record_erasure(member, up_to)?,
             LockChange::Closed(closed) => {
                 next.lock_mut().unclosed.retain(|member, id| closed.get(member).copied() != Some(*id));
             }

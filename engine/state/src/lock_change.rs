@@ -2,6 +2,7 @@
 
 use super::Installation;
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::accept_command;
 use keyraft_core::domain::{
     CeremonyId, CeremonyPurpose, Fingerprint, Generation, LockedSmk, MemberId, TokenReport, WayOut,
     list_ways_out,
@@ -49,6 +50,9 @@ pub enum LockChange {
     /// These members have no keys of these ceremonies any more.
     #[display("Closed")]
     Closed(BTreeMap<MemberId, CeremonyId>),
+    /// A member stores no version that an entry up to this one has replaced. From feature level 8.
+    #[display("Erased by {_0} up to {_1}")]
+    Erased(MemberId, keyraft_core::domain::LogIndex),
 }
 
 /// The locked SMK of a generation.
@@ -108,7 +112,7 @@ pub enum LockRejection {
     /// The token of the member with this name has ways out.
     #[error(
         "the token of '{name}' would let a stolen host take the keys of a locked group: {}. Use another token, or \
-         accept that with 'keyraft token accept {name}' at a running member, and try again", list_ways_out(.ways_out)
+         accept that at a running member with \"{}\", and try again", list_ways_out(.ways_out), accept_command(.name)
     )]
     TokenNotAccepted {
         /// The member's name.

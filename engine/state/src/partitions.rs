@@ -331,6 +331,10 @@ impl State {
                 if partition == id {
                     return self.change_placements(id, objects, |at| at);
                 }
+                // Members of earlier releases apply such a move, so there only its proposer refuses it.
+                if self.feature_level >= keyraft_core::domain::FeatureLevel::EIGHTH {
+                    objects.iter().try_for_each(|object| self.check_unprotected(id, *object))?;
+                }
                 let bytes = objects.iter().map(|object| u64::from(self.placement(*object).bytes)).sum();
                 self.check_partition_growth(partition, QuotaUsage { objects: objects.len() as u64, bytes })?;
                 self.change_placements(id, objects.clone(), |at| Placement {

@@ -3,6 +3,7 @@
 use super::backend::{Module, TokenInfo, User};
 use super::error::Fault;
 use super::library::{self, load};
+use super::pin_stretching::Stretching;
 use super::slot::{embedded, find, list_slots, log_in};
 use super::token_state::SlotLock;
 use super::{ModuleSource, Pin, Result, SlotChoice, TokenConfig, TokenError, TokenSettings, embedded_dir};
@@ -22,7 +23,8 @@ pub fn unlock(config: &TokenConfig, so_pin: &Pin) -> Result<()> {
     let _library = library::hold();
     let (module, slot) = find(config)?;
     let _slot_lock = SlotLock::take(module, slot)?;
-    set_user_pin(module, slot, so_pin, pin)
+    let stretching = Stretching::of(&config.source)?;
+    set_user_pin(module, slot, &stretching.apply(so_pin)?, &stretching.apply(pin)?)
 }
 
 /// Checks that no token exists where a new one should be created. Changes nothing. Blocks.
@@ -117,7 +119,9 @@ fn create(config: &TokenConfig, label: &str, so_pin: &Pin, pin: &Pin) -> Result<
         }
         ModuleSource::Embedded { dir } => embedded_dir::create(dir, |dir| {
             let (module, slot) = embedded(dir)?;
-            initialize_slot(module, slot, label, so_pin, pin)
+            Stretching::with_new(dir, |stretching| {
+                initialize_slot(module, slot, label, &stretching.apply(so_pin)?, &stretching.apply(pin)?)
+            })
         }),
         #[cfg(feature = "test-hooks")]
         ModuleSource::Model(token) => {

@@ -2,19 +2,18 @@
 
 use super::backend::{Handle, Operation};
 use super::fips::check_mechanism;
-use super::raw::RawMechanism;
 use super::session::Session;
 use super::slot::{ObjectState, classify_object};
 use super::smk::Purpose;
 use super::tag::Tag;
 use super::template::Template;
 use super::token_state::TokenInner;
-use super::{Inventory, Result, TokenError, UsedKey, trim};
+use super::{Inventory, Pace, Result, TokenError, UsedKey, trim};
 use cryptoki_sys::*;
 use keyraft_core::domain::input_lengths::{data_max_bytes, fits_counter};
 use keyraft_core::domain::{
     AttributeType as A, CKM_KEYRAFT_AES_GCM, Mechanism, MechanismError, Parameters, UseKind, WEAK_RSA_BITS,
-    is_slow_signature, oaep_overhead_bytes,
+    oaep_overhead_bytes,
 };
 use keyraft_core::limits;
 use std::collections::BTreeMap;
@@ -31,28 +30,29 @@ impl TokenInner {
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
+        pace: Pace,
     ) -> Result<Zeroizing<Vec<u8>>> {
         if data.len() > data_max_bytes(kind) {
             return Err(TokenError::TooLong(data.len()));
         }
         self.check_operation(kind, mechanism, data)?;
-        if is_slow_signature(kind, mechanism) && self.state.profile.is_embedded() {
-            // This token copies the key in C_SignInit. So imports, and the calls behind them, need not wait for seconds.
-            let mut raw = RawMechanism::new(mechanism);
-            self.with_keys([key], |[handle]| Ok(session.begin(Operation::Sign, &mut raw, handle)?))?;
-            let signed = session.finish(Operation::Sign, mechanism, data);
-            return signed.map_err(|fault| self.classify(fault.into()).into_caller_error());
-        }
         let widened = with_wide_counter(kind, mechanism, data).filter(|_| self.state.profile.is_embedded());
         let mechanism = widened.as_ref().unwrap_or(mechanism);
+        let unlocked = private_operation(kind).filter(|_| pace > Pace::Quick && self.copies_key_at_begin());
         self.with_cause_of_error(session, |session| {
-            self.with_keys([key], |[handle]| {
+            let check = |handle| {
                 let fits_all = oaep_overhead_bytes(mechanism) <= Some(usize::from(WEAK_RSA_BITS / 8));
                 // Only public keys can be smaller than that.
                 if !(fits_all && matches!(key, UsedKey::Replicated(_))) {
                     check_modulus_length(session, mechanism, handle)?;
                 }
-                check_raw_rsa(session, kind, mechanism, handle, data)?;
+                check_raw_rsa(session, kind, mechanism, handle, data)
+            };
+            if let Some(operation) = unlocked {
+                return self.run_unlocked(session, key, (operation, mechanism), data, check);
+            }
+            self.with_keys([key], |[handle]| {
+                check(handle)?;
                 let run = |mechanism: &Mechanism| operate(session, handle, kind, mechanism, data);
                 match with_rfc5649(session, mechanism, kind.function(), run) {
                     // Ed448 needs the parameter that would turn Ed25519 into Ed25519ctx.
@@ -151,6 +151,16 @@ impl TokenInner {
         inventory.other_groups = others.into_iter().collect();
         inventory.ours.sort_unstable();
         Ok(inventory)
+    }
+}
+
+/// The operation, if a private key executes it.
+fn private_operation(kind: &UseKind) -> Option<Operation> {
+    match kind {
+        UseKind::Sign => Some(Operation::Sign),
+        UseKind::SignRecover => Some(Operation::SignRecover),
+        UseKind::Decrypt => Some(Operation::Decrypt),
+        UseKind::Encrypt | UseKind::Verify(_) | UseKind::VerifyRecover => None,
     }
 }
 

@@ -126,7 +126,7 @@ impl Delivery {
     pub async fn end(&self) -> Result<()> {
         let Some(workers) = self.workers.upgrade() else { return Ok(()) };
         let private = self.private.clone();
-        Token { workers }.exclusively(move |inner| private.destroy(inner)).await
+        Token { workers, share: Default::default() }.exclusively(move |inner| private.destroy(inner)).await
     }
 
     pub(super) fn receive(&self, token: &Token, wrapped: &[u8]) -> Result<Delivered> {

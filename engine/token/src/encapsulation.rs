@@ -31,19 +31,21 @@ impl Token {
             incoming.check()?;
             let function = if ciphertext.is_some() { CKF_DECAPSULATE } else { CKF_ENCAPSULATE };
             check_mechanism(&inner.state.profile, &mechanism, function, &[])?;
-            let _exclusive = inner.object_lock.write();
+            let mut exclusive = inner.object_lock.write();
             // The key may be created twice. The last one is exported, so its ciphertext is the one that counts.
             let mut last = None;
-            let (algorithm, mut new_key) = inner.create_and_wrap_incoming(session, incoming, |incoming| {
-                inner.with_keys_exclusively([&key], |[key]| {
-                    if let Some(ciphertext) = &ciphertext {
-                        return session.decapsulate(&mechanism, key, ciphertext, &incoming.template());
-                    }
-                    let (secret, ciphertext) = session.encapsulate(&mechanism, key, &incoming.template())?;
-                    last = Some((A::CIPHERTEXT, V::Bytes(ciphertext)));
-                    Ok(secret)
-                })
-            })?;
+            let (algorithm, mut new_key) =
+                inner.create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming| {
+                    inner.with_keys_exclusively([&key], |[key]| {
+                        if let Some(ciphertext) = &ciphertext {
+                            return session.decapsulate(&mechanism, key, ciphertext, &incoming.template());
+                        }
+                        let (secret, ciphertext) =
+                            session.encapsulate(&mechanism, key, &incoming.template())?;
+                        last = Some((A::CIPHERTEXT, V::Bytes(ciphertext)));
+                        Ok(secret)
+                    })
+                })?;
             new_key.public_attributes.extend(last);
             Ok((algorithm, new_key))
         })

@@ -85,9 +85,14 @@ pub enum TokenError {
     },
     /// No slot matches the configuration.
     #[error(
-        "no token matches {choice}: {found}. Set token.label or token.serial in the configuration, or token.slot"
+        "no token matches {choice}: {found}. {}", match .has_only_blank {
+            true => "Initialize it with its vendor's tool, or with --create-token",
+            false => "Set token.label or token.serial in the configuration, or token.slot",
+        }
     )]
     NoSlot {
+        /// True if there are tokens, and none of them is initialized.
+        has_only_blank: bool,
         /// The configured token.
         choice: String,
         /// The available tokens.
@@ -128,6 +133,15 @@ pub enum TokenError {
          \"protected\""
     )]
     NeedsPin,
+    /// The token's own information shows that a login would fail, for this reason.
+    #[error("the PIN was not tried: {0}")]
+    PinNotTried(String),
+    /// A key of a request differs from its description, or cannot be compared with it.
+    #[error(
+        "the key is not the one that the request shows, or the token of the recovery key cannot test its type: {0}. \
+         Nothing was handed on"
+    )]
+    NotAsRecorded(Box<TokenError>),
     /// The token has locked its PIN.
     #[error(
         "the token has locked its PIN: its security officer must set a new one. 'keyraft recover --token-so-pin-file FILE' \
@@ -254,7 +268,7 @@ pub enum TokenError {
     /// C_Initialize failed, as it does in many libraries while their device or daemon is away.
     #[error(
         "the PKCS#11 library {path} cannot be used: C_Initialize returned {name}. Check the token and the \
-         library's configuration. NSS needs its directory in token.initialize_args (--initialize-args)", name = return_value(*.code)
+         library's configuration{}", nss_advice(.path), name = return_value(*.code)
     )]
     NotInitialized {
         /// The library.
@@ -322,7 +336,18 @@ impl From<Fault> for TokenError {
     }
 }
 
+fn nss_advice(library: &std::path::Path) -> &'static str {
+    let is_nss = library.file_name().is_some_and(|name| name.to_string_lossy().contains("softokn"));
+    if is_nss { ". NSS needs its directory in token.initialize_args (--initialize-args)" } else { "" }
+}
+
 impl TokenError {
+    /// The token has rounded the size of a new key.
+    pub(super) fn inexact_size(algorithm: KeyAlgorithm) -> Self {
+        let text = format!("the token does not generate {algorithm} exactly: choose a multiple of 64 bits");
+        Self::Lacks(cryptoki_sys::CKR_KEY_SIZE_RANGE, text)
+    }
+
     /// Who caused it. The reconciler and the routing of requests depend on this.
     pub fn cause(&self) -> TokenErrorCause {
         match self {
@@ -361,6 +386,8 @@ impl TokenError {
             | Self::InUse
             | Self::WrongPin
             | Self::NeedsPin
+            | Self::PinNotTried(_)
+            | Self::NotAsRecorded(_)
             | Self::PinLocked
             | Self::Unreadable(_)
             | Self::NotDestroyed(_)

@@ -128,7 +128,7 @@ impl Token {
             // The original may not permit the operations that verify a new key, so a temporary copy takes its place.
             let sensitive = is_sensitive(&attributes);
             inner.check_exported(algorithm, !sensitive)?;
-            let _exclusive = inner.object_lock.write();
+            let mut exclusive = inner.object_lock.write();
             let class = check_unchanged(session, object)?;
             let mut incoming = IncomingKey::new(transfer, class, algorithm.key_type(), &attributes);
             incoming.length = algorithm.secret_bytes().map(u64::from);
@@ -147,7 +147,7 @@ impl Token {
             {
                 incoming.requested.insert(A::PUBLIC_KEY_INFO, V::Bytes(public.spki().to_vec()));
             }
-            match inner.identify_and_wrap(session, incoming, copy)? {
+            match inner.identify_and_wrap(session, &mut exclusive, incoming, copy)? {
                 (copied, key) if copied == algorithm => Ok(key),
                 _ => Err(TokenError::Differs("its size is different after wrapping and unwrapping")),
             }

@@ -3,6 +3,7 @@
 //! application wants a readable key, if the type has to be imported by value, or to compute the public key of an
 //! Edwards key in the embedded token.
 
+use super::Pace;
 use super::backend::Handle;
 use super::cloning_key::ecdh;
 use super::crypto_ops::check_modulus_length;
@@ -27,6 +28,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::key_encoding::{self, PrivateKey, PublicKey};
 use keyraft_core::limits;
+use parking_lot::RwLockWriteGuard;
 use zeroize::Zeroizing;
 
 /// Overhead of RFC 5649 for a key whose length is a multiple of 8 bytes.
@@ -91,6 +93,19 @@ impl IncomingKey {
     }
 }
 
+/// An RSA key of more than 4,096 bits takes long: under the exclusive lock if it unwraps, and for its test if it is unwrapped.
+fn pace_of_unwrap(mechanism: &Mechanism, wrapped_bytes: usize) -> Pace {
+    use cryptoki_sys::{CKM_RSA_AES_KEY_WRAP, CKM_RSA_PKCS, CKM_RSA_PKCS_OAEP, CKM_RSA_X_509};
+    const MODULUS_BYTES: usize = 512;
+    const PKCS8_BYTES: usize = 2420;
+    match mechanism.number {
+        CKM_RSA_PKCS | CKM_RSA_PKCS_OAEP | CKM_RSA_X_509 if wrapped_bytes > MODULUS_BYTES => Pace::Slowest,
+        CKM_RSA_AES_KEY_WRAP if wrapped_bytes > MODULUS_BYTES => Pace::Slow,
+        _ if wrapped_bytes > PKCS8_BYTES => Pace::Slow,
+        _ => Pace::Quick,
+    }
+}
+
 impl Token {
     /// Wraps a key that is specified by value: a secret's bytes, or PKCS#8.
     ///
@@ -105,18 +120,26 @@ impl Token {
     ) -> Result<WrappedNewKey> {
         let (transfer, requested) = (transfer.into(), attributes.clone());
         let value = Zeroizing::new(value.to_vec());
-        self.with_session(Work::Write, move |inner, session| {
-            inner.check_supported(algorithm, may_be_read(&transfer, algorithm, &requested))?;
-            let _exclusive = inner.object_lock.write();
-            let mut temporary = TempObjects::new(session);
-            // A readable key that is imported by its seed also shows the value that the token computes from it.
-            let is_read_back = algorithm.is_post_quantum() && !is_sensitive(&requested);
-            let generated = key_wrap::from_value(session, &mut temporary, algorithm, &value, !is_read_back);
-            let generated = generated.map_err(|error| inner.blame_value(error))?;
-            let value = (!is_read_back).then_some(value.as_slice());
-            inner.wrap_for_replication(session, &transfer, algorithm, &requested, &generated, value)
-        })
-        .await
+        let token = self.at_pace(if algorithm.is_large_rsa() { Pace::Slow } else { Pace::Quick });
+        token
+            .with_session(Work::Write, move |inner, session| {
+                inner.check_supported(algorithm, may_be_read(&transfer, algorithm, &requested))?;
+                let mut exclusive = inner.object_lock.write();
+                let mut temporary = TempObjects::new(session);
+                // A readable key that is imported by its seed also shows the value that the token computes from it.
+                let is_read_back = algorithm.is_post_quantum() && !is_sensitive(&requested);
+                let generated =
+                    key_wrap::from_value(session, &mut temporary, algorithm, &value, !is_read_back);
+                let generated = generated.map_err(|error| inner.blame_value(error))?;
+                if algorithm.is_large_rsa() {
+                    RwLockWriteGuard::unlocked_fair(&mut exclusive, || {
+                        inner.check_large_key(session, &generated)
+                    })?;
+                }
+                let value = (!is_read_back).then_some(value.as_slice());
+                inner.wrap_for_replication(session, &transfer, algorithm, &requested, &generated, value)
+            })
+            .await
     }
 
     /// Unwraps a key with a key of the application (C_UnwrapKey), wraps it by the SMK, and returns its type.
@@ -141,30 +164,34 @@ impl Token {
         {
             incoming.length = Some(wrapped.len().saturating_sub(WRAP_OVERHEAD_BYTES) as u64);
         }
-        self.with_session(Work::Write, move |inner, session| {
-            if wrapped.len() > limits::WRAPPED_KEY_MAX_BYTES {
-                return Err(TokenError::TooLong(wrapped.len()));
-            }
-            incoming.check()?;
-            check_mechanism(&inner.state.profile, &mechanism, CKF_UNWRAP, &[])?;
-            let _exclusive = inner.object_lock.write();
-            let unwrap = |template: &Template| {
-                inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
-                    check_modulus_length(session, &mechanism, unwrapping)?;
-                    inner.unwrap_for_application(session, &mechanism, unwrapping, &wrapped, template)
-                })
-            };
-            let is_read = |key: KeyAlgorithm| {
-                key.is_rfc8410() && key.key_type() == key_type && incoming.transfer.by_value(key)
-            };
-            if inner.state.profile.by_value_types().any(is_read) {
-                return inner.unwrap_by_value(session, &incoming, unwrap);
-            }
-            inner
-                .create_and_wrap_incoming(session, incoming, |incoming| unwrap(&incoming.template()))
-                .map_err(|error| inner.blame_wrapped_key(error))
-        })
-        .await
+        let token = self.at_pace(pace_of_unwrap(&mechanism, wrapped.len()));
+        token
+            .with_session(Work::Write, move |inner, session| {
+                if wrapped.len() > limits::WRAPPED_KEY_MAX_BYTES {
+                    return Err(TokenError::TooLong(wrapped.len()));
+                }
+                incoming.check()?;
+                check_mechanism(&inner.state.profile, &mechanism, CKF_UNWRAP, &[])?;
+                let mut exclusive = inner.object_lock.write();
+                let unwrap = |template: &Template| {
+                    inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
+                        check_modulus_length(session, &mechanism, unwrapping)?;
+                        inner.unwrap_for_application(session, &mechanism, unwrapping, &wrapped, template)
+                    })
+                };
+                let is_read = |key: KeyAlgorithm| {
+                    key.is_rfc8410() && key.key_type() == key_type && incoming.transfer.by_value(key)
+                };
+                if inner.state.profile.by_value_types().any(is_read) {
+                    return inner.unwrap_by_value(session, &incoming, unwrap);
+                }
+                inner
+                    .create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming| {
+                        unwrap(&incoming.template())
+                    })
+                    .map_err(|error| inner.blame_wrapped_key(error))
+            })
+            .await
     }
 
     /// Derives a secret key from a key of the application (C_DeriveKey), wraps it by the SMK, and returns its
@@ -192,16 +219,17 @@ impl Token {
                 inner.check_approved(algorithm)?;
             }
             let extractable = incoming.requested.get(&A::EXTRACTABLE) == Some(&V::Bool(true));
-            let _exclusive = inner.object_lock.write();
-            let (algorithm, new_key) = inner.create_and_wrap_incoming(session, incoming, |incoming| {
-                inner.with_keys_exclusively([&base], |[base]| {
-                    let template = match value_len {
-                        Some(length) => incoming.template().number(A::VALUE_LEN, length),
-                        None => incoming.template(),
-                    };
-                    inner.derive_for_application(session, &mechanism, base, &template)
-                })
-            })?;
+            let mut exclusive = inner.object_lock.write();
+            let (algorithm, new_key) =
+                inner.create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming| {
+                    inner.with_keys_exclusively([&base], |[base]| {
+                        let template = match value_len {
+                            Some(length) => incoming.template().number(A::VALUE_LEN, length),
+                            None => incoming.template(),
+                        };
+                        inner.derive_for_application(session, &mechanism, base, &template)
+                    })
+                })?;
             // The token may have made the key sensitive although this was not requested.
             let readable = extractable && new_key.wrapped.is_none();
             match algorithm.in_token() {
@@ -280,6 +308,7 @@ impl TokenInner {
     pub fn create_and_wrap_incoming(
         &self,
         session: &Session,
+        exclusive: &mut RwLockWriteGuard<'_, ()>,
         mut incoming: IncomingKey,
         mut create: impl FnMut(&mut IncomingKey) -> Result<Handle>,
     ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
@@ -293,7 +322,7 @@ impl TokenInner {
                 return Err(TokenError::UnsupportedReason { algorithm, why: UnsupportedReason::Kind });
             }
         }
-        self.identify_and_wrap(session, incoming, key)
+        self.identify_and_wrap(session, exclusive, incoming, key)
     }
 
     /// The type of a sensitive key that has to be imported by value. For a secret with an odd length, the
@@ -322,6 +351,7 @@ impl TokenInner {
     pub fn identify_and_wrap(
         &self,
         session: &Session,
+        exclusive: &mut RwLockWriteGuard<'_, ()>,
         mut incoming: IncomingKey,
         key: Handle,
     ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
@@ -337,6 +367,9 @@ impl TokenInner {
             None
         };
         let generated = GeneratedKey { key, public };
+        if algorithm.is_large_rsa() {
+            RwLockWriteGuard::unlocked_fair(exclusive, || self.check_large_key(session, &generated))?;
+        }
         let mut new_key = self.wrap_for_replication(
             session,
             &incoming.transfer,

@@ -1,14 +1,19 @@
 //! Computations with classical key pairs outside of a token. They use the embedded token's OpenSSL, because aws-lc
 //! lacks the brainpool curves, Ed448, X448 and large RSA exponents.
 
+use super::TokenError;
+use super::error::Fault;
+use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, bit_length, trim};
+use openssl::asn1::Asn1Object;
 use openssl::bn::{BigNum, BigNumContext, BigNumRef};
 use openssl::ec::{EcGroup, EcKey, EcPoint, EcPointRef, PointConversionForm};
 use openssl::ecdsa::EcdsaSig;
 use openssl::error::ErrorStack;
 use openssl::nid::Nid;
 use openssl::pkey::{Id, PKey};
+use openssl::pkey_ctx::PkeyCtx;
 use openssl::sign::Verifier;
 use spki::der::{Decode, asn1::AnyRef};
 use zeroize::Zeroizing;
@@ -38,6 +43,36 @@ fn number(bytes: &[u8]) -> Option<BigNum> {
 fn predecessor(value: &BigNumRef) -> Option<BigNum> {
     let one = number(&[1])?;
     compute(|result, _| result.checked_sub(value, &one))
+}
+
+/// A new RSA or SLH-DSA key for the embedded token, in PKCS#8.
+pub(super) fn generate(
+    algorithm: KeyAlgorithm,
+    exponent: Option<&[u8]>,
+) -> crate::Result<Zeroizing<Vec<u8>>> {
+    init();
+    let generate = || {
+        let key = match (algorithm, algorithm.parameter_set()) {
+            (KeyAlgorithm::Rsa { bits }, _) => {
+                let exponent = BigNum::from_slice(exponent.unwrap_or(&[1, 0, 1]))?;
+                let mut context = PkeyCtx::new_id(Id::RSA)?;
+                context.keygen_init()?;
+                context.set_rsa_keygen_bits(bits.into())?;
+                context.set_rsa_keygen_pubexp(&exponent)?;
+                context.keygen()?
+            }
+            (_, set) => {
+                let oid = Asn1Object::from_str(&set.map(|set| set.oid.to_string()).unwrap_or_default())?;
+                let mut context = PkeyCtx::new_id(Id::from_raw(oid.nid().as_raw()))?;
+                context.keygen_init()?;
+                context.keygen()?
+            }
+        };
+        key.private_key_to_pkcs8().map(Zeroizing::new)
+    };
+    let pkcs8 = generate().map_err(|_| Fault { call: "C_GenerateKeyPair", code: CKR_DEVICE_ERROR })?;
+    let is_exact = PrivateKey::parse(&pkcs8).is_some_and(|key| key.algorithm == algorithm);
+    if is_exact { Ok(pkcs8) } else { Err(TokenError::inexact_size(algorithm)) }
 }
 
 /// The RSA key with this modulus, public exponent and private exponent. None unless they form a key with two primes

@@ -9,7 +9,7 @@ use super::session::{Role, Session};
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::{Result, TokenError, key_math};
-use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_KEY_SIZE_RANGE};
+use cryptoki_sys::CKR_ATTRIBUTE_VALUE_INVALID;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass,
 };
@@ -81,9 +81,7 @@ pub(super) fn generate_as(
     // Tokens silently round a size down, and cut off a long exponent.
     let public = read_public(session, public, algorithm).map_err(|error| match error {
         TokenError::Differs(_) if algorithm != algorithm.representative() => {
-            let text =
-                format!("the token does not generate {algorithm} exactly: choose a multiple of 64 bits");
-            TokenError::Lacks(CKR_KEY_SIZE_RANGE, text)
+            TokenError::inexact_size(algorithm)
         }
         error => error,
     })?;

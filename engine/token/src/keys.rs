@@ -41,18 +41,15 @@ impl TokenInner {
             requested.get(&A::PUBLIC_EXPONENT).map(|exponent| (A::PUBLIC_EXPONENT, exponent.clone()));
         let template = || key_wrap::checkable(algorithm, sensitive, true).extend(exponent.clone());
         let mut temporary = TempObjects::new(session);
-        // Generating an RSA or SLH-DSA key takes long, but creates only a session object: other operations may continue.
-        let generated = if algorithm.is_slow_to_generate() {
-            let _shared = self.object_lock.read();
-            Some(key_wrap::generate_as(session, &mut temporary, algorithm, template())?)
-        } else {
-            None
-        };
+        let generated = algorithm.is_slow_to_generate().then(|| {
+            let key = self.generate_unlocked(session, &mut temporary, algorithm, template(), sensitive)?;
+            self.check_large_key(session, &key).map(|()| key)
+        });
         self.write_own(|| {
             // Moved here, so that they are destroyed under the lock.
             let mut temporary = temporary;
             let generated = match generated {
-                Some(generated) => generated,
+                Some(generated) => generated?,
                 None => key_wrap::generate_as(session, &mut temporary, algorithm, template())?,
             };
             let mut key =
@@ -128,7 +125,8 @@ impl TokenInner {
     }
 
     /// Wraps a session key and reads its public attributes. A key that is not sensitive is returned by value.
-    /// So is a sensitive key that some member's token cannot unwrap, but in another field.
+    /// So is a sensitive key that some member's token cannot unwrap, but in another field. A large RSA key has signed
+    /// already, so a software token compares its copy without another signature.
     pub fn wrap_for_replication(
         &self,
         session: &Session,
@@ -165,7 +163,10 @@ impl TokenInner {
             let wrapped = Some(WrappedKey { algorithm: WrapAlgorithm::InEnvelope, bytes });
             return Ok(WrappedNewKey { wrapped, public_attributes });
         }
-        let wrapped = self.wrap_session_key(session, transfer, algorithm, requested, generated)?;
+        let public =
+            generated.public.clone().filter(|_| !(algorithm.is_large_rsa() && self.copies_key_at_begin()));
+        let key = GeneratedKey { key: generated.key, public };
+        let wrapped = self.wrap_session_key(session, transfer, algorithm, requested, &key)?;
         Ok(WrappedNewKey { wrapped: Some(wrapped), public_attributes })
     }
 

@@ -20,6 +20,7 @@ mod embedded; // kryoptic's slots
 mod embedded_dir; // creates the directory of an embedded token atomically
 mod encapsulation; // secrets that applications encapsulate or decapsulate
 mod error; // errors, and who caused them
+mod fair_share; // shares the threads among clients
 mod ffi; // the interface to C
 mod finding; // the result of testing one thing that a token has to do
 mod fips; // FIPS mode
@@ -45,6 +46,7 @@ mod locked_store; // the locked SMKs in this token
 mod model; // a simulated token
 mod parameters; // tests the parameters of mechanisms
 mod pin_key; // seals secrets with the key of another device
+mod pin_stretching; // makes guesses of the embedded token's PINs expensive
 mod probe; // tests the capabilities of a token
 mod proofs; // what `init` tries before a group depends on it
 mod public_key; // reads and creates public keys
@@ -58,7 +60,9 @@ mod session_object_cache; // keys that are in the token only while applications 
 mod session_pool; // sessions, and the queue of tasks
 mod settings; // what only some devices need configured
 mod slot; // finds and opens tokens
+mod slow_calls; // calls that run without the lock
 mod smk; // the SMK, and the member's RSA keys
+mod spare_sessions; // sessions of the embedded token during a slow call
 #[cfg(feature = "embedded")]
 mod sqlite_sync; // makes the writes of the embedded token durable
 mod stream; // operations whose data arrives in parts
@@ -89,6 +93,7 @@ pub use creation::{finish_initialize, initialize, refuse_existing, unlock};
 pub use delivery::Delivery;
 pub use dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use error::{TokenError, TokenErrorCause};
+pub use fair_share::Pace;
 pub use finding::{Finding, RefusedCall, Verdict};
 pub use foreign::ForeignRecord;
 pub use key_fingerprint::{clear_secret, fingerprint_without_token};
@@ -96,6 +101,7 @@ pub use key_uri::KeyUri;
 pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 pub use library::reconnect;
 pub use pin_key::{PinKeyDevice, PinKeyError, SealedSecret, replace_pins};
+pub use pin_stretching::is_pin_stretched;
 pub use recovery_key::RecoveryKey;
 pub use recovery_session::{RecoverySession, StoredSmk};
 pub use rotation::GeneratedSmk;

@@ -207,6 +207,9 @@ impl PinKeyDevice {
 /// The token cannot be opened, or refuses `old_so_pin`.
 pub fn replace_pins(dir: &Path, old_so_pin: &Pin, so_pin: &Pin, pin: &Pin) -> Result<(), TokenError> {
     let (module, slot) = slot::embedded(dir)?;
+    let stretching = super::pin_stretching::Stretching::of_embedded(dir)?;
+    let (old_so_pin, so_pin, pin) =
+        (&stretching.apply(old_so_pin)?, &stretching.apply(so_pin)?, &stretching.apply(pin)?);
     let session = module.open(slot)?;
     slot::log_in(&session, User::SecurityOfficer, Some(old_so_pin))?;
     session.init_pin(pin.expose())?;

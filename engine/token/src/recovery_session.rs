@@ -19,6 +19,7 @@ use super::{
     Delivery, DialectOverrides, PinKeyDevice, RecoveryKey, Result, Token, TokenError, TokenErrorCause,
     TransferMode, probe,
 };
+use super::{fingerprint_without_token, key_check, key_math};
 use cryptoki_sys::CKR_MECHANISM_PARAM_INVALID;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, ClonedKey, EnvelopeContent, Generation, KeyAlgorithm,
@@ -64,7 +65,10 @@ impl Token {
             let _exclusive = inner.object_lock.write();
             match recovery.open_own_token()? {
                 Some((own, key)) => work(&mut RecoverySession::with_key(&own, &recovery, key)),
-                None => work(&mut RecoverySession::in_other_token(session, &recovery)?),
+                None => work(&mut RecoverySession {
+                    is_in_memory: inner.state.profile.is_embedded(),
+                    ..RecoverySession::in_other_token(session, &recovery)?
+                }),
             }
         })
         .await
@@ -169,6 +173,8 @@ pub struct RecoverySession<'a> {
     key: Handle,
     /// The public half of that transport key.
     transport: Option<PublicKey>,
+    /// True if the token is this process.
+    is_in_memory: bool,
     temporary: TempObjects<'a>,
 }
 
@@ -219,20 +225,27 @@ impl<'a> RecoverySession<'a> {
         self.move_key(from, to, record, wrapped)
     }
 
-    /// Wraps one key under a new object key, and that for a transport key, as CKM_RSA_AES_KEY_WRAP does.
+    /// Wraps one key under a new object key, and that for a transport key, as CKM_RSA_AES_KEY_WRAP does. Also returns
+    /// the fingerprint of what it has wrapped, because the request's author chooses its label.
     ///
     /// # Errors
-    /// Like [`Self::rewrap`].
+    /// Like [`Self::rewrap`], or it is not the key that its record describes, or this token cannot tell.
     pub fn export(
         &mut self,
         from: &LockedSmk,
         (transport_key, hash): (&[u8], OaepHash),
-        record: &AttributeRecord,
-        wrapped: &[u8],
-    ) -> Result<Vec<u8>> {
+        key: &EnvelopeContent,
+    ) -> Result<(Vec<u8>, KeyFingerprint)> {
+        let (from, record) = (StoredSmk::Locked(from.clone()), &key.record);
+        let wrapped = &key.wrapped.as_ref().ok_or(TokenError::BadInput("a key that is not wrapped"))?.bytes;
+        let smk = self.open(&from)?;
+        let checked = check_against_record(self.session, smk, record, wrapped, self.is_in_memory);
+        checked.map_err(|error| TokenError::NotAsRecorded(Box::new(error)))?;
+        let fingerprint =
+            fingerprint_without_token(key).map_or_else(|| self.fingerprint(Some(smk), key), Ok)?;
         let object_key = self.temporary.add(generate_object_key(self.session)?);
-        let key = self.move_key(&StoredSmk::Locked(from.clone()), object_key, record, wrapped)?;
-        Ok([self.wrap_for(object_key, transport_key, hash)?, key].concat())
+        let moved = self.move_key(&from, object_key, record, wrapped)?;
+        Ok(([self.wrap_for(object_key, transport_key, hash)?, moved].concat(), fingerprint))
     }
 
     /// The fingerprints of secret keys that are wrapped under an SMK, or without one are cloned for the recovery key.
@@ -273,7 +286,14 @@ impl<'a> RecoverySession<'a> {
     }
 
     fn with_key(session: &'a Session, recovery: &'a RecoveryKey, key: Handle) -> Self {
-        Self { session, recovery, key, transport: None, temporary: TempObjects::new(session) }
+        Self {
+            session,
+            recovery,
+            key,
+            transport: None,
+            is_in_memory: false,
+            temporary: TempObjects::new(session),
+        }
     }
 
     fn in_other_token(session: &'a Session, recovery: &'a RecoveryKey) -> Result<Self> {
@@ -285,7 +305,7 @@ impl<'a> RecoverySession<'a> {
         } else {
             GeneratedKey { key: temporary.add(import_recovery_key(session, recovery, None)?), public: None }
         };
-        Ok(Self { session, recovery, key, transport: public, temporary })
+        Ok(Self { session, recovery, key, transport: public, is_in_memory: false, temporary })
     }
 
     /// Turns an SMK that is wrapped for the recovery key into one that `self.key` unwraps.
@@ -371,6 +391,47 @@ fn check_wrapped(record: &AttributeRecord, wrapped: &[u8]) -> Result<KeyAlgorith
     let is_possible =
         (16..=WRAPPED_KEY_MAX_BYTES).contains(&wrapped.len()) && wrapped.len().is_multiple_of(8);
     record.algorithm.filter(|_| is_possible).ok_or(TokenError::BadInput("a wrapped key that is malformed"))
+}
+
+/// Checks that a wrapped key has the type and size of its record, and its public key or check value.
+pub(super) fn check_against_record(
+    session: &Session,
+    smk: Handle,
+    record: &AttributeRecord,
+    wrapped: &[u8],
+    is_in_memory: bool,
+) -> Result<()> {
+    const OTHER: TokenError = TokenError::Differs("it is another key than its record describes");
+    let algorithm = check_wrapped(record, wrapped)?;
+    let mut temporary = TempObjects::new(session);
+    if let Some(bytes) = algorithm.secret_bytes() {
+        // RFC 5649 pads to whole blocks of 8 bytes, and adds one.
+        if wrapped.len() != usize::from(bytes).next_multiple_of(8) + 8 {
+            return Err(OTHER);
+        }
+        let KeyAlgorithm::Aes { .. } = algorithm else { return Ok(()) };
+        let key = unwrap_extractable(session, &mut temporary, smk, record, wrapped)?.key;
+        return key_check::verify_check_value(session, key, algorithm, None, record.bytes(A::CHECK_VALUE));
+    }
+    let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO));
+    let public = public.filter(|public| public.algorithm() == algorithm).ok_or(OTHER)?;
+    if is_in_memory && algorithm.is_optional_curve() {
+        // The embedded token lacks the curve.
+        let secret = |is_sensitive| {
+            let mut template = key_wrap::checkable(KeyAlgorithm::ODD_SECRET, is_sensitive, true);
+            template.length = None;
+            template
+        };
+        let key = temporary.add(session.unwrap(&session.rfc5649(), smk, wrapped, &secret(true))?);
+        let bytes = session.read(temporary.add(key_wrap::copy(session, key, &secret(false))?), A::VALUE)?;
+        let actual = key_wrap::without_padding(&bytes).and_then(key_math::public_of);
+        return if actual == Some(public) { Ok(()) } else { Err(OTHER) };
+    }
+    key_check::check_private(
+        session,
+        unwrap_extractable(session, &mut temporary, smk, record, wrapped)?.key,
+        &public,
+    )
 }
 
 fn unwrap_extractable(

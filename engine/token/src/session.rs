@@ -7,6 +7,7 @@ use super::dialect::{
 };
 use super::error::{CallResult, Fault, retry};
 use super::finding::{Finding, RefusedCall, Verdict};
+use super::spare_sessions::SpareSessions;
 use super::template::Template;
 use super::throwaway::Throwaway;
 use super::{Result, TokenError, TokenErrorCause};
@@ -17,7 +18,7 @@ use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Mechanism};
 use parking_lot::{Mutex, RwLock};
 use std::cell::RefCell;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use zeroize::Zeroizing;
 
 /// What the sessions of a token share.
@@ -30,11 +31,18 @@ pub(super) struct Device {
     pub throwaway: Option<Throwaway>,
     #[new(default)]
     last_refusal: Mutex<Option<RefusedCall>>,
+    /// Only for the embedded token, once it is open.
+    #[new(default)]
+    pub spare_sessions: OnceLock<SpareSessions>,
 }
 
 impl Device {
     pub fn open(self: &Arc<Self>, role: Role) -> CallResult<Session> {
-        Ok(Session::new(self.module.open(self.slot)?, self.clone(), role))
+        let raw = match self.spare_sessions.get() {
+            Some(spare) => spare.open(self.module, self.slot)?,
+            None => self.module.open(self.slot)?,
+        };
+        Ok(Session::new(raw, self.clone(), role))
     }
 
     /// A failed step, with all that is known about the refused call.
@@ -71,25 +79,38 @@ pub(super) enum Role {
 }
 
 /// An open session. Functions that create no object are those of the library.
-#[derive(derive_new::new)]
 pub(super) struct Session {
-    raw: backend::Session,
+    /// None only while it is dropped.
+    raw: Option<backend::Session>,
     pub device: Arc<Device>,
     pub role: Role,
+}
+
+impl Session {
+    pub fn new(raw: backend::Session, device: Arc<Device>, role: Role) -> Self {
+        Self { raw: Some(raw), device, role }
+    }
+
+    fn raw(&self) -> &backend::Session {
+        self
+    }
 }
 
 impl Deref for Session {
     type Target = backend::Session;
 
     fn deref(&self) -> &Self::Target {
-        &self.raw
+        self.raw.as_ref().expect("is not dropped")
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
         if let (Role::Owner, Some(throwaway)) = (self.role, &self.device.throwaway) {
-            throwaway.destroy_stored(&self.raw);
+            throwaway.destroy_stored(self);
+        }
+        if let (Some(spare), Some(raw)) = (self.device.spare_sessions.get(), self.raw.take()) {
+            spare.close(raw);
         }
     }
 }
@@ -108,7 +129,7 @@ impl Session {
 
     /// C_GenerateKey.
     pub fn generate(&self, mechanism: &Mechanism, template: &Template) -> Result<Handle> {
-        self.make_one(Creation::Generate, Some(mechanism), template, |_, t| self.raw.generate(mechanism, t))
+        self.make_one(Creation::Generate, Some(mechanism), template, |_, t| self.raw().generate(mechanism, t))
     }
 
     /// C_GenerateKeyPair. Returns the public and the private handle.
@@ -119,14 +140,14 @@ impl Session {
         private: &Template,
     ) -> Result<(Handle, Handle)> {
         let function: Function<'_, 2> = &|form, [public, private]| {
-            self.raw.generate_pair(&adapt_mechanism(form, mechanism), public, private).map(Into::into)
+            self.raw().generate_pair(&adapt_mechanism(form, mechanism), public, private).map(Into::into)
         };
         self.make(Creation::Generate, Some(mechanism), [public, private], function).map(Into::into)
     }
 
     /// C_CreateObject.
     pub fn create(&self, template: &Template) -> Result<Handle> {
-        self.make_one(Creation::Create, None, template, |_, template| self.raw.create(template))
+        self.make_one(Creation::Create, None, template, |_, template| self.raw().create(template))
     }
 
     /// C_UnwrapKey.
@@ -139,7 +160,9 @@ impl Session {
     ) -> Result<Handle> {
         let creation =
             if mechanism.number == CKM_RSA_PKCS_OAEP { Creation::UnwrapByOaep } else { Creation::Unwrap };
-        self.make_one(creation, Some(mechanism), template, |_, t| self.raw.unwrap(mechanism, key, wrapped, t))
+        self.make_one(creation, Some(mechanism), template, |_, t| {
+            self.raw().unwrap(mechanism, key, wrapped, t)
+        })
     }
 
     /// Unwraps what any member has wrapped for an RSA key.
@@ -150,7 +173,7 @@ impl Session {
     /// C_DeriveKey.
     pub fn derive(&self, mechanism: &Mechanism, base: Handle, template: &Template) -> Result<Handle> {
         self.make_one(Creation::Derive, Some(mechanism), template, |form, template| {
-            self.raw.derive(&adapt_mechanism(form, mechanism), base, template)
+            self.raw().derive(&adapt_mechanism(form, mechanism), base, template)
         })
     }
 
@@ -163,7 +186,7 @@ impl Session {
     ) -> Result<(Handle, Vec<u8>)> {
         let last = RefCell::default();
         let secret = self.make_one(Creation::Derive, Some(mechanism), template, |_, template| {
-            let (secret, ciphertext) = self.raw.encapsulate(mechanism, key, template)?;
+            let (secret, ciphertext) = self.raw().encapsulate(mechanism, key, template)?;
             last.replace(ciphertext);
             Ok(secret)
         })?;
@@ -179,13 +202,15 @@ impl Session {
         template: &Template,
     ) -> Result<Handle> {
         self.make_one(Creation::Derive, Some(mechanism), template, |_, t| {
-            self.raw.decapsulate(mechanism, key, data, t)
+            self.raw().decapsulate(mechanism, key, data, t)
         })
     }
 
     /// C_WrapKey.
     pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>> {
-        self.raw.wrap(mechanism, wrapping, key).inspect_err(|fault| self.note(*fault, Some(mechanism), None))
+        self.raw()
+            .wrap(mechanism, wrapping, key)
+            .inspect_err(|fault| self.note(*fault, Some(mechanism), None))
     }
 
     /// C_SignInit and C_Sign, or the equivalent functions. After an error the session must be closed.
@@ -196,7 +221,7 @@ impl Session {
         key: Handle,
         data: &[u8],
     ) -> CallResult<Zeroizing<Vec<u8>>> {
-        self.raw
+        self.raw()
             .run(operation, mechanism, key, data)
             .inspect_err(|fault| self.note(*fault, Some(mechanism), None))
     }

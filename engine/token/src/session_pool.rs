@@ -1,6 +1,7 @@
 //! The sessions of a token, the queue of tasks for its worker threads, and the session pool for callers that
 //! execute PKCS#11 calls on their own thread.
 
+use super::fair_share::{Running, Share};
 use super::session::Session;
 use super::token_state::{TokenInner, broken};
 use super::watchdog::{RunningCalls, Work};
@@ -19,6 +20,10 @@ const IDLE_MAX: Duration = Duration::from_secs(240);
 /// A task that needs a session.
 pub(super) trait TokenJob: Send {
     fn kind(&self) -> Work;
+
+    fn share(&self) -> Share {
+        Share::default()
+    }
 
     /// False once nobody waits for the result any more because of a timeout.
     fn has_waiting_caller(&self) -> bool;
@@ -63,7 +68,6 @@ pub(super) fn keep_owner_alive(inner: &TokenInner, last_time: &Mutex<Instant>) {
     }
 }
 
-#[derive(Default)]
 pub(super) struct Queue {
     inner: Mutex<QueueState>,
 }
@@ -71,23 +75,58 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct QueueState {
     jobs: VecDeque<Box<dyn TokenJob>>,
+    /// The number of tasks at the front that go before all others.
+    urgent: usize,
+    running: Running,
     closed: bool,
     /// The threads that wait for a task. The last one has worked most recently, so its memory is still in the caches.
     idle: Vec<Arc<Condvar>>,
 }
 
+impl QueueState {
+    fn next_job(&self) -> Option<usize> {
+        if self.urgent > 0 { Some(0) } else { self.running.choose(self.jobs.iter().map(|job| job.share())) }
+    }
+
+    fn remove(&mut self, position: usize) -> Option<Box<dyn TokenJob>> {
+        self.urgent = self.urgent.saturating_sub(1);
+        self.jobs.remove(position)
+    }
+
+    /// Takes out the tasks whose callers have given up. Slow ones could otherwise fill the queue.
+    fn remove_abandoned(&mut self) -> VecDeque<Box<dyn TokenJob>> {
+        let others = self.jobs.split_off(self.urgent);
+        let (awaited, abandoned): (VecDeque<_>, _) =
+            others.into_iter().partition(|job| job.has_waiting_caller());
+        self.jobs.extend(awaited);
+        abandoned
+    }
+}
+
 impl Queue {
+    pub fn new(threads: usize) -> Self {
+        Self {
+            inner: Mutex::new(QueueState { running: Running::on_threads(threads), ..QueueState::default() }),
+        }
+    }
+
     /// The number of tasks that no thread has started yet.
     pub fn waiting(&self) -> usize {
         self.inner.lock().jobs.len()
     }
 
     pub fn push(&self, job: Box<dyn TokenJob>, is_urgent: bool) -> Result<()> {
+        // Dropped after the lock, because a task may queue another one then.
+        let _abandoned;
         let mut state = self.inner.lock();
         if state.closed {
             return Err(TokenError::Closed);
         }
+        if state.jobs.len() >= limits::TOKEN_QUEUE_MAX {
+            _abandoned = state.remove_abandoned();
+        }
         if is_urgent {
+            state.urgent += 1;
             state.jobs.push_front(job);
         } else if state.jobs.len() < limits::TOKEN_QUEUE_MAX {
             state.jobs.push_back(job);
@@ -100,14 +139,21 @@ impl Queue {
         Ok(())
     }
 
-    /// Waits for the next task. None once the queue is closed. Each thread has its own `wakeup`.
-    pub fn pop(&self, wakeup: &Arc<Condvar>) -> Option<Box<dyn TokenJob>> {
+    /// Waits for the next task. None once the queue is closed. Each thread has its own `wakeup`, and names the task
+    /// that it has ended.
+    pub fn pop(&self, wakeup: &Arc<Condvar>, ended: Option<Share>) -> Option<Box<dyn TokenJob>> {
         let mut state = self.inner.lock();
+        ended.inspect(|ended| state.running.end(*ended));
         loop {
             if state.closed {
                 return None;
             }
-            if let Some(job) = state.jobs.pop_front() {
+            if let Some(job) = state.next_job().and_then(|position| state.remove(position)) {
+                state.running.begin(job.share());
+                // The end of a slow task may have let another one go.
+                if !state.idle.is_empty() && state.next_job().is_some() {
+                    state.idle.pop().inspect(|thread| _ = thread.notify_one());
+                }
                 return Some(job);
             }
             // The condition variables of parking_lot do not wake without a notification.
@@ -119,7 +165,7 @@ impl Queue {
     /// The next task, if there is one.
     #[cfg(feature = "test-hooks")]
     pub fn take(&self) -> Option<Box<dyn TokenJob>> {
-        self.inner.lock().jobs.pop_front()
+        self.inner.lock().remove(0)
     }
 
     pub fn close(&self) {
@@ -127,6 +173,7 @@ impl Queue {
         state.closed = true;
         // Dropping the tasks tells their callers that the token was closed.
         state.jobs.clear();
+        state.urgent = 0;
         state.idle.drain(..).for_each(|thread| _ = thread.notify_one());
     }
 }
@@ -137,66 +184,104 @@ pub(super) struct CallerSessions {
     calls: Arc<RunningCalls>,
     size: usize,
     pool: Mutex<SessionPool>,
-    freed: Condvar,
 }
 
 #[derive(Default)]
 struct SessionPool {
     idle: Vec<WorkerSession>,
-    in_use: usize,
+    running: Running,
+    waiting: VecDeque<(Share, Arc<Condvar>)>,
     closed: bool,
+}
+
+impl SessionPool {
+    /// The waiting caller that goes next.
+    fn next(&self) -> Option<&(Share, Arc<Condvar>)> {
+        self.running
+            .choose(self.waiting.iter().map(|(share, _)| *share))
+            .map(|position| &self.waiting[position])
+    }
+
+    fn wake_next(&self) {
+        self.next().inspect(|(_, caller)| _ = caller.notify_one());
+    }
+
+    /// A caller may pass those of its own client, which spares a switch of threads, but not those of another.
+    fn may_pass(&self, share: Share) -> bool {
+        self.next().is_none_or(|(next, _)| next.client == share.client)
+    }
 }
 
 impl CallerSessions {
     pub fn new(inner: Weak<TokenInner>, calls: Arc<RunningCalls>, size: usize) -> Self {
-        Self { inner, calls, size, pool: Mutex::default(), freed: Condvar::default() }
+        Self { inner, calls, size, pool: Mutex::default() }
     }
 
     /// Runs `work` with a free session. Waits for one for at most the time of a use, and not at all while a
     /// call hangs.
-    pub fn with<T>(&self, work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T>) -> Result<T> {
+    pub fn with<T>(
+        &self,
+        share: Share,
+        work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T>,
+    ) -> Result<T> {
         let inner = self.inner.upgrade().ok_or(TokenError::Closed)?;
-        let mut worker = self.borrow()?;
+        let mut worker = self.borrow(share)?;
         let result = {
             let _call = self.calls.begin(Work::Use, Clock.now());
             catch_unwind(AssertUnwindSafe(|| work(&inner, &mut worker)))
         };
         let mut pool = self.pool.lock();
-        pool.in_use -= 1;
+        pool.running.end(share);
         // After a panic the session is not reused.
         if result.is_ok() && !pool.closed {
             pool.idle.push(worker);
         }
+        pool.wake_next();
         drop(pool);
-        self.freed.notify_one();
         result.unwrap_or(Err(TokenError::Closed))
     }
 
-    fn borrow(&self) -> Result<WorkerSession> {
+    fn borrow(&self, share: Share) -> Result<WorkerSession> {
         let deadline = Clock.now() + self.calls.timeouts.use_key;
-        let mut pool = self.pool.lock();
-        loop {
-            if pool.closed {
-                return Err(TokenError::Closed);
+        let (mut pool, mut queued) = (self.pool.lock(), None);
+        let result = loop {
+            if let Err(error) =
+                if pool.closed { Err(TokenError::Closed) } else { self.calls.refuse_hanging() }
+            {
+                break Err(error);
             }
-            self.calls.refuse_hanging()?;
-            if pool.in_use < self.size {
-                pool.in_use += 1;
-                return Ok(pool.idle.pop().unwrap_or_default());
+            if pool.running.count() < self.size && pool.may_pass(share) {
+                pool.running.begin(share);
+                break Ok(pool.idle.pop().unwrap_or_default());
             }
-            if self.freed.wait_until(&mut pool, deadline).timed_out() {
-                return Err(TokenError::Busy(pool.in_use));
+            let own = queued.get_or_insert_with(|| {
+                let own = Arc::new(Condvar::new());
+                pool.waiting.push_back((share, own.clone()));
+                own
+            });
+            if pool.running.count() < self.size {
+                pool.wake_next();
             }
+            if own.wait_until(&mut pool, deadline).timed_out() {
+                break Err(TokenError::Busy(pool.running.count()));
+            }
+        };
+        if let Some(own) = queued {
+            pool.waiting.retain(|(_, other)| !Arc::ptr_eq(other, &own));
         }
+        if pool.running.count() < self.size {
+            pool.wake_next();
+        }
+        result
     }
 
     /// Wakes waiting callers, which are refused while a call hangs.
     pub fn wake_waiting(&self) {
-        self.freed.notify_all();
+        self.pool.lock().waiting.iter().for_each(|(_, caller)| _ = caller.notify_one());
     }
 
     pub fn is_in_use(&self) -> bool {
-        self.pool.lock().in_use > 0
+        self.pool.lock().running.count() > 0
     }
 
     pub fn close(&self) {
@@ -204,6 +289,6 @@ impl CallerSessions {
         pool.closed = true;
         pool.idle.clear();
         drop(pool);
-        self.freed.notify_all();
+        self.wake_waiting();
     }
 }

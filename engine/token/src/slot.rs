@@ -6,6 +6,7 @@ use super::dialect::{Adaptation, Dialect};
 use super::embedded_dir::remove_unfinished_tokens;
 use super::error::{Fault, retry};
 use super::library::{self, load};
+use super::pin_stretching::Stretching;
 use super::session::{self, Device, Role};
 use super::tag::Tag;
 use super::template::{self, Template};
@@ -16,9 +17,10 @@ use super::{
     ModuleSource, Pin, Result, SlotChoice, TokenConfig, TokenError, fips, key_check, key_wrap, probe,
 };
 use cryptoki_sys::{
-    CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_COUNT_LOW, CKF_USER_PIN_FINAL_TRY,
-    CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_FAILED, CKR_PIN_INCORRECT, CKR_PIN_INVALID,
-    CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED, CKR_USER_ALREADY_LOGGED_IN, CKR_VENDOR_DEFINED,
+    CKF_LOGIN_REQUIRED, CKF_PROTECTED_AUTHENTICATION_PATH, CKF_TOKEN_INITIALIZED, CKF_USER_PIN_COUNT_LOW,
+    CKF_USER_PIN_FINAL_TRY, CKF_USER_PIN_INITIALIZED, CKF_USER_PIN_LOCKED, CKR_BUFFER_TOO_SMALL,
+    CKR_FUNCTION_FAILED, CKR_PIN_INCORRECT, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_PIN_LOCKED,
+    CKR_USER_ALREADY_LOGGED_IN, CKR_USER_PIN_NOT_INITIALIZED, CKR_VENDOR_DEFINED,
 };
 use keyraft_core::domain::{
     AttributeType as A, Curve, KeyAlgorithm, Mechanism, ObjectClass, Residency, TokenCapabilities,
@@ -41,6 +43,12 @@ pub(super) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     let is_rehearsal = throwaway.is_some();
     if is_rehearsal && info.flags & CKF_USER_PIN_FINAL_TRY != 0 {
         return Err(TokenError::LastPinTry);
+    }
+    // A member tries its PIN anyway, because some devices report these values wrongly.
+    if let Some(why) =
+        config.pin.as_ref().filter(|_| is_rehearsal).and_then(|pin| why_pin_cannot_fit(&info, pin))
+    {
+        return Err(TokenError::PinNotTried(why));
     }
     let overrides = &config.settings.dialect;
     let device = Arc::new(Device::new(module, slot, Dialect::new(overrides).into(), throwaway));
@@ -75,6 +83,9 @@ pub(super) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     // SoftHSM accepts a login although it cannot write its files, and fails from then on.
     module.token_info(slot)?;
     let index = Mutex::new(Index { found, ..Index::default() });
+    if profile.is_embedded() {
+        device.spare_sessions.get_or_init(Default::default);
+    }
     let state = Arc::new(TokenState {
         device,
         findings,
@@ -98,6 +109,25 @@ pub(super) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     })
 }
 
+const SET_USER_PIN: &str =
+    "Its security officer has to set one, with the vendor's tool or with 'pkcs11-tool --init-pin'";
+
+/// Why a PIN cannot be right, by what the token says about itself.
+fn why_pin_cannot_fit(info: &TokenInfo, pin: &Pin) -> Option<String> {
+    let ((min, max), length) = (info.pin_bytes, pin.expose().len() as u64);
+    let lacks_pin = info.flags & (CKF_USER_PIN_INITIALIZED | CKF_LOGIN_REQUIRED) == CKF_LOGIN_REQUIRED;
+    // Where it has the form user:password, the limits are those of the password.
+    let is_misfit = min <= max && max > 0 && !(min..=max).contains(&length) && !pin.expose().contains(':');
+    let reasons = [
+        lacks_pin.then(|| format!("the token has no user PIN (CKF_USER_PIN_INITIALIZED). {SET_USER_PIN}")),
+        is_misfit.then(|| {
+            let which = if length < min { "shorter" } else { "longer" };
+            format!("the token takes PINs of {min} to {max} bytes, and the configured one is {which}")
+        }),
+    ];
+    Some(Vec::from_iter(reasons.into_iter().flatten()).join(". Also, ")).filter(|why| !why.is_empty())
+}
+
 pub(super) fn open_user_session(
     module: &'static Module,
     slot: u64,
@@ -108,7 +138,9 @@ pub(super) fn open_user_session(
     if config.pin.is_none() && info.flags & CKF_PROTECTED_AUTHENTICATION_PATH == 0 {
         return Err(TokenError::NeedsPin);
     }
-    log_in(&session, User::Normal, config.pin.as_ref()).map_err(|error| {
+    let stretching = Stretching::of(&config.source)?;
+    let pin = config.pin.as_ref().map(|pin| stretching.apply(pin)).transpose()?;
+    log_in(&session, User::Normal, pin.as_ref()).map_err(|error| {
         // Vendors use their own codes both for a wrong PIN and for a device that is not ready. The flags tell them
         // apart. They show only the first and the last wrong PIN, so after such a code, older flags count too.
         let is_unclear =
@@ -197,13 +229,19 @@ pub(super) fn find(config: &TokenConfig) -> Result<(&'static Module, u64)> {
     };
     let module = load(path, config.settings.initialize_args.as_deref())?;
     let (mut tokens, failures) = list_slots(module)?;
-    tokens.retain(|(_, info)| info.flags & CKF_TOKEN_INITIALIZED != 0);
+    let blank = Vec::from_iter(tokens.extract_if(.., |(_, info)| info.flags & CKF_TOKEN_INITIALIZED == 0));
     let matching: Vec<u64> =
         tokens.iter().filter(|(slot, info)| is_match(choice, *slot, info)).map(|(slot, _)| *slot).collect();
     let (choice, found) = describe(choice, &tokens);
     match matching[..] {
         [slot] => Ok((module, slot)),
-        [] => Err(TokenError::NoSlot { choice, found: [vec![found], failures].concat().join("; ") }),
+        [] => {
+            let only_blank = blank.first().filter(|_| tokens.is_empty());
+            let found =
+                only_blank.map_or(found, |(slot, _)| format!("the token in slot {slot} is not initialized"));
+            let found = [vec![found], failures].concat().join("; ");
+            Err(TokenError::NoSlot { choice, found, has_only_blank: only_blank.is_some() })
+        }
         _ => Err(TokenError::SeveralSlots { choice, found }),
     }
 }
@@ -246,7 +284,7 @@ fn is_match(choice: &SlotChoice, slot: u64, info: &TokenInfo) -> bool {
 
 fn no_slot(choice: &SlotChoice, tokens: &[(u64, TokenInfo)]) -> TokenError {
     let (choice, found) = describe(choice, tokens);
-    TokenError::NoSlot { choice, found }
+    TokenError::NoSlot { choice, found, has_only_blank: false }
 }
 
 /// The configured token and the available ones, for a message.
@@ -273,6 +311,10 @@ pub(super) fn log_in(session: &Session, user: User, pin: Option<&Pin>) -> Result
             Err(TokenError::WrongPin)
         }
         Err(Fault { code: CKR_PIN_LOCKED, .. }) => Err(TokenError::PinLocked),
+        Err(Fault { code: CKR_USER_PIN_NOT_INITIALIZED, .. }) => Err(TokenError::NotSetUp {
+            reason: "the token has no user PIN (CKR_USER_PIN_NOT_INITIALIZED)".into(),
+            advice: SET_USER_PIN,
+        }),
         Err(fault) => Err(fault.into()),
     }
 }

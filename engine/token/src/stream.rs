@@ -45,12 +45,14 @@ impl Token {
         ciphertext_bytes: usize,
     ) -> Result<TokenStream> {
         let number = self.workers.calls.fetch_add(1, Ordering::Relaxed);
-        let workers = Arc::downgrade(&self.workers);
+        let (workers, share) = (Arc::downgrade(&self.workers), self.share);
         self.run_task(Work::Use, move |inner, _| {
             inner.check_operation(&kind, &mechanism, &[])?;
             // Created here, so that it closes the stream if the caller has given up.
-            let stream =
-                TokenStream { token: Self { workers: workers.upgrade().ok_or(TokenError::Closed)? }, number };
+            let stream = TokenStream {
+                token: Self { workers: workers.upgrade().ok_or(TokenError::Closed)?, share },
+                number,
+            };
             let opened = {
                 let _exclusive = inner.object_lock.write();
                 inner.open_session()
@@ -91,10 +93,9 @@ impl TokenStream {
     /// Like [`TokenStream::update`], with which the caller repeats the part. Only that one requests a health check.
     pub fn update_blocking(&self, kind: &UseKind, offset: u64, part: &[u8]) -> Output {
         self.token.workers.begin_blocking_call()?;
-        self.token
-            .workers
-            .caller_sessions
-            .with(|inner, _| with_state(inner, self.number, |state| state.update(inner, kind, offset, part)))
+        self.token.workers.caller_sessions.with(self.token.share, |inner, _| {
+            with_state(inner, self.number, |state| state.update(inner, kind, offset, part))
+        })
     }
 
     /// Ends the data after `bytes`, unless that has happened. Returns the part of the result that begins at `from`.
@@ -118,7 +119,6 @@ impl TokenStream {
         if !is_slow {
             return step.await;
         }
-        let _permit = self.token.workers.slow_signatures.acquire().await;
         self.token.generating(step).await
     }
 
@@ -194,6 +194,10 @@ impl StreamState {
     fn decrypt(&mut self, inner: &TokenInner, worker: &mut WorkerSession, key: &UsedKey) -> Output {
         let ciphertext = std::mem::take(&mut self.ciphertext);
         let decrypt = |session: &Session| {
+            if inner.copies_key_at_begin() {
+                let operation = (Operation::Decrypt, &self.mechanism);
+                return inner.run_unlocked(session, key, operation, &ciphertext, |_| Ok(()));
+            }
             inner.with_keys([key], |[key]| {
                 Ok(session.run(Operation::Decrypt, &self.mechanism, key, &ciphertext)?)
             })

@@ -1,5 +1,6 @@
 //! The handle of an open token: passes tasks to its threads and awaits the results.
 
+use super::fair_share::{Pace, Share};
 use super::recovery_key::encrypt;
 use super::session::Session;
 use super::session_pool::{WorkerSession, keep_owner_alive};
@@ -30,6 +31,7 @@ use zeroize::Zeroizing;
 #[derive(Clone)]
 pub struct Token {
     pub(super) workers: Arc<WorkerPool>,
+    pub(super) share: Share,
 }
 
 impl Token {
@@ -41,7 +43,7 @@ impl Token {
     /// The library, directory or token does not exist, the PIN is incorrect, the token cannot wrap keys, or
     /// this process already uses it.
     pub fn open(config: TokenConfig) -> Result<Self> {
-        Ok(Self { workers: Arc::new(WorkerPool::start(&config, None)?) })
+        Ok(Self { workers: Arc::new(WorkerPool::start(&config, None)?), share: Share::default() })
     }
 
     /// Opens a token for a rehearsal, which sees no other object. Its own are session objects unless `write` is true, and
@@ -50,7 +52,20 @@ impl Token {
     /// # Errors
     /// Like [`Token::open`], or one more wrong PIN would lock the token.
     pub fn open_throwaway(config: TokenConfig, write: bool) -> Result<Self> {
-        Ok(Self { workers: Arc::new(WorkerPool::start(&config, Some(Throwaway::new(write)?))?) })
+        Ok(Self {
+            workers: Arc::new(WorkerPool::start(&config, Some(Throwaway::new(write)?))?),
+            share: Share::default(),
+        })
+    }
+
+    /// A handle whose calls count against a client's share of the token. 0 is the member itself.
+    pub fn for_client(&self, client: u64) -> Self {
+        Self { workers: self.workers.clone(), share: Share { client, ..self.share } }
+    }
+
+    /// A handle for calls whose keys make them take at least this long.
+    pub fn at_pace(&self, pace: Pace) -> Self {
+        Self { workers: self.workers.clone(), share: Share { pace: pace.max(self.share.pace), ..self.share } }
     }
 
     /// Runs a task on the token's threads. While a call hangs, tasks are refused and waiting ones are
@@ -67,7 +82,8 @@ impl Token {
         if !is_health_check {
             calls.refuse_hanging()?;
         }
-        self.workers.submit(Box::new(Task { kind, sender, work }), is_health_check)?;
+        let share = Share { pace: kind.pace().max(self.share.pace), ..self.share };
+        self.workers.submit(Box::new(Task { kind, share, sender, work }), is_health_check)?;
         let mut hangs = calls.hangs();
         let result = tokio::select! {
             biased;
@@ -248,12 +264,7 @@ impl Token {
             false => Work::Write,
         };
         let (sender, receiver) = oneshot::channel();
-        let permit = match slow && self.workers.state.concurrent_writes {
-            true => Some(self.workers.slow_generations.clone().acquire_owned().await),
-            false => None,
-        };
         let task = self.with_session(kind, move |inner, session| {
-            let _permit = permit;
             inner.generate_key(session, &transfer, algorithm, &attributes, |key| _ = sender.send(key))
         });
         let new_key = async {
@@ -346,14 +357,10 @@ impl Token {
     ) -> Result<Zeroizing<Vec<u8>>> {
         let slow = is_slow_signature(kind, mechanism);
         let (kind, mechanism, data) = (kind.clone(), mechanism.clone(), Zeroizing::new(data.to_vec()));
-        let permit = match slow {
-            true => Some(self.workers.slow_signatures.clone().acquire_owned().await),
-            false => None,
-        };
-        let output = self.run_task(if slow { Work::Generate } else { Work::Use }, move |inner, worker| {
-            // Held until the token is done, even if the caller gives up.
-            let _permit = permit;
-            worker.with(inner, |session| inner.operate(session, &key, &kind, &mechanism, &data))
+        let work = if slow { Work::Generate } else { Work::Use };
+        let pace = work.pace().max(self.share.pace);
+        let output = self.run_task(work, move |inner, worker| {
+            worker.with(inner, |session| inner.operate(session, &key, &kind, &mechanism, &data, pace))
         });
         if slow { self.generating(output).await } else { output.await }
     }
@@ -419,8 +426,8 @@ impl Token {
         data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>> {
         self.workers.begin_blocking_call()?;
-        let result = self.workers.caller_sessions.with(|inner, worker| {
-            worker.with(inner, |session| inner.operate(session, key, kind, mechanism, data))
+        let result = self.workers.caller_sessions.with(self.share, |inner, worker| {
+            worker.with(inner, |session| inner.operate(session, key, kind, mechanism, data, Pace::Quick))
         });
         result.inspect_err(|error| self.request_health_check(error))
     }

@@ -107,6 +107,60 @@ fn smk_and_member_keys_work_only_for_their_purpose() {
 }
 
 #[test]
+fn key_of_a_request_is_compared_with_the_record_that_is_shown() {
+    let (_dir, inner) = open(None);
+    let session = inner.open_session().unwrap();
+    let generation = Generation(1);
+    inner.create_smk(&session, generation, None).unwrap();
+    let smk = inner.smk(generation).unwrap();
+    let kinds = ["aes:128", "aes:256", "ec:p256", "ed25519", "rsa:2048"].into_iter();
+    let mut keys = Vec::from_iter(kinds.flat_map(|kind| [kind; 2]).map(|kind| {
+        let kind: KeyAlgorithm = kind.parse().unwrap();
+        let key = inner.generate_and_wrap(&session, &generation.into(), kind, &Attributes::new()).unwrap();
+        let class =
+            if kind.secret_bytes().is_some() { ObjectClass::SecretKey } else { ObjectClass::PrivateKey };
+        (
+            AttributeRecord { class, algorithm: Some(kind), attributes: key.public_attributes },
+            key.wrapped.unwrap(),
+        )
+    }));
+    // This token lacks the curve, so it wraps the encoded key as a secret.
+    for _ in 0..2 {
+        let curve = openssl::ec::EcGroup::from_curve_name(openssl::nid::Nid::SECP256K1).unwrap();
+        let pair = openssl::pkey::PKey::from_ec_key(openssl::ec::EcKey::generate(&curve).unwrap()).unwrap();
+        let pkcs8 = pair.private_key_to_pkcs8().unwrap();
+        let (mut temporary, secret) =
+            (TempObjects::new(&session), KeyAlgorithm::GenericSecret { bytes: pkcs8.len() as u16 });
+        let key = key_wrap::from_value(&session, &mut temporary, secret, &pkcs8, true).unwrap().key;
+        let bytes = session.wrap(&session.rfc5649(), smk, key).unwrap();
+        let attributes = [(A::PUBLIC_KEY_INFO, V::Bytes(pair.public_key_to_der().unwrap()))].into();
+        let record = AttributeRecord {
+            class: ObjectClass::PrivateKey,
+            algorithm: "ec:secp256k1".parse().ok(),
+            attributes,
+        };
+        keys.push((record, WrappedKey { algorithm: keys[0].1.algorithm, bytes }));
+    }
+    for (shown, (record, _)) in keys.iter().enumerate() {
+        for (sent, (_, wrapped)) in keys.iter().enumerate() {
+            let checked =
+                super::recovery_session::check_against_record(&session, smk, record, &wrapped.bytes, true);
+            assert_eq!(checked.is_ok(), shown == sent, "{shown} {sent}: {checked:?}");
+        }
+    }
+}
+
+#[test]
+fn only_nss_gets_the_advice_for_nss() {
+    let advises = |path: &str| {
+        TokenError::NotInitialized { path: path.into(), code: cryptoki_sys::CKR_GENERAL_ERROR }
+            .to_string()
+            .contains("NSS")
+    };
+    assert_eq!(["/lib/libsoftokn3.so", "/lib/libsofthsm2.so"].map(advises), [true, false]);
+}
+
+#[test]
 fn key_counts_as_imported_while_it_is_imported_again() {
     let (_dir, inner) = open(None);
     let record = AttributeRecord {
@@ -269,7 +323,7 @@ fn lost_session_copy_is_created_again() {
     let with_content = UsedKey::Session { name, content: Some((generation, content)) };
     let by_name = UsedKey::Session { name, content: None };
     let ecb = Mechanism::plain(0x1081);
-    let encrypt = |key| inner.operate(&session, key, &UseKind::Encrypt, &ecb, &[5; 16]);
+    let encrypt = |key| inner.operate(&session, key, &UseKind::Encrypt, &ecb, &[5; 16], crate::Pace::Quick);
     let destroy_copy = || {
         let handle = inner.with_keys([&by_name], |[handle]| Ok(handle)).unwrap();
         assert!(inner.destroy(handle).unwrap());

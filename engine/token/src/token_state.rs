@@ -212,6 +212,12 @@ pub(super) struct TokenInner {
     pub _slot_lock: SlotLock,
 }
 
+impl Drop for TokenInner {
+    fn drop(&mut self) {
+        self.state.device.spare_sessions.get().inspect(|spare| spare.close_all());
+    }
+}
+
 impl TokenInner {
     pub fn open_session(&self) -> Result<Session, Fault> {
         self.state.device.open(Role::Worker)

@@ -1,6 +1,6 @@
 //! Tracks the calls that are in progress at the token, and detects those that hang.
 
-use super::{Result, TokenError, TokenTimeouts};
+use super::{Pace, Result, TokenError, TokenTimeouts};
 use keyraft_core::limits;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -26,6 +26,14 @@ pub(super) enum Work {
 }
 
 impl Work {
+    pub fn pace(self) -> Pace {
+        match self {
+            Self::Generate => Pace::Slow,
+            Self::GenerateLarge => Pace::Slowest,
+            Self::Use | Self::HealthCheck | Self::Write | Self::Search | Self::Batch => Pace::Quick,
+        }
+    }
+
     fn limit(self, timeouts: TokenTimeouts) -> Option<Duration> {
         match self {
             Self::Use => Some(timeouts.use_key),

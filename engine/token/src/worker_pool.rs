@@ -1,5 +1,6 @@
 //! Worker pool of an open token: threads that run its PKCS#11 calls, or tasks for the simulated token.
 
+use super::fair_share::Share;
 #[cfg(feature = "test-hooks")]
 use super::model::ModelWorkers;
 use super::session_pool::{CallerSessions, Queue, TokenJob, WorkerSession};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 /// An open token and its worker threads. Dropping it closes the token and waits for the threads.
 pub(super) struct WorkerPool {
@@ -27,10 +28,6 @@ pub(super) struct WorkerPool {
     pub owner_kept_alive: Arc<Mutex<Instant>>,
     /// The number of key generations and slow signatures in progress, which may block a token for seconds.
     pub generating: AtomicUsize,
-    /// Keeps slow signatures from taking all threads, and from filling the queue ahead of imports.
-    pub slow_signatures: Arc<Semaphore>,
-    /// The same for slow generations, if operations have no sessions of their own.
-    pub slow_generations: Arc<Semaphore>,
     /// The number of tasks and operations since it was opened.
     pub calls: AtomicU64,
     /// Closed when the last thread has closed its session.
@@ -66,13 +63,13 @@ impl WorkerPool {
         let inner = Arc::new(slot::open(config, throwaway)?);
         let (alive_sender, alive) = watch::channel(());
         let alive_sender = Arc::new(alive_sender);
-        let queue = Arc::new(Queue::default());
         let state = inner.state.clone();
         let (threads, callers) = match config.settings.session_shares() {
             // Every session then serves every kind of call. A thread switch is nothing beside the call to a device.
             (threads, callers) if state.concurrent_writes => (threads + callers, 0),
             shares => shares,
         };
+        let queue = Arc::new(Queue::new(threads));
         let workers = Self {
             queue: queue.clone(),
             caller_sessions: CallerSessions::new(Arc::downgrade(&inner), state.calls.clone(), callers),
@@ -80,8 +77,6 @@ impl WorkerPool {
             health_interval: config.settings.health_interval,
             owner_kept_alive: Arc::new(Mutex::new(Clock.now())),
             generating: AtomicUsize::new(0),
-            slow_signatures: Arc::new(Semaphore::new(limits::TOKEN_SLOW_SIGNATURES_MAX.min(threads / 2))),
-            slow_generations: Arc::new(Semaphore::new(threads / 2)),
             calls: AtomicU64::new(0),
             alive,
             threads: Mutex::default(),
@@ -95,7 +90,9 @@ impl WorkerPool {
             let (inner, queue, alive_sender) = (inner.clone(), queue.clone(), alive_sender.clone());
             let run = move || {
                 let (mut worker, wakeup) = (WorkerSession::default(), Arc::default());
-                while let Some(job) = queue.pop(&wakeup) {
+                let mut ended = None;
+                while let Some(job) = queue.pop(&wakeup, ended) {
+                    ended = Some(job.share());
                     // After a panic the session and the result are lost, but the thread continues.
                     if catch_unwind(AssertUnwindSafe(|| run(job, &inner, &mut worker))).is_err() {
                         worker = WorkerSession::default();
@@ -171,6 +168,7 @@ impl WorkerPool {
 /// A task and the channel for its result.
 pub(super) struct Task<T, W> {
     pub kind: Work,
+    pub share: Share,
     pub sender: oneshot::Sender<Result<T>>,
     pub work: W,
 }
@@ -182,6 +180,10 @@ where
 {
     fn kind(&self) -> Work {
         self.kind
+    }
+
+    fn share(&self) -> Share {
+        self.share
     }
 
     fn has_waiting_caller(&self) -> bool {

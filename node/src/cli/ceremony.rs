@@ -47,8 +47,18 @@ pub struct RequestOptions {
     pub without: Vec<MemberName>,
 }
 
+const WHAT_IS_KNOWN: &str = "\
+No device is known to keep locked keys. SoftHSM 2.6.1 does through its interface, and so do some
+emulations that run on it. SoftHSM 2.7.0 can be a full member, but derives from locked keys.
+Run 'keyraft token check', and ask your vendor:
+  - Does the device enforce CKA_UNWRAP_TEMPLATE and CKA_ALLOWED_MECHANISMS of an unwrapped AES key?
+  - Can either be changed later?
+  - Does every derivation respect CKA_DERIVE?
+  - Does one of the vendor's own functions, or the security officer, export keys?";
+
 /// Options of `lock`.
 #[derive(Debug, Args)]
+#[command(after_help = WHAT_IS_KNOWN)]
 pub struct Lock {
     /// The request.
     #[command(flatten)]

@@ -39,15 +39,15 @@ pub async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOut
         tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
     let token = temporary_token(dir.path())?;
     let answer = match &request {
-        RequestFile::Smk(request) => {
-            ceremony_answer::answer(request, key, &token).await.map(|answer| AnswerFile::Smk(answer.into()))
-        }
+        RequestFile::Smk(request) => ceremony_answer::answer(request, key, &token)
+            .await
+            .map(|answer| (AnswerFile::Smk(answer.into()), None)),
         RequestFile::Copy(request) => ceremony_answer::answer_copy(request, key, &token)
             .await
-            .map(|answer| AnswerFile::Copy(answer.into())),
+            .map(|(answer, key)| (AnswerFile::Copy(answer.into()), key.value().ok())),
     };
     token.close().await;
-    let answer = answer
+    let (answer, fingerprint) = answer
         .map_err(|error| CommandError::new(Exit::Refused, error, "").about(options.request.display()))?;
     ceremony_file::write(&options.out, &answer)?;
 
@@ -55,6 +55,13 @@ pub async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOut
     json["file"] = options.out.to_string_lossy().into();
     let mut text = format!("wrote the answer to {file}");
     text.extend(json["new_smk"].as_str().map(|smk| format!("\nnew locked SMK {smk}")));
+    if let Some(fingerprint) = fingerprint {
+        json["key_fingerprint"] = fingerprint.to_string().into();
+        text += &format!(
+            "\nIt contains the key with the fingerprint {fingerprint}. Unless that is the one that you have noted for this \
+             key, destroy the answer"
+        );
+    }
     text += &format!("\n\nNext, take it to the receivers' group:\n    keyraft ceremony apply {file} --wait");
     // The clock of a machine without a network is often wrong, so only the group refuses an expired ceremony.
     let is_expired = matches!(&request, RequestFile::Smk(request) if request.expires < Clock.unix());

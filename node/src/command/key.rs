@@ -57,7 +57,9 @@ pub(super) async fn run(
             key_deletion::restore(&objects, keys, *allow_duplicate).await?
         }
         Key::Purge(options) => key_deletion::purge(&objects, partition, options, json).await?,
-        Key::Lock(options) => super::key_lock::run(&objects, options, json).await?,
+        Key::Lock(options) => {
+            super::key_lock::run(&objects, client.status().await?.feature_level, options, json).await?
+        }
         Key::Protect { key } => set_protection(&objects, partition, key, true).await?,
         Key::Unprotect { key } => set_protection(&objects, partition, key, false).await?,
         Key::Move { key, to, allow_duplicate } => {
@@ -161,9 +163,16 @@ async fn move_key(
         let target = objects.requests().in_partition(to).await?.objects()?;
         KeyLookup::new(&target).check_labels_are_free(&rows, &[]).await?;
     }
+    let partitions = objects.requests().partition_rows().await?;
     objects.change_partition(from, PartitionChange::Move(ids_of(&rows), to.clone())).await?;
     let text = format!("moved to the partition '{to}':{}", output::describe_objects(&rows));
-    Ok(CommandOutput::line(text, json!({"moved": ids_of(&rows), "partition": to})))
+    let kept =
+        |name: &Name| partitions.iter().find(|row| row.name == *name).map(|row| row.keep_deleted_seconds);
+    let warning = (kept(to) < kept(from)).then(|| {
+        format!("'{to}' keeps deleted keys for less time than '{from}', or not at all: see 'keyraft partition list'")
+    });
+    Ok(CommandOutput::line(text, json!({"moved": ids_of(&rows), "partition": to}))
+        .with_warnings(warning.as_slice()))
 }
 
 /// A label refers to the private key of a pair. With --pem it refers to the public key.

@@ -10,7 +10,7 @@ use crate::output::{self, CommandOutput, printable, receiver_name};
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
 use crate::time_format::format_utc;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock, Name, ObjectClass, ObjectId};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Name, ObjectClass, ObjectId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, CopyAnswer, CopySummary, FailureKind, ObjectRow, typed};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ pub(super) async fn run(
     // One request copies the pair, and further ones its certificates.
     originals.sort_by_key(|row| row.algorithm.is_none());
     let locks = source.locks(&ids_of(&originals)).await?.unwrap_or_default().keys;
-    let is_locked = locks.values().any(|lock| !matches!(lock, KeyLock::Unlocked(_)));
+    let is_locked = locks.values().any(|lock| lock.has_locked_smk());
     if is_locked && out.is_none() {
         return Err(CommandError::new(
             Exit::Refused,
@@ -155,7 +155,11 @@ pub(super) fn describe(summary: &CopySummary) -> CommandOutput {
         text += format!("\n  '{shown}': {} {}", object.class, kind.as_deref().unwrap_or_default()).trim_end();
         objects.push(json!({"class": object.class.to_string(), "label": label, "type": kind}));
     }
-    let lock = if target.is_locked { "locked" } else { "NOT locked: a stolen host there yields the key" };
+    let lock = if target.is_locked {
+        "locked"
+    } else {
+        "NOT locked, or has a token that lets keys out: a stolen host there yields the key"
+    };
     let fingerprint = receiver.fingerprint().to_string();
     text += &format!(
         "\nthe target group is {lock}\nexpires {expires}\n\nThis transport key gets the key, and no other:\n  {}\n    {fingerprint}",

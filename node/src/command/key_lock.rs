@@ -7,12 +7,23 @@ use crate::confirmation::{confirm, should_ask};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Objects;
 use crate::output::{self, CommandOutput, describe_object, describe_objects};
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyLock, Unlocked};
-use keyraft_protocol::ObjectRow;
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyAlgorithm,
+    KeyFingerprint, KeyLock, Unlocked,
+};
+use keyraft_protocol::{KeyLocks, ObjectRow};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A running member erases within a few seconds.
+const ERASURE_WAIT: Duration = Duration::from_secs(15);
+const ERASURE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The change cannot be undone, so it is made only where it locks the key.
 pub(super) async fn run(
     objects: &Objects<'_>,
+    level: FeatureLevel,
     options: &KeysToLock,
     is_json: bool,
 ) -> Result<CommandOutput, CommandError> {
@@ -24,10 +35,30 @@ pub(super) async fn run(
     let (mut chosen, mut skipped) = (Vec::new(), Vec::new());
     for row in &found {
         let Some(&KeyLock::Unlocked(reason)) = locks.keys.get(&row.object) else { continue };
+        if reason == Unlocked::NotErased {
+            continue;
+        }
         match obstacle(row, reason, protected.binary_search(&row.object).is_ok(), options.all) {
             Some(why) => skipped.push(format!("{} stays unlocked: {why}", describe_object(row))),
             None => chosen.push(row.clone()),
         }
+    }
+    for (row, copy) in unlocked_copies(objects, &chosen).await? {
+        chosen.retain(|other| other.object != row.object);
+        skipped.push(format!(
+            "{} stays unlocked: {} is the same key, and would still yield it. Lock both, or delete and purge that one",
+            describe_object(&row),
+            describe_object(&copy)
+        ));
+    }
+    for deleted in objects.deleted().await? {
+        let (id, is_copy) = (deleted.object, |row: &mut ObjectRow| yields(&deleted.record, row));
+        let why = format!("the deleted object {id} would still yield it. Run 'keyraft key purge {id}'");
+        skipped.extend(
+            chosen
+                .extract_if(.., is_copy)
+                .map(|row| format!("{} stays unlocked: {why}", describe_object(&row))),
+        );
     }
     if let Some(why) = skipped.first().filter(|_| !options.all) {
         return Err(CommandError::new(Exit::Refused, format!("{why}. Nothing was changed"), ""));
@@ -42,12 +73,80 @@ pub(super) async fn run(
         lock_keys(objects, &chosen).await?;
     }
     let rows = if options.all { &chosen } else { &found };
-    let locks = objects.locks(&ids_of(rows)).await?.unwrap_or_default();
+    let locks =
+        wait_for_erasure(objects, rows, if options.dry_run { Duration::ZERO } else { ERASURE_WAIT }).await?;
+    if locks.keys.values().any(is_not_erased) {
+        let text = "a key counts as locked only when all members have erased its unlocked version. 'keyraft status' names \
+                    those that have not, and they do it when they run";
+        skipped.push(text.into());
+    }
+    if level < FeatureLevel::EIGHTH && !chosen.is_empty() {
+        let text = "below feature level 8, the members' disks keep the unlocked version of a key. Upgrade all members";
+        skipped.push(text.into());
+    }
     let mut view = output::objects_with_locks(rows, false, |id| protected.binary_search(&id).is_ok(), &locks);
     let verb = if options.dry_run { "would be" } else { "were" };
     view.text += &format!("\nkeys that {verb} changed: {}", chosen.len());
     view.json["dry_run"] = options.dry_run.into();
     Ok(view.with_warnings(&skipped))
+}
+
+/// True if a deleted object that is kept is an unlocked version of a key. Nothing shows that for a generic secret.
+fn yields(kept: &AttributeRecord, key: &ObjectRow) -> bool {
+    let is_same =
+        |attribute| key.bytes(attribute).is_some_and(|own| !own.is_empty() && own == kept.bytes(attribute));
+    (kept.class, kept.algorithm) == (key.class, key.algorithm)
+        && kept.algorithm.is_some_and(|kind| Unlocked::by_attributes(kind, &kept.attributes).is_some())
+        && [A::PUBLIC_KEY_INFO, A::CHECK_VALUE].into_iter().any(is_same)
+}
+
+fn is_not_erased(lock: &KeyLock) -> bool {
+    *lock == KeyLock::Unlocked(Unlocked::NotErased)
+}
+
+/// The states of keys, once the members have erased their unlocked versions, or after `limit`.
+async fn wait_for_erasure(
+    objects: &Objects<'_>,
+    rows: &[ObjectRow],
+    limit: Duration,
+) -> Result<KeyLocks, CommandError> {
+    let end = Clock.now() + limit;
+    loop {
+        let locks = objects.locks(&ids_of(rows)).await?.unwrap_or_default();
+        if !locks.keys.values().any(is_not_erased) || Clock.now() >= end {
+            return Ok(locks);
+        }
+        tokio::time::sleep(ERASURE_POLL_INTERVAL).await;
+    }
+}
+
+/// The chosen keys of which the partition has another object that stays unlocked, each with such an object.
+async fn unlocked_copies(
+    objects: &Objects<'_>,
+    chosen: &[ObjectRow],
+) -> Result<Vec<(ObjectRow, ObjectRow)>, CommandError> {
+    let kinds = BTreeSet::from_iter(chosen.iter().filter_map(|row| Some(row.algorithm?.key_type())));
+    let ids = BTreeSet::from_iter(ids_of(chosen));
+    let mut others = Vec::new();
+    for kind in kinds {
+        others.extend(objects.list(&[(A::KEY_TYPE, V::Number(kind))].into(), usize::MAX).await?.0);
+    }
+    let locks = objects.locks(&ids_of(&others)).await?.unwrap_or_default().keys;
+    others.retain(|row| {
+        !ids.contains(&row.object) && locks.get(&row.object).is_some_and(|lock| !lock.has_locked_smk())
+    });
+    if others.is_empty() {
+        return Ok(Vec::new());
+    }
+    let of_others = objects.fingerprints(&ids_of(&others)).await?;
+    let copies = BTreeMap::from_iter(
+        of_others.iter().zip(&others).filter_map(|(key, row)| Some((key.value().ok()?, row))),
+    );
+    let of_chosen = objects.fingerprints(&ids_of(chosen)).await?;
+    let with_copy = |(key, row): (&KeyFingerprint, &ObjectRow)| {
+        Some((row.clone(), (*copies.get(&key.value().ok()?)?).clone()))
+    };
+    Ok(of_chosen.iter().zip(chosen).filter_map(with_copy).collect())
 }
 
 async fn find_keys(objects: &Objects<'_>, options: &KeysToLock) -> Result<Vec<ObjectRow>, CommandError> {
@@ -67,6 +166,8 @@ async fn find_keys(objects: &Objects<'_>, options: &KeysToLock) -> Result<Vec<Ob
 fn obstacle(row: &ObjectRow, reason: Unlocked, is_protected: bool, is_all: bool) -> Option<String> {
     let is = |attribute: A, value| row.attributes.get(&attribute) == Some(&V::Bool(value));
     let has_other_use = [A::SIGN, A::DECRYPT, A::UNWRAP].into_iter().any(|usage| is(usage, true));
+    let reason =
+        if row.algorithm.is_some_and(KeyAlgorithm::equals_a_digest) { Unlocked::Digestible } else { reason };
     if reason.is_permanent() {
         Some(format!("{reason}, so replace it by a new key"))
     } else if is(A::MODIFIABLE, false) {

@@ -91,7 +91,10 @@ fn check_ambiguous_names(member: &Member) {
 fn check_move_and_protection(member: &Member) {
     let pair = column(member, "key create ec:p256 --label root --protect", "object");
     member.expect_error("key move root --to nowhere", 5, "partition list");
-    member.json("key move root --to ca");
+    member.expect_error("key move root --to ca", 4, "key unprotect");
+    for line in ["unprotect root", "move root --to ca", "protect root --partition ca"] {
+        member.json(&format!("key {line}"));
+    }
     member.expect_error("key sign root", 5, "--partition ca");
     member.expect_error(&format!("key delete {}", pair[0]), 5, "--partition ca");
     assert!(texts(member, "key list")[1].contains("--partition ca"));

@@ -95,6 +95,7 @@ pub fn requests(info: MemberInfo) -> Vec<Request> {
         CeremonyStep::Report(report()),
         CeremonyStep::RetireTransportKey,
         CeremonyStep::SetTransportKey(vec![5; 32]),
+        CeremonyStep::Erased(keyraft_core::domain::LogIndex(9)),
     ];
     let join = ProvenJoin { kind: JoinKind::NewToken(MEMBER), info: Box::new(info) };
     let mut requests = vec![
@@ -156,7 +157,7 @@ pub fn responses() -> Vec<Response> {
     responses
 }
 
-pub fn commands() -> [Command; 10] {
+pub fn commands() -> [Command; 11] {
     let (locked, answer) = (TaggedSmk { smk: smk(), tag: [1; 32] }, AnswerId { ceremony: ID, hash: KEY });
     let (generation, receivers, without) = (Generation(2), [MEMBER].into(), [MemberId(2)].into());
     let ceremony =
@@ -173,6 +174,7 @@ pub fn commands() -> [Command; 10] {
         LockChange::End(ID),
         LockChange::RetireTransportKey(MEMBER),
         LockChange::SetTransportKey(MEMBER, vec![5; 32]),
+        LockChange::Erased(MEMBER, keyraft_core::domain::LogIndex(9)),
         LockChange::Closed([(MEMBER, ID)].into()),
     ]
     .map(|change| Command::Lock(change.into()))

@@ -246,6 +246,7 @@ pub fn commands() -> Vec<Command> {
     let of_objects = [
         ObjectChange::Create { objects: objects.clone(), protected: true },
         ObjectChange::Replace(objects[0].clone()),
+        ObjectChange::Restrict { object: objects[0].clone(), locks: true },
         ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Ordinary },
         ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Forced },
         ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Manual },

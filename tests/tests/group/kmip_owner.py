@@ -3,6 +3,7 @@
 Arguments: the step, the program, the module, the group's directory, the directory with the clients' folders, the user's
 PIN, and the member's KMIP port. The member presents its own certificate.
 """
+import hashlib
 import json
 import os
 import subprocess
@@ -112,6 +113,12 @@ def by_kmip():
         secret = web.register(objects.SecretData(VALUE, E.SecretDataType.SEED))
         assert other.get(secret).value == VALUE and reads("client:other", secret) == 1
         assert records("client:other", "read-value", "refused")
+        # HMAC takes the Digest of a longer key in its place.
+        for size, recorded in ((64, 0), (65, 1)):
+            secret = web.register(objects.SecretData(bytes(range(size)), E.SecretDataType.SEED))
+            assert "Digest" in web.get_attribute_list(secret) and reads("client:web", secret) == 0
+            digest = web.get_attributes(secret, ["Digest"])[1][0].attribute_value.digest_value.value
+            assert digest == hashlib.sha256(bytes(range(size))).digest() and reads("client:web", secret) == recorded
 
 
 def by_release():

@@ -195,3 +195,26 @@ async fn locked_key_is_copied_once_by_a_ceremony() {
         assert_eq!([lock_of(&home, label).await, lock_of(&remote, label).await], [lock; 2]);
     }
 }
+
+#[tokio::test]
+async fn group_whose_token_lets_keys_out_is_no_locked_target() {
+    let (home, mut weak) =
+        (locked::form(&[SoftHsm]).await, Group::prepare(&[keyraft_tests::TokenKind::Embedded]));
+    locked::write_recovery_key(&weak);
+    weak.create_group_with(&["--locked", "--recovery-key", locked::PUBLIC_KEY, "--accept-token", "a"]).await;
+    let to_weak = operator_folder(&weak).await;
+    run_json(&home, "key create aes:256 --label root --protect").await;
+    expect(&home, &format!("key copy root --to {to_weak} --out never"), Refused, "protected").await;
+    run_json(&weak, "ceremony cancel").await;
+
+    create(&home, "web", P256).await;
+    let copy = locked::request(&home, 0, &["key", "copy", "web", "--to", &to_weak]).await;
+    expect(&home, &format!("ceremony show {}", copy.file), Done, "lets keys out").await;
+    assert_eq!(lock_of(&home, "web").await, "was_unlocked");
+    let answer = format!(
+        "ceremony answer {} --recovery-key recovery.key --out x --confirm {}",
+        copy.file, copy.fingerprints[0]
+    );
+    let shown = run_json(&home, "key show web").await["fingerprint"].take();
+    assert!(shown.is_string() && run_json(&home, &answer).await["key_fingerprint"] == shown);
+}

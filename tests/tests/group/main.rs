@@ -14,6 +14,7 @@ mod faulty_token; // faulty tokens
 mod fingerprints; // what identifies a key
 mod fips; // members in FIPS mode
 mod full; // full tokens and disks
+mod guards; // no second feature leads around a guard
 mod imports; // certificates and check values
 mod input_lengths; // wrong lengths, and the limits of all interfaces
 mod invalid_input; // invalid input

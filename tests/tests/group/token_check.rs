@@ -233,3 +233,39 @@ async fn check_finds_the_ways_out_that_a_token_leaves_open() {
         assert_eq!(report["keeps_locked_keys"], expected.is_empty());
     }
 }
+
+#[tokio::test]
+async fn check_names_what_the_token_lacks_before_it_tries_the_pin() {
+    let group = Group::prepare(&[Shim]);
+    let member = &group.members[0];
+    member.set_token_faults("C_Login abort");
+    let check = async |text| group.run(0, &["token", "check"]).await.assert_error(Exit::Token, text);
+    let tokens = member.token(Shim);
+    let conf =
+        std::fs::read_dir(&member.dir).expect("exists").chain(std::fs::read_dir(&tokens).expect("exists"));
+    let conf = conf
+        .flatten()
+        .map(|entry| entry.path())
+        .find(|path| path.extension().is_some_and(|end| end == "conf"));
+    check("is not initialized. Initialize it").await;
+
+    let mut tool = std::process::Command::new("pkcs11-tool");
+    tool.args([
+        "--module",
+        keyraft_tests::group::SOFTHSM,
+        "--init-token",
+        "--label",
+        "token-a",
+        "--so-pin",
+        "12345678",
+    ]);
+    keyraft_tests::clients::finish({
+        tool.env("SOFTHSM2_CONF", conf.expect("was written"));
+        tool
+    })
+    .expect("ends")
+    .assert_success();
+    write_private(&group.path("a/pin"), "123");
+    check("the token has no user PIN").await;
+    check("takes PINs of 4 to 255 bytes, and the configured one is shorter").await;
+}

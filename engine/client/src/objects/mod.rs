@@ -282,11 +282,19 @@ impl<R: SendRequest> ObjectClient<R> {
         Ok((reply.output()?, by))
     }
 
-    async fn call(&self, request: SlotRequest) -> Result<Reply, ApiError> {
+    /// Sends any request that changes nothing.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn call(&self, request: SlotRequest) -> Result<Reply, ApiError> {
         Ok(self.session.call(self, CallClass::of_slot(&request), || request.clone()).await?)
     }
 
-    async fn change(
+    /// Sends any change, which is executed once even if it has to be repeated.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::call`].
+    pub async fn change(
         &self,
         request: impl Fn(Change) -> Result<SlotRequest, ApiError>,
     ) -> Result<Reply, ApiError> {

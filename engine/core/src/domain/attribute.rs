@@ -82,6 +82,8 @@ const CKA_KEYRAFT_OWNER: u64 = CKA_VENDOR_DEFINED | 0x4B52_0004;
 const CKA_KEYRAFT_KMIP_PREVIOUS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0005;
 /// Only in answers to the KMIP port: KMIP's Digest, in place of a secret value.
 const CKA_KEYRAFT_KMIP_DIGEST: u64 = CKA_VENDOR_DEFINED | 0x4B52_0006;
+/// True for the copy of a key that its caller may not change, and for copies of that. They never permit more.
+const CKA_KEYRAFT_FIXED_PERMISSIONS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0007;
 
 macro_rules! attributes {
     ($($name:ident = $number:ident;)*) => {
@@ -176,6 +178,7 @@ attributes! {
     DECAPSULATE_TEMPLATE = CKA_DECAPSULATE_TEMPLATE;
     CIPHERTEXT = CKA_KEYRAFT_CIPHERTEXT;
     OWNER = CKA_KEYRAFT_OWNER;
+    FIXED_PERMISSIONS = CKA_KEYRAFT_FIXED_PERMISSIONS;
 }
 
 impl AttributeType {

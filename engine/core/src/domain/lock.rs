@@ -68,3 +68,19 @@ pub enum WayOut {
     #[display("it returns the value of a sensitive key")]
     Reading,
 }
+
+/// The command that accepts the token of the member with this name, which that member has chosen.
+pub fn accept_command(name: &str) -> String {
+    let end_of_options = if name.starts_with('-') { "-- " } else { "" };
+    format!("keyraft token accept {end_of_options}{}", crate::escape::shell_word(name))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn name_in_advice_is_one_argument() {
+        let arguments = ["berlin-2", "b 2; touch ran", "it's $HOME", "--help"]
+            .map(|name| super::accept_command(name).replace("keyraft token accept ", ""));
+        assert_eq!(arguments, ["berlin-2", "'b 2; touch ran'", r"'it'\''s $HOME'", "-- --help"]);
+    }
+}

@@ -70,7 +70,7 @@ pub use key_types::{
     Curve, HmacHash, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_MAX_BITS,
     RSA_NUMBERS, SlhDsa, WEAK_RSA_BITS,
 };
-pub use lock::{LockedSmk, LockedSmkId, WayOut};
+pub use lock::{LockedSmk, LockedSmkId, WayOut, accept_command};
 pub use login::{LoginForChanges, LoginMethod, Principal, Role};
 pub use management::{Certification, ManagementChange};
 pub use mechanism::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MechanismInfo, Parameters};

@@ -79,12 +79,28 @@ pub enum Unlocked {
     /// Nothing prevents it.
     #[display("it was not rewrapped under a locked SMK yet")]
     NotYet,
+    /// It is under a locked SMK, but its earlier version is not erased everywhere. From feature level 8.
+    #[display("a member has not erased its unlocked version yet")]
+    NotErased,
+    /// It is under a locked SMK, but C_DigestKey gives a substitute. From feature level 8.
+    #[display("tokens digest it, and HMAC uses the digest of a secret this long in its place")]
+    Digestible,
+}
+
+impl KeyLock {
+    /// True if a locked SMK wraps the key, so that only a ceremony copies it.
+    pub fn has_locked_smk(self) -> bool {
+        matches!(
+            self,
+            Self::Locked | Self::WasUnlocked | Self::Unlocked(Unlocked::NotErased | Unlocked::Digestible)
+        )
+    }
 }
 
 impl Unlocked {
     /// True if no change of the key's attributes locks it.
     pub fn is_permanent(self) -> bool {
-        !matches!(self, Self::Extractable | Self::Derives | Self::NotYet)
+        !matches!(self, Self::Extractable | Self::Derives | Self::NotYet | Self::NotErased)
     }
 
     /// What in the type or the attributes of a key keeps it from being locked.

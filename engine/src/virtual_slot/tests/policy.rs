@@ -8,6 +8,8 @@ use cryptoki_sys::{
 use keyraft_core::domain::{Attributes, KeyAlgorithm};
 
 const USER: CallerContext = CallerContext {
+    share: 0,
+    may_change: true,
     role: Some(Role::User),
     delegated: false,
     certificate: None,
@@ -183,4 +185,26 @@ fn trusted_public_key_has_to_name_rsa_aes_key_wrap() {
         may_wrap(&public, &key, CKM_RSA_AES_KEY_WRAP, USER).is_ok()
     };
     assert_eq!([0, 1, 2, 3].map(wraps), [false, false, false, true]);
+}
+
+#[test]
+fn restricted_key_is_wrapped_only_by_a_key_that_was_trusted_without_a_way_back() {
+    use crate::virtual_slot::{template, usages};
+    let set = |flags: &[A]| Vec::from_iter(flags.iter().map(|flag| (*flag, V::Bool(true))));
+    let mut whole = secret(&set(&[A::SENSITIVE, A::EXTRACTABLE, A::FIXED_PERMISSIONS]));
+    let encrypting = whole.clone();
+    whole.attributes.extend(set(ObjectClass::SecretKey.usages()));
+    let mut listed = whole.clone();
+    listed.attributes.insert(A::ALLOWED_MECHANISMS, V::Bytes(CKM_AES_CBC.to_le_bytes().into()));
+    let permitted =
+        |by: &AttributeRecord| [&whole, &encrypting, &listed].map(|key| usages::check_wrap(by, key).is_ok());
+
+    assert_eq!(permitted(&secret(&set(&[A::TRUSTED]))), [true; 3]);
+    let unwrapping = secret(&set(&[A::TRUSTED, A::UNWRAP, A::MODIFIABLE]));
+    let cleared = [(A::UNWRAP, V::Bool(false))].into();
+    let narrowed =
+        [template::copy, template::change].map(|way| way(&unwrapping, &cleared, USER.role).unwrap());
+    for by in [secret(&[]), secret(&set(&[A::TRUSTED, A::DECRYPT])), unwrapping].iter().chain(&narrowed) {
+        assert_eq!(permitted(by), [true, false, false], "{by:?}");
+    }
 }

@@ -89,6 +89,28 @@ fn a_change_is_checked_against_the_role_and_the_place_at_the_time_it_is_applied(
 }
 
 #[test]
+fn locked_key_awaits_its_erasure_and_a_protected_one_stays_from_level_8_on() {
+    let (state, key, member) = (&mut upgraded_group(), ObjectId(1), MemberId(1));
+    let lock = |number| ObjectChange::Restrict { object: version(1, number), locks: true };
+    by_web(state, DEFAULT, lock(2)).expect("is an ordinary change");
+    assert!(!state.awaits_erasure(key));
+
+    state.feature_level = FeatureLevel::EIGHTH;
+    by_web(state, DEFAULT, lock(3)).expect("is locked");
+    let locked = state.erasure().locked.0;
+    for (up_to, awaits) in [(locked - 1, true), (locked + 99, true), (locked, false), (locked - 1, false)] {
+        apply(state, Command::Lock(Box::new(LockChange::Erased(member, LogIndex(up_to)))));
+        assert_eq!(state.awaits_erasure(key), awaits, "{up_to}");
+        assert_eq!(state.members_with_unlocked_versions().count(), usize::from(awaits));
+    }
+    manage(state, "default", Protect(vec![key])).expect("is protected");
+    assert_eq!(
+        manage(state, "default", Move(vec![key], name("ca"))),
+        Err(PartitionRejection::Protected(key).into())
+    );
+}
+
+#[test]
 fn nobody_falls_back_to_default_or_inherits_a_grant() {
     let state = &mut upgraded_group();
     let user = Principal::of_user(33);

@@ -29,6 +29,14 @@ impl Session {
         }
     }
 
+    /// Ends the operations in progress, on a token of PKCS#11 3.2.
+    pub fn cancel_operations(&self) {
+        use cryptoki_sys::{CKF_DECRYPT, CKF_DIGEST, CKF_ENCRYPT, CKF_FIND_OBJECTS, CKF_SIGN, CKF_VERIFY};
+        let flags = CKF_ENCRYPT | CKF_DECRYPT | CKF_DIGEST | CKF_SIGN | CKF_VERIFY | CKF_FIND_OBJECTS;
+        // kryoptic reports each one that was not in progress as a failure.
+        let _ = call!(in self.module.list_3_2, C_SessionCancel(self.handle, flags));
+    }
+
     /// The first half of [`Session::run`].
     pub fn begin(&self, operation: Operation, mechanism: &mut RawMechanism, key: Handle) -> CallResult<()> {
         let mechanism = mechanism.pointer();

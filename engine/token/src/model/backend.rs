@@ -83,6 +83,12 @@ impl Module {
 
 /// Only the embedded token's operations are run in two halves, and only its PINs are changed. Streams are not simulated.
 impl Session {
+    pub fn cancel_operations(&self) {
+        if let Self::Library(session) = self {
+            session.cancel_operations();
+        }
+    }
+
     const NOT_SIMULATED: Fault = Fault { call: "C_SignInit", code: cryptoki_sys::CKR_FUNCTION_NOT_SUPPORTED };
 
     pub fn set_pin(&self, old: &str, new: &str) -> CallResult<()> {

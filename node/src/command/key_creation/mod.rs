@@ -3,6 +3,7 @@
 
 mod entries; // keys with their certificates (pure)
 mod input; // reads the file, and checks its type
+mod libp11; // a warning about OpenSSL's engine
 mod plan; // names, and what exists already (pure)
 
 use super::key_selection::{ids_of, public_key_of};
@@ -98,6 +99,7 @@ impl Creation<'_> {
             let protected =
                 if plan.present.is_empty() { Vec::new() } else { self.objects.protected().await? };
             if let Some(created) = self.execute(&plan, &existing.condition).await? {
+                libp11::warn(&self.objects, &created).await;
                 return Ok(self.report(entries, &plan, created, &protected));
             }
         }
@@ -120,6 +122,7 @@ impl Creation<'_> {
             self.warnings.push(format!("it is unknown whether the label or the id was in use: {failure}"));
         }
         let plan = Plan::new(entries, self.traits, &existing.rows);
+        libp11::warn(&self.objects, &created).await;
         Ok(self.report(entries, &plan, created, &[]))
     }
 

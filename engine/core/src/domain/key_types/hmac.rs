@@ -1,5 +1,6 @@
 //! The key types for HMAC with one hash. Tokens hold such keys as generic secrets.
 
+use super::KeyAlgorithm;
 use cryptoki_sys::*;
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +76,34 @@ impl HmacHash {
         self.row().1
     }
 
+    /// HMAC replaces a longer key by its digest (RFC 2104), bytes.
+    pub const fn block_bytes(self) -> u16 {
+        match self {
+            Self::Md5 | Self::Sha1 | Self::Sha224 | Self::Sha256 => 64,
+            Self::Sha384 | Self::Sha512 | Self::Sha512_224 | Self::Sha512_256 => 128,
+            Self::Sha3_224 | Self::Sha3_256 | Self::Sha3_384 | Self::Sha3_512 => 200 - 2 * self.bytes(),
+        }
+    }
+
+    /// The hash of a CKM_ constant that derives a key by digesting another.
+    pub fn of_derivation(mechanism: u64) -> Option<Self> {
+        Some(match mechanism {
+            CKM_MD5_KEY_DERIVATION => Self::Md5,
+            CKM_SHA1_KEY_DERIVATION => Self::Sha1,
+            CKM_SHA224_KEY_DERIVATION => Self::Sha224,
+            CKM_SHA256_KEY_DERIVATION => Self::Sha256,
+            CKM_SHA384_KEY_DERIVATION => Self::Sha384,
+            CKM_SHA512_KEY_DERIVATION => Self::Sha512,
+            CKM_SHA512_224_KEY_DERIVATION => Self::Sha512_224,
+            CKM_SHA512_256_KEY_DERIVATION => Self::Sha512_256,
+            CKM_SHA3_224_KEY_DERIVATION => Self::Sha3_224,
+            CKM_SHA3_256_KEY_DERIVATION => Self::Sha3_256,
+            CKM_SHA3_384_KEY_DERIVATION => Self::Sha3_384,
+            CKM_SHA3_512_KEY_DERIVATION => Self::Sha3_512,
+            _ => return None,
+        })
+    }
+
     /// The CKK_ constant.
     pub const fn key_type(self) -> u64 {
         self.row().2
@@ -88,5 +117,21 @@ impl HmacHash {
     /// The hash of a CKK_ constant. None for other key types.
     pub fn of_type(key_type: u64) -> Option<Self> {
         Self::ALL.into_iter().find(|hash| hash.key_type() == key_type)
+    }
+}
+
+impl KeyAlgorithm {
+    /// True if the digest of a key with this hash computes the key's own MACs.
+    pub fn equals_its_digest(self, by: HmacHash) -> bool {
+        match self {
+            Self::GenericSecret { bytes } => bytes > by.block_bytes(),
+            Self::Hmac { hash, bytes } => hash == by && bytes > by.block_bytes(),
+            _ => false,
+        }
+    }
+
+    /// The same for any hash.
+    pub fn equals_a_digest(self) -> bool {
+        HmacHash::ALL.into_iter().any(|hash| self.equals_its_digest(hash))
     }
 }

@@ -1,0 +1,100 @@
+//! Erases purged objects, and the earlier versions of keys that have lost a permission, from this member's files.
+
+use super::Objects;
+use crate::raft::ConsensusError;
+use keyraft_core::domain::LogIndex;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_state::State;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+use tracing::{debug, error};
+
+/// After an erasure for a locked key, the next one waits this many times as long as it took.
+const PAUSE_FACTOR: u32 = 10;
+
+/// The last entries that have left something to erase, the most urgent kind first: a key was locked, an object was purged
+/// or has lost a permission, and a kept one has expired.
+type Marks = [LogIndex; 3];
+
+fn marks_of(state: &State) -> Marks {
+    let (kept, erasure) = (state.kept_marks(), state.erasure());
+    [erasure.locked, kept.purged.max(erasure.restricted), kept.expired]
+}
+
+impl Objects {
+    /// Begins anew after a start, because the last process may have been interrupted.
+    pub(super) async fn erase_unused_envelopes(self: Arc<Self>) {
+        let mut schedule = ErasureSchedule::default();
+        loop {
+            let marks = self.cx.state.read(marks_of);
+            // Meanwhile the other members receive these entries, so that they need no snapshot.
+            sleep(limits::KEPT_CHECK_INTERVAL).await;
+            let start = self.cx.clock.now();
+            if !schedule.is_due(marks, start) {
+                continue;
+            }
+            match self.cx.consensus.erase_up_to(last(marks)).await {
+                Ok(true) => schedule.record(marks, start, self.cx.clock.now()),
+                Err(error @ ConsensusError::Store(_)) => {
+                    error!(code = Event::ContentsNotDeleted.code(), %error, "unused envelopes could not be erased");
+                    sleep(limits::KEPT_AGING_INTERVAL).await;
+                }
+                result => debug!(?result, "the erasure of unused envelopes is repeated"),
+            }
+        }
+    }
+}
+
+fn last(marks: Marks) -> LogIndex {
+    marks.into_iter().max().unwrap_or_default()
+}
+
+/// Spaces erasures, because each drops the log and rewrites files.
+#[derive(Default)]
+struct ErasureSchedule {
+    erased: LogIndex,
+    /// The earliest time for each kind of mark.
+    next: [Option<Instant>; 3],
+}
+
+impl ErasureSchedule {
+    fn is_due(&self, marks: Marks, now: Instant) -> bool {
+        marks.into_iter().zip(self.next).any(|(mark, next)| mark > self.erased && next <= Some(now))
+    }
+
+    fn record(&mut self, marks: Marks, start: Instant, end: Instant) {
+        let pause: Duration =
+            (end.saturating_duration_since(start) * PAUSE_FACTOR).min(limits::ERASE_PURGED_INTERVAL);
+        let after =
+            |kind: usize, pause| (marks[kind] > self.erased).then_some(end + pause).or(self.next[kind]);
+        self.next = [
+            after(0, pause),
+            after(1, limits::ERASE_PURGED_INTERVAL),
+            Some(end + limits::ERASE_EXPIRED_INTERVAL),
+        ];
+        self.erased = last(marks);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::clock::Clock;
+
+    #[test]
+    fn first_purge_is_erased_at_once_and_the_next_after_an_interval() {
+        let (mut schedule, now) = (ErasureSchedule::default(), Clock.now());
+        for first in [[0, 0, 1], [0, 2, 1]].map(|marks| marks.map(LogIndex)) {
+            assert!(schedule.is_due(first, now));
+            schedule.record(first, now, now);
+        }
+        let times = [now, now + limits::ERASE_PURGED_INTERVAL, now + limits::ERASE_EXPIRED_INTERVAL];
+        let due = |marks: [u64; 3]| times.map(|at| schedule.is_due(marks.map(LogIndex), at));
+        assert_eq!(due([0, 2, 1]), [false; 3]);
+        assert_eq!(due([3, 3, 1]), [true; 3]);
+        assert_eq!(due([0, 3, 1]), [false, true, true]);
+        assert_eq!(due([0, 2, 3]), [false, false, true]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Calls that take long, and so run without the lock of the token's objects. A writer would wait for them, and all other
+//! calls behind that writer.
+
+use super::backend::{Handle, Operation};
+use super::key_wrap::{self, GeneratedKey};
+use super::raw::RawMechanism;
+use super::session::Session;
+use super::temp_objects::TempObjects;
+use super::template::Template;
+use super::token_state::TokenInner;
+use super::{Result, TokenError, UsedKey, key_check, key_math};
+use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism};
+use zeroize::Zeroizing;
+
+impl TokenInner {
+    /// True if an operation has its own copy of the key once it has begun. On other tokens, a key that is destroyed
+    /// meanwhile could end it, or its handle could come to name another key.
+    pub fn copies_key_at_begin(&self) -> bool {
+        self.state.profile.is_embedded() || self.state.profile.is_softhsm()
+    }
+
+    /// An operation on a token that copies its key. `check` sees that key first.
+    pub fn run_unlocked(
+        &self,
+        session: &Session,
+        key: &UsedKey,
+        (operation, mechanism): (Operation, &Mechanism),
+        data: &[u8],
+        check: impl Fn(Handle) -> Result<()>,
+    ) -> Result<Zeroizing<Vec<u8>>> {
+        let mut raw = RawMechanism::new(mechanism);
+        self.with_keys([key], |[handle]| {
+            check(handle)?;
+            Ok(session.begin(operation, &mut raw, handle)?)
+        })?;
+        let output = self.unlocked(|| session.finish(operation, mechanism, data));
+        output.map_err(|fault| match TokenError::from(fault) {
+            error if error.is_ambiguous() => self.classify(error).into_caller_error(),
+            error => error.into_caller_error(),
+        })
+    }
+
+    /// Generates an RSA or SLH-DSA key as a temporary session object.
+    pub fn generate_unlocked(
+        &self,
+        session: &Session,
+        temporary: &mut TempObjects<'_>,
+        algorithm: KeyAlgorithm,
+        template: Template,
+        is_sensitive: bool,
+    ) -> Result<GeneratedKey> {
+        if !self.state.profile.is_embedded() {
+            return self.unlocked(|| key_wrap::generate_as(session, temporary, algorithm, template));
+        }
+        // kryoptic would lock its whole token meanwhile. This is its own OpenSSL, in the memory that holds its keys.
+        let value = key_math::generate(algorithm, template.get_bytes(A::PUBLIC_EXPONENT))?;
+        self.write_own(|| key_wrap::from_value(session, temporary, algorithm, &value, is_sensitive))
+    }
+
+    /// Tests a temporary RSA key that takes long to sign. Other keys are tested when they are wrapped.
+    pub fn check_large_key(&self, session: &Session, key: &GeneratedKey) -> Result<()> {
+        let public = key.public.as_ref().filter(|public| public.algorithm().is_large_rsa());
+        public.map_or(Ok(()), |public| self.unlocked(|| key_check::check_private(session, key.key, public)))
+    }
+
+    /// Runs a call that touches no object that another session uses. The caller holds no lock.
+    fn unlocked<T>(&self, call: impl FnOnce() -> T) -> T {
+        let profile = &self.state.profile;
+        // openCryptoki crashes if an object appears during a search.
+        let _shared = (profile.identity.manufacturer.starts_with("IBM") && !self.state.concurrent_writes)
+            .then(|| self.object_lock.read());
+        let device = &self.state.device;
+        let _reserved = device.spare_sessions.get().map(|spare| spare.reserve(device.module, device.slot));
+        call()
+    }
+}

@@ -1,0 +1,32 @@
+//! Tests of the dispatch of commands.
+
+use super::*;
+use clap::Parser;
+
+#[test]
+fn explicit_deadline_ends_a_join() {
+    let mut global = Cli::try_parse_from(["keyraft", "join", "-", "--deadline", "1"]).expect("parses").global;
+    global.has_explicit_deadline = true;
+    assert_eq!(run_join::<()>(&global, std::future::pending()).expect_err("ends").exit, Exit::TryAgain);
+}
+
+#[test]
+fn invalid_configuration_returns_its_exit_code() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let config = dir.path().join("k.toml").display().to_string();
+    let cli = Cli::try_parse_from(["keyraft", "status", "--config", &config]).expect("parses");
+    assert_eq!(dispatch(&cli).expect_err("is refused").exit, Exit::Config);
+}
+
+#[test]
+fn missing_socket_returns_the_unreachable_exit_code() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let [socket, config] = ["k.sock", "k.toml"].map(|name| dir.path().join(name).display().to_string());
+    for line in ["status", "check", "recover", "key list", "coverage"] {
+        // The default configuration could be that of a member on this machine.
+        let arguments =
+            ["keyraft", "--socket", &socket, "--config", &config].into_iter().chain(line.split(' '));
+        let cli = Cli::try_parse_from(arguments).expect("parses");
+        assert_eq!(dispatch(&cli).expect_err(line).exit, Exit::Unreachable);
+    }
+}
