@@ -35,7 +35,7 @@ fn list(path: &Path) -> Result<(BTreeMap<ObjectId, Key>, bool), Box<dyn Error>> 
         (VerifiedBackup::open(std::fs::File::open(path)?, recovery_key())?, BTreeMap::new());
     backup.for_each_object(|object| {
         let place = Place { partition: object.partition.to_string(), label: object.content.record.label() };
-        let key = Key { place, value: 0, protected: object.protected };
+        let key = Key { place, value: 0, protected: object.protected, permits: Default::default() };
         keys.extend((!object.deleted).then_some((object.name.object, key)));
     })?;
     Ok((keys, backup.state().is_locked()))
@@ -59,8 +59,11 @@ impl Life<'_> {
         sorted.sort();
         let mut versions = possible.clone();
         versions.retain(|version| {
-            let mut own =
-                Vec::from_iter(version.state.keys.iter().map(|key| Key { value: 0, ..key.clone() }));
+            let mut own = Vec::from_iter(version.state.keys.iter().map(|key| Key {
+                value: 0,
+                permits: Default::default(),
+                ..key.clone()
+            }));
             own.sort();
             own == sorted
         });
@@ -173,6 +176,7 @@ impl Life<'_> {
 
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
         self.model.begin_epoch(versions);
+        self.unlocked_versions.clear();
         // Members of an earlier epoch have to stay down.
         self.snapshots.clear();
         self.compares_histories = false;

@@ -1,10 +1,11 @@
 //! The steps that the model predicts.
 
+use super::guards::decrypt_indirectly;
 use super::model::Outcome;
 use super::run::{Check, Checked, Life};
 use super::script::Step;
 use super::site::block_on;
-use super::state::{Change, Client, Key, Place};
+use super::state::{Change, Client, Key, Permissions, Place};
 use super::view::{Values, encrypt};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ClientRole, KeyAlgorithm};
@@ -81,30 +82,28 @@ impl Life<'_> {
         self.answered.map_or(Ok(()), |at| self.check_no_conflict(at, "a purge"))
     }
 
-    pub fn create(&mut self, at: usize, partition: &str, value: u32, protected: bool) -> Checked {
+    pub fn create(&mut self, at: usize, partition: &str, value: u32, kind: &str) -> Checked {
         let place = Place { partition: partition.into(), label: self.values.generate(value) };
-        self.add_key(at, "create aes:256", Key { place, value, protected })
+        self.add_key(at, "create aes:256", place, value, kind)
     }
 
-    pub fn import(
-        &mut self,
-        at: usize,
-        partition: &str,
-        label: &str,
-        value: u32,
-        protected: bool,
-    ) -> Checked {
+    pub fn import(&mut self, at: usize, partition: &str, label: &str, value: u32, kind: &str) -> Checked {
         let (file, bytes) = (self.new_file(), self.values.import(value));
         self.write(&file, &bytes);
-        let key = Key { place: Place { partition: partition.into(), label: label.into() }, value, protected };
-        self.add_key(at, &format!("import {file} --type aes:256 --encoding raw --unique"), key)
+        let place = Place { partition: partition.into(), label: label.into() };
+        self.add_key(at, &format!("import {file} --type aes:256 --encoding raw --unique"), place, value, kind)
     }
 
-    fn add_key(&mut self, at: usize, command: &str, key: Key) -> Checked {
-        let (Place { partition, label }, protect) =
-            (&key.place, if key.protected { "--protect" } else { "" });
-        let line = format!("key {command} --label {label} --partition {partition} {protect}");
-        self.change(at, &line, &Change::Create(key))
+    /// `kind` is `plain`, `protected`, `restricted` or `protected-restricted`.
+    fn add_key(&mut self, at: usize, command: &str, place: Place, value: u32, kind: &str) -> Checked {
+        let (protected, Place { partition, label }) = (kind.contains("protected"), &place);
+        let (permits, only) = match kind.contains("restricted") {
+            true => (Permissions::RESTRICTED, "--only encrypt --extractable"),
+            false => (Permissions::USUAL, ""),
+        };
+        let protect = if protected { "--protect" } else { "" };
+        let line = format!("key {command} --label {label} --partition {partition} {protect} {only}");
+        self.change(at, &line, &Change::Create(Key { place, value, protected, permits }))
     }
 
     pub fn set_role(
@@ -136,7 +135,12 @@ impl Life<'_> {
             at,
             &place,
             pin,
-            Change::Create(Key { place: place.clone(), value, protected: false }),
+            Change::Create(Key {
+                place: place.clone(),
+                value,
+                protected: false,
+                permits: Permissions::USUAL,
+            }),
         )
     }
 
@@ -197,6 +201,11 @@ async fn call_as_user(
     match change {
         Change::Delete { .. } => user.delete(key).await?,
         Change::Move { to, .. } => user.set_attributes(key, &labelled(&to.label)).await?,
+        Change::DecryptWithCopy(_) | Change::DecryptWithUnwrapped(_) => {
+            let ciphertext =
+                decrypt_indirectly(&user, key, matches!(change, Change::DecryptWithCopy(_))).await?;
+            return Ok(Some(values.number(&place.label, ciphertext)));
+        }
         _ => return Ok(Some(values.number(&place.label, encrypt(&user, key).await?))),
     }
     Ok(None)

@@ -97,6 +97,7 @@ impl Life<'_> {
         };
         let in_sync =
             Vec::from_iter(statuses.iter().filter(|(_, status)| is_in_sync(status)).map(|(at, _)| *at));
+        self.check_erasure()?;
         self.confirmed.clear();
         self.read_members(&in_sync, self.patience(1));
         for (machine, status) in statuses.iter().filter(|(_, status)| says_ok(status)) {

@@ -186,6 +186,7 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         | R::SetAttributes { .. }
         | R::Destroy { .. }
         | R::Use { .. }
+        | R::Wrap { .. }
         | R::Manage(K::Destroy(..) | K::ForceDestroy(..) | K::Restore(..)) => Drawn,
         R::Info
         | R::Find { .. }
@@ -195,7 +196,7 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         | R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_) | K::ListFingerprints(_)) => {
             READS
         }
-        R::Renew | R::Wrap { .. } | R::Random { .. } | R::Reseal { .. } | R::Stream { .. } => USES,
+        R::Renew | R::Random { .. } | R::Reseal { .. } | R::Stream { .. } => USES,
         R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => OFFICER,
     }
 }

@@ -247,7 +247,7 @@ impl Life<'_> {
         self.is_ok = true;
         let stopped =
             |text| Violation { check: Check::Verdict, text: format!("after the stop of m{machine}, {text}") };
-        self.create(others[0], DEFAULT, value, false).map_err(|violation| stopped(violation.text))?;
+        self.create(others[0], DEFAULT, value, "plain").map_err(|violation| stopped(violation.text))?;
         if let Some((other, why)) = self.read_members(&others, self.patience(3)).pop_first() {
             return Err(stopped(format!("the keys on m{other} cannot be used: {why}")));
         }

@@ -7,6 +7,7 @@ mod changes; // the steps that the model predicts
 mod checks; // what must hold after every step
 pub mod coverage; // which commands and requests are drawn
 mod generator; // draws the next step
+mod guards; // ways around the guards of a key
 mod machines; // kills, rollbacks, joins, removals and upgrades
 mod model; // the states that the group may be in (pure)
 mod operations; // the table of all operations

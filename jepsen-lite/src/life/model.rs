@@ -204,7 +204,7 @@ mod tests {
 
     fn create(value: u32) -> Change {
         let place = Place { partition: DEFAULT.into(), label: format!("k{value}") };
-        Change::Create(Key { place, value, protected: false })
+        Change::Create(Key { place, value, protected: false, permits: Default::default() })
     }
 
     fn new_model() -> Model {

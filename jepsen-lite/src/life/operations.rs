@@ -42,7 +42,7 @@ macro_rules! operations {
     };
 }
 
-const PROTECTION: Argument = OneOf(&["plain", "plain", "protected"]);
+const PROTECTION: Argument = OneOf(&["plain", "plain", "protected", "restricted", "protected-restricted"]);
 const CLIENT: Argument = OneOf(&["user", "user", "web"]);
 /// Imported keys share these labels. A generated key has a label of its own, by which its value is learnt.
 const LABEL: Argument = OneOf(&["a", "b", "c"]);
@@ -54,9 +54,9 @@ operations! {
         0 "init" [Below(5), OneOf(&["ordinary", "locked"]), OneOf(&["current", "previous"])]
             |life, s| life.init(s.number(0) as usize, s.word(1) == "locked", s.word(2) == "previous");
         8 "create" [Running, Partition, Serial, PROTECTION]
-            |life, s| life.create(s.machine(0), s.word(1), s.number(2), s.word(3) == "protected");
+            |life, s| life.create(s.machine(0), s.word(1), s.number(2), s.word(3));
         6 "import" [Running, Partition, LABEL, Serial, PROTECTION]
-            |life, s| life.import(s.machine(0), s.word(1), s.word(2), s.number(3), s.word(4) == "protected");
+            |life, s| life.import(s.machine(0), s.word(1), s.word(2), s.number(3), s.word(4));
         5 "delete" [Running, Key]
             |life, s| life.change_key(s, "delete", Change::Delete { place: s.place(1), force: false });
         2 "force-delete" [Running, Key]
@@ -104,6 +104,8 @@ operations! {
         1 "user-creates" [Running, Partition, Pin, Serial]
             |life, s| life.create_as_user(s.machine(0), s.word(1), s.number(2), s.number(3));
         1 "user-uses" [Running, Key, Pin] |life, s| life.change_as_user(s, Change::Use(s.place(1)));
+        2 "user-copies" [Running, Key, Pin] |life, s| life.change_as_user(s, Change::DecryptWithCopy(s.place(1)));
+        2 "user-unwraps" [Running, Key, Pin] |life, s| life.change_as_user(s, Change::DecryptWithUnwrapped(s.place(1)));
         1 "user-deletes" [Running, Key, Pin]
             |life, s| life.change_as_user(s, Change::Delete { place: s.place(1), force: false });
         1 "user-renames" [Running, Key, Pin, LABEL] |life, s| life.rename_as_user(s);
@@ -117,6 +119,7 @@ operations! {
         1 "request-ceremony" [Running, OneOf(&["lock", "deliver", "rotate"])]
             |life, s| { life.request_ceremony(s.machine(0), s.word(1)); Ok(()) };
         1 "cancel-ceremony" [Running] |life, s| life.attempt(s.machine(0), "ceremony cancel");
+        4 "lock-key" [Running, Key] |life, s| life.lock_key(s);
         1 "lock-keys" [Running, Partition]
             |life, s| life.attempt(s.machine(0), &format!("key lock --all --partition {}", s.word(1)));
     }

@@ -110,6 +110,8 @@ pub struct Life<'a> {
     pub interruption: Option<(Vec<usize>, Duration)>,
     /// True while a step runs during which members are killed.
     pub is_interrupted: bool,
+    /// The last version of each key before `key lock` has locked it.
+    pub unlocked_versions: Vec<keyraft_core::domain::ContentKey>,
     files: u32,
     counts: &'a mut Counts,
     progress: &'a mut dyn FnMut(Progress<'_>),
@@ -142,6 +144,7 @@ pub fn live(
         answered: None,
         interruption: None,
         is_interrupted: false,
+        unlocked_versions: Vec::new(),
         files: 0,
         counts,
         progress,

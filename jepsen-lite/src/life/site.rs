@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::{ContentKey, FeatureLevel};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::MemberClient;
 use serde_json::Value;
@@ -72,6 +72,10 @@ pub trait Site {
     fn statuses(&mut self, machines: &[usize], limit: Duration) -> Vec<Option<Value>>;
     /// Does something to a machine.
     fn act(&mut self, machine: usize, action: Action<'_>);
+    /// The envelopes on a machine's disk. Only the simulation sees them.
+    fn stored_contents(&self, _machine: usize) -> Vec<ContentKey> {
+        Vec::new()
+    }
     /// The machines whose members have ended by themselves since the last call, with the reasons.
     fn take_exits(&mut self) -> Vec<(usize, String)>;
 }

@@ -20,6 +20,21 @@ pub struct Key {
     /// The number of its value, which no other creation has.
     pub value: u32,
     pub protected: bool,
+    pub permits: Permissions,
+}
+
+/// What a key permits beside encryption.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Permissions {
+    pub decrypts: bool,
+    pub extractable: bool,
+}
+
+impl Permissions {
+    /// Those of a key for which nothing is chosen.
+    pub const USUAL: Self = Self { decrypts: true, extractable: false };
+    /// `--only encrypt --extractable`. No locked SMK wraps such a key until `key lock`.
+    pub const RESTRICTED: Self = Self { decrypts: false, extractable: true };
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +81,12 @@ pub enum Change {
     /// From a backup.
     Restore(Key),
     Use(Place),
+    /// `key lock`, which leaves a key that is not extractable as it is.
+    Lock(Place),
+    /// A decryption with a session copy of the key.
+    DecryptWithCopy(Place),
+    /// The same with the key wrapped and unwrapped again.
+    DecryptWithUnwrapped(Place),
     CreatePartition(String),
     DeletePartition(String),
     KeepDeleted(String, bool),
@@ -111,7 +132,10 @@ impl State {
     pub fn visible(&self) -> Self {
         let mut state = self.clone();
         state.partitions.values_mut().for_each(|partition| partition.pin = partition.pin.map(|_| 0));
-        state.deleted.iter_mut().for_each(|key| (key.value, key.protected) = (0, false));
+        state
+            .deleted
+            .iter_mut()
+            .for_each(|key| (key.value, key.protected, key.permits) = (0, false, Permissions::default()));
         state
     }
 
@@ -156,7 +180,8 @@ impl State {
                 self.take(place).and_then(|key| self.add(Key { protected: *protected, ..key }))?;
             }
             Change::Move { from, to } if from.label == to.label => {
-                self.take(from).and_then(|key| self.add_unique(Key { place: to.clone(), ..key }))?;
+                let key = self.take(from).filter(|key| !key.protected || from == to)?;
+                self.add_unique(Key { place: to.clone(), ..key })?;
             }
             Change::Move { from, to } => {
                 let key = self.take(from).filter(|key| !key.protected)?;
@@ -165,6 +190,17 @@ impl State {
             Change::Restore(key) if self.values().contains(&key.value) => {}
             Change::Restore(key) => self.add(key.clone())?,
             Change::Use(place) => drop(find(&self.keys, place)?),
+            Change::Lock(place) => {
+                let key = self.take(place).filter(|key| !(key.protected && key.permits.extractable))?;
+                self.add(Key { permits: Permissions { extractable: false, ..key.permits }, ..key })?;
+            }
+            Change::DecryptWithCopy(place) | Change::DecryptWithUnwrapped(place) => {
+                let key = &self.keys[find(&self.keys, place)?];
+                let role = self.partitions.get(&place.partition)?.roles.get(&Client::User);
+                let may_change = role == Some(&ClientRole::Officer) && !key.protected;
+                require(key.permits.decrypts || may_change)?;
+                require(key.permits.extractable || matches!(change, Change::DecryptWithCopy(_)))?;
+            }
             Change::CreatePartition(name) => {
                 let keeps_deleted = self.partitions.get(DEFAULT)?.keeps_deleted;
                 let new = Partition { keeps_deleted, ..Partition::default() };
@@ -194,8 +230,11 @@ impl State {
                 roles.extend(role.map(|role| (*client, role)));
             }
             Change::AsUser { partition, pin, change } => {
-                let needed =
-                    if matches!(**change, Change::Use(_)) { ClientRole::User } else { ClientRole::Officer };
+                let is_use = matches!(
+                    **change,
+                    Change::Use(_) | Change::DecryptWithCopy(_) | Change::DecryptWithUnwrapped(_)
+                );
+                let needed = if is_use { ClientRole::User } else { ClientRole::Officer };
                 let partition = self.partitions.get(partition)?;
                 require(partition.pin == Some(*pin) && partition.roles.get(&Client::User) >= Some(&needed))?;
                 self.apply(change)?;
@@ -212,8 +251,11 @@ impl State {
     }
 
     fn lines(&self) -> Vec<String> {
-        let keys = self.keys.iter().map(|Key { place, value, protected }| {
-            format!("{}key {place} with value {value}", if *protected { "protected " } else { "" })
+        let keys = self.keys.iter().map(|Key { place, value, protected, permits }| {
+            format!(
+                "{}key {place} with value {value} and {permits:?}",
+                if *protected { "protected " } else { "" }
+            )
         });
         let deleted = self.deleted.iter().map(|key| format!("deleted key {}", key.place));
         let partitions = self.partitions.iter().map(|(name, partition)| format!("{name}: {partition:?}"));

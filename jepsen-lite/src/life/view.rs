@@ -1,12 +1,13 @@
 //! Reads the state of one member: its keys by using them, and the user's roles by trying them.
 
-use super::state::{Client, Key, Partition, Place, State};
+use super::state::{Client, Key, Partition, Permissions, Place, State};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
 use cryptoki_sys::{CKM_AES_ECB, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};
 use futures::future::try_join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
-    AttributeType, Attributes, ClientId, ClientRole, Mechanism, ObjectId, PartitionId, RequestId, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Mechanism, ObjectId, PartitionId,
+    RequestId, UseKind,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
@@ -15,7 +16,7 @@ use keyraft_protocol::{
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-const BLOCK: [u8; 16] = *b"sixteen bytes ..";
+pub const BLOCK: [u8; 16] = *b"sixteen bytes ..";
 /// The number of a value that no step has created.
 const UNKNOWN: u32 = u32::MAX;
 
@@ -107,10 +108,19 @@ async fn read_partition(
     let keys = listed.iter().zip(ciphertexts).map(|(key, ciphertext)| {
         let label = String::from_utf8_lossy(key.bytes(AttributeType::LABEL).unwrap_or_default()).into_owned();
         let (value, protected) = (values.number(&label, ciphertext), protected.contains(&key.object));
-        (key.object, Key { place: place(label), value, protected })
+        let has = |flag| key.attributes.get(&flag) == Some(&AttributeValue::Bool(true));
+        let permits = Permissions {
+            decrypts: has(AttributeType::DECRYPT),
+            extractable: has(AttributeType::EXTRACTABLE),
+        };
+        (key.object, Key { place: place(label), value, protected, permits })
     });
-    let deleted =
-        deleted.iter().map(|kept| Key { place: place(kept.record.label()), value: 0, protected: false });
+    let deleted = deleted.iter().map(|kept| Key {
+        place: place(kept.record.label()),
+        value: 0,
+        protected: false,
+        permits: Permissions::default(),
+    });
     let granted = row.grants.iter().filter(|(who, _)| who.application_name().is_some());
     let roles =
         granted.map(|(_, role)| (Client::Application, *role)).chain(role.map(|role| (Client::User, role)));

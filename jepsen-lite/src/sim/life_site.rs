@@ -276,6 +276,10 @@ impl Site for SimulatedSite {
         }
     }
 
+    fn stored_contents(&self, machine: usize) -> Vec<keyraft_core::domain::ContentKey> {
+        self.simulation.machines[machine].disk.stored_contents()
+    }
+
     fn take_exits(&mut self) -> Vec<(usize, String)> {
         self.simulation.exits.drain(..).collect()
     }
