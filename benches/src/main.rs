@@ -19,6 +19,7 @@ mod large; // a million keys
 mod load; // callers and their latencies
 mod locked; // the cost of a locked group
 mod members; // a group of members
+mod neighbours; // signatures beside a busy client of another partition
 mod on_demand; // the cost of a hot key in a small token
 mod partitions; // the cost of many partitions
 mod pauses; // pauses when a member is lost
@@ -93,6 +94,8 @@ enum Bench {
     OnDemand,
     /// Signing in a group with 1,000 partitions, compared with one
     Partitions,
+    /// Signing while a client of another partition asks for slow work
+    Neighbours,
     /// Status, dashboard and login with 10,000 keys, 100 partitions and 1,000 processes, compared with a tenth
     Scale,
     /// Signatures and creates in a locked group on SoftHSM, compared with an ordinary one
@@ -147,6 +150,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
     }
     if std::env::var_os(scale::APPLICATION).is_some() {
         return scale::run_application().map_err(CommandError::unexpected);
+    }
+    if let Ok(work) = std::env::var(neighbours::WORK) {
+        return neighbours::work(&work).map_err(CommandError::unexpected);
     }
     if std::env::var_os(partitions::SIGNER).is_some() {
         return partitions::measure().map_err(CommandError::unexpected);
@@ -206,6 +212,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Partitions) {
         partitions::run(options).await?;
+    }
+    if options.is_selected(Bench::Neighbours) {
+        neighbours::run(options).await?;
     }
     if options.is_selected(Bench::Scale) {
         scale::run(options).await?;
