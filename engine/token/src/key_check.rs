@@ -48,7 +48,8 @@ pub(super) fn encrypt_zeros(session: &Session, key: Handle) -> Result<Vec<u8>> {
 /// True if a secret can be verified by an operation. SoftHSM does not accept HMAC keys that are shorter than
 /// the hash.
 pub(super) fn has_fingerprint(algorithm: KeyAlgorithm) -> bool {
-    !matches!(algorithm.in_token(), KeyAlgorithm::GenericSecret { bytes } if bytes < 20)
+    !algorithm.is_pair()
+        && !matches!(algorithm.in_token(), KeyAlgorithm::GenericSecret { bytes } if bytes < 20)
 }
 
 /// A result that only this secret produces, for comparison with another copy of it.

@@ -58,6 +58,29 @@ async fn no_call_waits_for_a_generation_or_a_slow_signature() {
 }
 
 #[tokio::test]
+async fn large_rsa_keys_of_every_origin_sign_on_all_members() {
+    for is_locked in [false, true] {
+        let kinds = [SoftHsm, Embedded];
+        let group = if is_locked { locked::form(&kinds).await } else { Group::form(&kinds).await };
+        let mut openssl = Command::new("openssl");
+        openssl.arg("genrsa").arg("-out").arg(group.path("large.pem")).arg("4224");
+        finish_within(openssl, Duration::from_secs(120)).expect("ends").assert_success();
+        for primary in ["a", "b"] {
+            run_json(&group, &format!("key create rsa:4224 --label new-{primary}")).await;
+            run_json(&group, &format!("key import large.pem --label old-{primary}")).await;
+            group.wait_in_sync().await;
+            run_json(&group, "step-down").await;
+        }
+        for (label, at) in
+            ["new-a", "old-a", "new-b", "old-b"].iter().flat_map(|label| [(label, "a"), (label, "b")])
+        {
+            run_json(&group, &format!("key sign {label} --at {at} --in large.pem --out {label}-{at}")).await;
+            run_json(&group, &format!("key verify {label} --in large.pem --signature {label}-{at}")).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn member_tests_its_token_again_after_its_library_has_changed() {
     let mut group = locked::form(&[Shim]).await;
     locked::wait_status(&group, 0, |lock| lock["holds"] == true).await;
