@@ -15,14 +15,15 @@ use keyraft_core::clock::Clock;
 use keyraft_node::exit::CommandError;
 use std::error::Error;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The environment variable of the processes that call the module. It names their work.
 pub const WORK: &str = "KEYRAFT_BENCH_NEIGHBOUR";
-/// The work of the measured client.
+/// The work of the measured client, which its seconds follow.
 const QUIET: &str = "quiet";
-/// It signs at these intervals. A signature that begins late counts from when it was due.
-const INTERVAL: Duration = Duration::from_millis(5);
+/// Each of its threads signs at these intervals, in turn. A signature that begins late counts from when it was due.
+const INTERVAL: Duration = Duration::from_millis(50);
+const QUIET_THREADS: u32 = 10;
 /// The threads of the busy client, for each kind of work.
 const THREADS: usize = 32;
 
@@ -39,7 +40,7 @@ const KINDS: [(&str, Option<&str>); 7] = [
 
 /// Prints the table.
 pub async fn run(options: &Options) -> Result<(), CommandError> {
-    let seconds = if options.quick { 1 } else { 20 };
+    let seconds = if options.quick { 1 } else { 10 };
     let (mut rows, mut failed, mut worst) = (Vec::new(), 0, Duration::ZERO);
     for (token, module) in
         [("embedded", "embedded".into()), ("SoftHSM", options.softhsm.display().to_string())]
@@ -60,12 +61,15 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
             let times = [0.5, 0.99, 1.0].map(|share| table::millis(round.quantile(share)));
             rows.push([token.into(), name.into(), failures.to_string()].into_iter().chain(times).collect());
             // A generation outlasts its caller.
-            group.kill(0).await?;
+            group.kill_process(0);
             group.start(0).await?;
         }
     }
     table::print(
-        &format!("Neighbours: one member, a P-256 signature every {INTERVAL:?} for {seconds} s, over TLS"),
+        &format!(
+            "Neighbours: one member, a P-256 signature every {:?} for {seconds} s, over TLS",
+            INTERVAL / QUIET_THREADS
+        ),
         &["token", "a client of another partition", "failed", "median", "p99", "slowest"],
         &rows,
     );
@@ -116,7 +120,7 @@ fn measure(group: &Group, work: &str, seconds: u64) -> Result<(Round, u32), Comm
     let not_started = |error| CommandError::io("starting a client", &error);
     let mut busy = Process(command("busy", work)?.stdin(Stdio::piped()).spawn().map_err(not_started)?);
     std::thread::sleep(Duration::from_secs(seconds.min(3)));
-    let output = command(QUIET, QUIET)?.arg(seconds.to_string()).output().map_err(not_started)?;
+    let output = command(QUIET, &format!("{QUIET} {seconds}"))?.output().map_err(not_started)?;
     let result =
         serde_json::from_slice(&output.stdout).ok().filter(|_| matches!(busy.0.try_wait(), Ok(None)));
     let (latencies, failures) = result.ok_or_else(|| {
@@ -128,8 +132,20 @@ fn measure(group: &Group, work: &str, seconds: u64) -> Result<(Round, u32), Comm
 /// A process that calls the module.
 pub fn work(kinds: &str) -> Result<(), Box<dyn Error>> {
     let (module, slot, session) = log_in(&own_module())?;
-    if kinds == QUIET {
-        return sign_quietly(&session, std::env::args().nth(1).ok_or("the seconds are missing")?.parse()?);
+    if let Some(seconds) = kinds.strip_prefix(QUIET) {
+        let (key, seconds) =
+            (find(&session, QUIET)?.ok_or("the partition has no key")?, seconds.trim().parse()?);
+        let (start, mut threads) = (Clock.now(), Vec::new());
+        for turn in 0..QUIET_THREADS {
+            let (own, first) = (module.open_ro_session(slot)?, start + INTERVAL * turn / QUIET_THREADS);
+            threads.push(std::thread::spawn(move || {
+                sign_quietly(&own, key, first, Duration::from_secs(seconds))
+            }));
+        }
+        let results = threads.into_iter().map(|thread| thread.join().map_err(|_| "a thread has failed"));
+        let (latencies, failures): (Vec<_>, Vec<_>) = results.collect::<Result<_, _>>()?;
+        println!("{}", serde_json::to_string(&(latencies.concat(), failures.iter().sum::<u32>()))?);
+        return Ok(());
     }
     for kind in kinds.split_terminator(',') {
         let key = find(&session, kind)?;
@@ -174,16 +190,18 @@ fn repeat(session: &Session, kind: &str, key: Option<ObjectHandle>) {
     }
 }
 
-fn sign_quietly(session: &Session, seconds: u64) -> Result<(), Box<dyn Error>> {
-    let key = find(session, QUIET)?.ok_or("the partition has no key")?;
-    let (mut due, mut latencies, mut failures) = (Clock.now(), Vec::new(), 0_u32);
-    let end = due + Duration::from_secs(seconds);
-    while due < end && Clock.now() < end + Duration::from_secs(seconds) {
+fn sign_quietly(
+    session: &Session,
+    key: ObjectHandle,
+    mut due: Instant,
+    time: Duration,
+) -> (Vec<Duration>, u32) {
+    let (end, mut latencies, mut failures) = (due + time, Vec::new(), 0);
+    while due < end && Clock.now() < end + time {
         std::thread::sleep(due.saturating_duration_since(Clock.now()));
         failures += u32::from(session.sign(&Mechanism::Ecdsa, key, &[7; 32]).is_err());
         latencies.push(Clock.now() - due);
         due += INTERVAL;
     }
-    println!("{}", serde_json::to_string(&(latencies, failures))?);
-    Ok(())
+    (latencies, failures)
 }
