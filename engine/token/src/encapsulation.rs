@@ -35,7 +35,7 @@ impl Token {
             // The key may be created twice. The last one is exported, so its ciphertext is the one that counts.
             let mut last = None;
             let (algorithm, mut new_key) =
-                inner.create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming| {
+                inner.create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming, _| {
                     inner.with_keys_exclusively([&key], |[key]| {
                         if let Some(ciphertext) = &ciphertext {
                             return session.decapsulate(&mechanism, key, ciphertext, &incoming.template());

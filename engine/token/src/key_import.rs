@@ -8,11 +8,13 @@ use super::backend::Handle;
 use super::cloning_key::ecdh;
 use super::crypto_ops::check_modulus_length;
 use super::fips::check_mechanism;
+use super::key_transport::is_plain_rsa;
 use super::key_wrap::{self, GeneratedKey};
 use super::keys::{is_sensitive, may_be_read};
 use super::known_key::{KnownKey, generate_object_key};
 use super::public_key::read_public;
 use super::session::Session;
+use super::slow_calls::{Exclusive, RSA_4096_BYTES};
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::TokenInner;
@@ -28,7 +30,6 @@ use keyraft_core::domain::{
 };
 use keyraft_core::key_encoding::{self, PrivateKey, PublicKey};
 use keyraft_core::limits;
-use parking_lot::RwLockWriteGuard;
 use zeroize::Zeroizing;
 
 /// Overhead of RFC 5649 for a key whose length is a multiple of 8 bytes.
@@ -93,17 +94,12 @@ impl IncomingKey {
     }
 }
 
-/// An RSA key of more than 4,096 bits takes long: under the exclusive lock if it unwraps, and for its test if it is unwrapped.
+/// RSA takes long, to unwrap a key or to test an unwrapped one.
 fn pace_of_unwrap(mechanism: &Mechanism, wrapped_bytes: usize) -> Pace {
-    use cryptoki_sys::{CKM_RSA_AES_KEY_WRAP, CKM_RSA_PKCS, CKM_RSA_PKCS_OAEP, CKM_RSA_X_509};
-    const MODULUS_BYTES: usize = 512;
-    const PKCS8_BYTES: usize = 2420;
-    match mechanism.number {
-        CKM_RSA_PKCS | CKM_RSA_PKCS_OAEP | CKM_RSA_X_509 if wrapped_bytes > MODULUS_BYTES => Pace::Slowest,
-        CKM_RSA_AES_KEY_WRAP if wrapped_bytes > MODULUS_BYTES => Pace::Slow,
-        _ if wrapped_bytes > PKCS8_BYTES => Pace::Slow,
-        _ => Pace::Quick,
-    }
+    const RSA_4096_PKCS8_BYTES: usize = 2420;
+    let is_rsa = is_plain_rsa(mechanism) || mechanism.number == cryptoki_sys::CKM_RSA_AES_KEY_WRAP;
+    let quick_max = if is_rsa { RSA_4096_BYTES - 1 } else { RSA_4096_PKCS8_BYTES };
+    if wrapped_bytes > quick_max { Pace::Slow } else { Pace::Quick }
 }
 
 impl Token {
@@ -132,9 +128,7 @@ impl Token {
                     key_wrap::from_value(session, &mut temporary, algorithm, &value, !is_read_back);
                 let generated = generated.map_err(|error| inner.blame_value(error))?;
                 if algorithm.is_large_rsa() {
-                    RwLockWriteGuard::unlocked_fair(&mut exclusive, || {
-                        inner.check_large_key(session, &generated)
-                    })?;
+                    Exclusive::unlocked_fair(&mut exclusive, || inner.check_large_key(session, &generated))?;
                 }
                 let value = (!is_read_back).then_some(value.as_slice());
                 inner.wrap_for_replication(session, &transfer, algorithm, &requested, &generated, value)
@@ -173,21 +167,24 @@ impl Token {
                 incoming.check()?;
                 check_mechanism(&inner.state.profile, &mechanism, CKF_UNWRAP, &[])?;
                 let mut exclusive = inner.object_lock.write();
-                let unwrap = |template: &Template| {
+                let unwrap = |template: &Template, exclusive: &mut Exclusive<'_>| {
                     inner.with_keys_exclusively([&unwrapping], |[unwrapping]| {
                         check_modulus_length(session, &mechanism, unwrapping)?;
-                        inner.unwrap_for_application(session, &mechanism, unwrapping, &wrapped, template)
+                        inner.unwrap_for_application(
+                            session, exclusive, &mechanism, unwrapping, &wrapped, template,
+                        )
                     })
                 };
                 let is_read = |key: KeyAlgorithm| {
                     key.is_rfc8410() && key.key_type() == key_type && incoming.transfer.by_value(key)
                 };
                 if inner.state.profile.by_value_types().any(is_read) {
-                    return inner.unwrap_by_value(session, &incoming, unwrap);
+                    return inner
+                        .unwrap_by_value(session, &incoming, |template| unwrap(template, &mut exclusive));
                 }
                 inner
-                    .create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming| {
-                        unwrap(&incoming.template())
+                    .create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming, exclusive| {
+                        unwrap(&incoming.template(), exclusive)
                     })
                     .map_err(|error| inner.blame_wrapped_key(error))
             })
@@ -221,7 +218,7 @@ impl Token {
             let extractable = incoming.requested.get(&A::EXTRACTABLE) == Some(&V::Bool(true));
             let mut exclusive = inner.object_lock.write();
             let (algorithm, new_key) =
-                inner.create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming| {
+                inner.create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming, _| {
                     inner.with_keys_exclusively([&base], |[base]| {
                         let template = match value_len {
                             Some(length) => incoming.template().number(A::VALUE_LEN, length),
@@ -283,7 +280,7 @@ impl TokenInner {
         &self,
         session: &Session,
         incoming: &IncomingKey,
-        unwrap: impl Fn(&Template) -> Result<Handle>,
+        unwrap: impl FnOnce(&Template) -> Result<Handle>,
     ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
         const INVALID: TokenError =
             TokenError::InvalidData(CKR_WRAPPED_KEY_INVALID, "the wrapped bytes hold no key of this type");
@@ -308,15 +305,15 @@ impl TokenInner {
     pub fn create_and_wrap_incoming(
         &self,
         session: &Session,
-        exclusive: &mut RwLockWriteGuard<'_, ()>,
+        exclusive: &mut Exclusive<'_>,
         mut incoming: IncomingKey,
-        mut create: impl FnMut(&mut IncomingKey) -> Result<Handle>,
+        mut create: impl FnMut(&mut IncomingKey, &mut Exclusive<'_>) -> Result<Handle>,
     ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
         let mut temporary = TempObjects::new(session);
-        let mut key = temporary.add(create(&mut incoming)?);
+        let mut key = temporary.add(create(&mut incoming, exclusive)?);
         if let Some(algorithm) = self.algorithm_to_read(session, &incoming, key)? {
             incoming.readable = true;
-            key = temporary.add(create(&mut incoming)?);
+            key = temporary.add(create(&mut incoming, exclusive)?);
             // Some tokens make a key sensitive because its base key is.
             if session.read_flag(key, A::SENSITIVE) != Some(false) {
                 return Err(TokenError::UnsupportedReason { algorithm, why: UnsupportedReason::Kind });
@@ -351,7 +348,7 @@ impl TokenInner {
     pub fn identify_and_wrap(
         &self,
         session: &Session,
-        exclusive: &mut RwLockWriteGuard<'_, ()>,
+        exclusive: &mut Exclusive<'_>,
         mut incoming: IncomingKey,
         key: Handle,
     ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
@@ -368,7 +365,7 @@ impl TokenInner {
         };
         let generated = GeneratedKey { key, public };
         if algorithm.is_large_rsa() {
-            RwLockWriteGuard::unlocked_fair(exclusive, || self.check_large_key(session, &generated))?;
+            Exclusive::unlocked_fair(exclusive, || self.check_large_key(session, &generated))?;
         }
         let mut new_key = self.wrap_for_replication(
             session,

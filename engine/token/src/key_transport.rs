@@ -5,6 +5,7 @@ use super::backend::Handle;
 use super::crypto_ops::{check_modulus_length, with_rfc5649};
 use super::fips::check_mechanism;
 use super::session::Session;
+use super::slow_calls::Exclusive;
 use super::temp_objects::TempObjects;
 use super::template::{self, Template};
 use super::token_state::TokenInner;
@@ -37,6 +38,7 @@ impl RsaAesWrap {
         private: Handle,
         wrapped: &[u8],
         template: &Template,
+        by_rsa: impl FnOnce(&Mechanism, &[u8], &Template) -> Result<Handle>,
     ) -> Result<Handle> {
         let modulus_bytes = trim(&session.read(private, A::MODULUS)?).len();
         let (first, second) = wrapped.split_at_checked(modulus_bytes).ok_or(Input::WrappedKey.refusal())?;
@@ -45,7 +47,7 @@ impl RsaAesWrap {
             template.length = Some(second.len().saturating_sub(8) as u64);
         }
         let mut temporary = TempObjects::new(session);
-        let aes = session.unwrap(&self.oaep, private, first, &self.aes_template(A::UNWRAP));
+        let aes = by_rsa(&self.oaep, first, &self.aes_template(A::UNWRAP));
         match aes.and_then(|aes| session.unwrap(&session.rfc5649(), temporary.add(aes), second, &template)) {
             // The first part holds no AES key.
             Err(TokenError::Call { code: CKR_KEY_SIZE_RANGE, .. }) => Err(Input::WrappedKey.refusal()),
@@ -99,18 +101,23 @@ impl TokenInner {
         })
     }
 
-    /// C_UnwrapKey. The caller holds the exclusive lock.
+    /// C_UnwrapKey.
     pub fn unwrap_for_application(
         &self,
         session: &Session,
+        exclusive: &mut Exclusive<'_>,
         mechanism: &Mechanism,
         unwrapping: Handle,
         wrapped: &[u8],
         template: &Template,
     ) -> Result<Handle> {
         let composed = self.composed(mechanism, CKF_UNWRAP)?;
-        let unwrap = |template: &Template| match &composed {
-            Some(steps) => steps.unwrap(session, unwrapping, wrapped, template),
+        let mut by_rsa = |mechanism: &Mechanism, wrapped: &[u8], template: &Template| {
+            self.unwrap_by_rsa((session, exclusive), (mechanism, unwrapping), wrapped, template)
+        };
+        let mut unwrap = |template: &Template| match &composed {
+            Some(steps) => steps.unwrap(session, unwrapping, wrapped, template, &mut by_rsa),
+            None if is_plain_rsa(mechanism) => by_rsa(mechanism, wrapped, template),
             None => with_rfc5649(session, mechanism, CKF_UNWRAP, |own| {
                 session.unwrap(own, unwrapping, wrapped, template)
             }),
@@ -177,6 +184,11 @@ impl TokenInner {
             KeyAlgorithm::of_secret(CKK_AES, aes_bits / 8).ok_or(TokenError::KeyLength(aes_bits / 8))?;
         Ok(Some(RsaAesWrap { oaep: Mechanism { number: CKM_RSA_PKCS_OAEP, parameters }, aes }))
     }
+}
+
+/// True if the wrapped bytes are one RSA ciphertext.
+pub(super) fn is_plain_rsa(mechanism: &Mechanism) -> bool {
+    matches!(mechanism.number, CKM_RSA_PKCS | CKM_RSA_PKCS_OAEP | CKM_RSA_X_509)
 }
 
 /// True if a working token objects to the wrapped bytes, or to what they hold.

@@ -8,9 +8,17 @@ use super::session::Session;
 use super::temp_objects::TempObjects;
 use super::template::Template;
 use super::token_state::TokenInner;
+use super::wrong_data::Input;
 use super::{Result, TokenError, UsedKey, key_check, key_math};
+use cryptoki_sys::CKK_GENERIC_SECRET;
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism};
 use zeroize::Zeroizing;
+
+/// What an RSA key of 4,096 bits unwraps. Larger keys take long.
+pub(super) const RSA_4096_BYTES: usize = 512;
+
+/// The exclusive lock of a token's objects.
+pub(super) type Exclusive<'a> = parking_lot::RwLockWriteGuard<'a, ()>;
 
 impl TokenInner {
     /// True if an operation has its own copy of the key once it has begun. On other tokens, a key that is destroyed
@@ -38,6 +46,44 @@ impl TokenInner {
             error if error.is_ambiguous() => self.classify(error).into_caller_error(),
             error => error.into_caller_error(),
         })
+    }
+
+    /// C_UnwrapKey with an RSA key. A software token gives up the caller's lock while a large one computes.
+    pub fn unwrap_by_rsa(
+        &self,
+        (session, exclusive): (&Session, &mut Exclusive<'_>),
+        (mechanism, private): (&Mechanism, Handle),
+        wrapped: &[u8],
+        template: &Template,
+    ) -> Result<Handle> {
+        let unwrap = || session.unwrap(mechanism, private, wrapped, template);
+        if wrapped.len() <= RSA_4096_BYTES || !self.copies_key_at_begin() {
+            return unwrap();
+        }
+        if !self.state.profile.is_embedded() {
+            return Exclusive::unlocked_fair(exclusive, || self.unlocked(unwrap));
+        }
+        // kryoptic locks its whole token to unwrap, but not to decrypt. The value stays in the memory that holds its keys.
+        let is_lent =
+            [A::DECRYPT, A::TOKEN].iter().all(|flag| session.read_flag(private, *flag) == Some(false))
+                && session.set_flag(private, A::DECRYPT, true).is_ok();
+        let mut raw = RawMechanism::new(mechanism);
+        let has_begun = session.begin(Operation::Decrypt, &mut raw, private).is_ok();
+        if is_lent {
+            session.set_flag(private, A::DECRYPT, false)?;
+        }
+        if !has_begun {
+            return unwrap();
+        }
+        let decrypt = || self.unlocked(|| session.finish(Operation::Decrypt, mechanism, wrapped));
+        let value = Exclusive::unlocked_fair(exclusive, decrypt)?;
+        let secret = KeyAlgorithm::of_secret(CKK_GENERIC_SECRET, value.len() as u64);
+        let (secret, mut temporary) = (secret.ok_or(Input::WrappedKey.refusal())?, TempObjects::new(session));
+        key_wrap::copy(
+            session,
+            key_wrap::from_value(session, &mut temporary, secret, &value, true)?.key,
+            template,
+        )
     }
 
     /// Generates an RSA or SLH-DSA key as a temporary session object.

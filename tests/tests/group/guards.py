@@ -179,4 +179,15 @@ def during_signature():
     passes_during(session, sign)
 
 
+def large_unwrap():
+    session = log_in()
+    public, private = session.generate_keypair(KeyType.RSA, 4224, capabilities=MechanismFlag.WRAP | MechanismFlag.UNWRAP)
+    key = session.generate_key(KeyType.AES, 192, template=READABLE)
+    for mechanism in (Mechanism.RSA_PKCS, Mechanism.RSA_PKCS_OAEP):
+        unwrap = functools.partial(private.unwrap_key, ObjectClass.SECRET_KEY, KeyType.AES, mechanism=mechanism, template=READABLE)
+        assert unwrap(public.wrap_key(key, mechanism=mechanism))[Attribute.VALUE] == key[Attribute.VALUE]
+    refused(exceptions.WrappedKeyInvalid, lambda: unwrap(bytes([7]) * 528))
+    assert unwrap(public.wrap_key(key))[Attribute.VALUE] == key[Attribute.VALUE]
+
+
 globals()[CHECK]()

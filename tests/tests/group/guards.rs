@@ -58,6 +58,13 @@ async fn no_call_waits_for_a_generation_or_a_slow_signature() {
 }
 
 #[tokio::test]
+async fn large_rsa_key_unwraps_although_it_does_not_decrypt() {
+    for token in [Embedded, SoftHsm] {
+        run_script_on(token, "large_unwrap").await;
+    }
+}
+
+#[tokio::test]
 async fn large_rsa_keys_of_every_origin_sign_on_all_members() {
     for is_locked in [false, true] {
         let kinds = [SoftHsm, Embedded];
