@@ -90,11 +90,14 @@ impl Objects {
             let text = format!("{} does not know object {object} yet", self.cx.me);
             return Err(ApiError::new(FailureKind::NotInSync, text).into());
         }
-        let (used, Pace::Quick) = self.permitted_key(key, kind, mechanism, data, caller)? else {
+        let (used, pace @ (Pace::Quick | Pace::Moderate)) =
+            self.permitted_key(key, kind, mechanism, data, caller)?
+        else {
             return Err(ApiError::new(FailureKind::Busy, "the operation has to wait for its turn").into());
         };
         let before = self.version_of(caller.partition, key);
-        let output = self.token.for_client(caller.share).operate_blocking(&used, kind, mechanism, data);
+        let output =
+            self.token.for_client(caller.share).at_pace(pace).operate_blocking(&used, kind, mechanism, data);
         let output = output.map_err(|error| token_failure(self.cx.me, &error))?;
         self.check_still_allowed(key, before, usage, mechanism, caller)?;
         self.operation_log.record_caller(call);
@@ -116,8 +119,11 @@ impl Objects {
             may_use(traits, usage, mechanism.number, caller)?;
             inputs::check_use(traits.algorithm, kind, mechanism, data)?;
             let is_private = matches!(usage, KeyUsage::Sign | KeyUsage::SignRecover | KeyUsage::Decrypt);
-            let is_slow = is_private && traits.algorithm.is_some_and(KeyAlgorithm::is_large_rsa);
-            ApiResult::Ok(if is_slow { Pace::Slow } else { Pace::Quick })
+            ApiResult::Ok(match traits.algorithm.filter(|_| is_private) {
+                Some(key) if key.is_large_rsa() => Pace::Slow,
+                Some(KeyAlgorithm::Rsa { bits: 2049.. }) => Pace::Moderate,
+                _ => Pace::Quick,
+            })
         };
         match key {
             KeyRef::Object(object) => {

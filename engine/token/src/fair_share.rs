@@ -11,9 +11,11 @@ pub(super) struct Share {
 /// How long a call occupies a thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pace {
-    /// A few milliseconds.
+    /// About a millisecond.
     #[default]
     Quick,
+    /// Some more, for which no writer should wait. It may still have every thread.
+    Moderate,
     /// Up to seconds.
     Slow,
     /// Up to minutes, or under the exclusive lock. Only one such call of a client runs at a time.
@@ -24,7 +26,7 @@ pub enum Pace {
 #[derive(Debug, Default)]
 pub(super) struct Running {
     calls: Vec<Share>,
-    /// The threads for calls that are not quick.
+    /// The threads for slow calls.
     slow_max: usize,
 }
 
@@ -68,7 +70,7 @@ impl Running {
         let all_but_one = self.slow_max.saturating_sub(1).max(1);
         let is_slow_free = || at_least(Pace::Slow).count() < self.slow_max && own(Pace::Slow) < all_but_one;
         match call.pace {
-            Pace::Quick => true,
+            Pace::Quick | Pace::Moderate => true,
             Pace::Slow => is_slow_free(),
             Pace::Slowest => {
                 is_slow_free() && own(Pace::Slowest) == 0 && at_least(Pace::Slowest).count() < all_but_one

@@ -427,7 +427,7 @@ impl Token {
     ) -> Result<Zeroizing<Vec<u8>>> {
         self.workers.begin_blocking_call()?;
         let result = self.workers.caller_sessions.with(self.share, |inner, worker| {
-            worker.with(inner, |session| inner.operate(session, key, kind, mechanism, data, Pace::Quick))
+            worker.with(inner, |session| inner.operate(session, key, kind, mechanism, data, self.share.pace))
         });
         result.inspect_err(|error| self.request_health_check(error))
     }
