@@ -272,7 +272,7 @@ pub enum Command {
     /// Rotate the storage master key (SMK), which protects all keys of the group
     #[command(subcommand)]
     Smk(SmkCommand),
-    /// Lock the group for good, so that a stolen host yields no key. Begins a ceremony
+    /// Lock the group for good, so that a stolen host yields no locked key. Begins a ceremony
     Lock(Lock),
     /// Hand on or replace the SMK of a locked group, with the offline recovery key
     #[command(subcommand)]

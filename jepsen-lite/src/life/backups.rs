@@ -3,8 +3,8 @@
 use super::model::{Outcome, Versions};
 use super::run::{Check, Checked, Life, NEW_TOKEN, RECOVERY_KEY, recovery_key};
 use super::site::{Action, MACHINES};
-use super::state::{Change, Key, Place};
-use keyraft_core::domain::{ObjectDifference, ObjectId};
+use super::state::{Change, Key, Permissions, Place};
+use keyraft_core::domain::{AttributeType as A, ObjectDifference, ObjectId};
 use keyraft_engine::member::VerifiedBackup;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,14 @@ fn list(path: &Path) -> Result<(BTreeMap<ObjectId, Key>, bool), Box<dyn Error>> 
         (VerifiedBackup::open(std::fs::File::open(path)?, recovery_key())?, BTreeMap::new());
     backup.for_each_object(|object| {
         let place = Place { partition: object.partition.to_string(), label: object.content.record.label() };
-        let key = Key { place, value: 0, protected: object.protected, permits: Default::default() };
+        let [decrypts, extractable] =
+            [A::DECRYPT, A::EXTRACTABLE].map(|flag| object.content.record.flag(flag));
+        let key = Key {
+            place,
+            value: 0,
+            protected: object.protected,
+            permits: Permissions { decrypts, extractable },
+        };
         keys.extend((!object.deleted).then_some((object.name.object, key)));
     })?;
     Ok((keys, backup.state().is_locked()))
@@ -59,11 +66,8 @@ impl Life<'_> {
         sorted.sort();
         let mut versions = possible.clone();
         versions.retain(|version| {
-            let mut own = Vec::from_iter(version.state.keys.iter().map(|key| Key {
-                value: 0,
-                permits: Default::default(),
-                ..key.clone()
-            }));
+            let mut own =
+                Vec::from_iter(version.state.keys.iter().map(|key| Key { value: 0, ..key.clone() }));
             own.sort();
             own == sorted
         });

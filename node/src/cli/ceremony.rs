@@ -48,9 +48,11 @@ pub struct RequestOptions {
 }
 
 const WHAT_IS_KNOWN: &str = "\
-No device is known to keep locked keys. SoftHSM 2.6.1 does through its interface, and so do some
-emulations that run on it. SoftHSM 2.7.0 can be a full member, but derives from locked keys.
-Run 'keyraft token check', and ask your vendor:
+Keys that derive or are extractable stay unlocked until 'keyraft key lock'.
+
+No device is known to keep locked keys. Emulations keep them only because they run on SoftHSM 2.6.1,
+whose PKCS#11 calls give none away. SoftHSM 2.7.0 can be a full member, but derives from locked
+keys. Run 'keyraft token check', and ask your vendor:
   - Does the device enforce CKA_UNWRAP_TEMPLATE and CKA_ALLOWED_MECHANISMS of an unwrapped AES key?
   - Can either be changed later?
   - Does every derivation respect CKA_DERIVE?

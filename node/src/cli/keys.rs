@@ -68,7 +68,7 @@ pub enum Key {
     },
     /// Drop deleted keys, so that they cannot be restored
     Purge(KeyPurge),
-    /// Lock keys of a locked group. They can never derive or be extracted again
+    /// Lock keys of a locked group. They can never derive or be extracted again, except from an older backup
     Lock(KeysToLock),
     /// Refuse all changes and deletions of a key
     Protect {

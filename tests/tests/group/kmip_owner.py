@@ -114,8 +114,8 @@ def by_kmip():
         assert other.get(secret).value == VALUE and reads("client:other", secret) == 1
         assert records("client:other", "read-value", "refused")
         # HMAC takes the Digest of a longer key in its place.
-        for size, recorded in ((64, 0), (65, 1)):
-            secret = web.register(objects.SecretData(bytes(range(size)), E.SecretDataType.SEED))
+        for size, recorded in ((64, 0), (72, 1)):
+            secret = web.register(objects.SymmetricKey(E.CryptographicAlgorithm.HMAC_SHA256, 8 * size, bytes(range(size))))
             assert "Digest" in web.get_attribute_list(secret) and reads("client:web", secret) == 0
             digest = web.get_attributes(secret, ["Digest"])[1][0].attribute_value.digest_value.value
             assert digest == hashlib.sha256(bytes(range(size))).digest() and reads("client:web", secret) == recorded

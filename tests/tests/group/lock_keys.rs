@@ -233,11 +233,13 @@ async fn locking_replaces_the_copies_in_all_tokens() {
     run_json(&group, &format!("ceremony apply {answer}")).await;
     let counts = json!({"locked": 0, "was_unlocked": 1, "unlocked": 1});
     locked::wait_status(&group, 0, |lock| lock["keys"] == counts && lock["ceremony"].is_null()).await;
-    assert_eq!(run_json(&group, "key lock ec:p256").await["objects"][0]["lock"], "was_unlocked");
+    // The stopped member still stores its unlocked version.
+    assert_eq!(run_json(&group, "key lock ec:p256").await["objects"][0]["lock"], "unlocked");
     locked::start_waiting(&mut group, 2).await;
     locked::ceremony(&mut group, 0, DELIVER).await;
     check_everywhere(&group, &keys).await;
     locked::wait_status(&group, 0, |lock| lock["holds"] == true).await;
+    assert_eq!(run_json(&group, "key show ec:p256").await["lock"], "was_unlocked");
     let listed = group.json(0, &["key", "list"]).await;
     assert_eq!(group.json(0, &["status", "--keys"]).await["keys_by_partition"]["default"], listed);
     let lost = encrypt(&group, &idle).await.expect_err("was not resealed");

@@ -345,7 +345,7 @@ fn session_data(at: &TestContext<'_>) -> Outcome {
     let certificate = [(CKA_CLASS, Value::Number(CKO_CERTIFICATE))];
     expect_error(
         module.copy(session, data, &certificate),
-        CKR_TEMPLATE_INCONSISTENT,
+        CKR_ATTRIBUTE_READ_ONLY,
         "a copy of another class",
     )?;
     let copy = module.copy(session, data, &[(CKA_LABEL, Value::Bytes(b"copy"))])?;
