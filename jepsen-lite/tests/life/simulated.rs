@@ -45,6 +45,7 @@ fn scripts_pass_and_have_every_operation() {
         "conflicts named",
         "lost keys named",
         "keys got back",
+        "checks of erased versions",
     ];
     let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));
     assert_counted(&outputs, operation_names().chain(situations).map(String::from).chain(commands));
