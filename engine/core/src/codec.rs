@@ -1,6 +1,8 @@
 //! The only place that encodes and decodes values: bincode 2 with serde, preceded by a format version.
 //! Decoding limits its input, checks the version and refuses trailing bytes.
 
+pub mod numbered; // structs that can gain a field
+
 use bincode::enc::write::SizeWriter;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
