@@ -42,6 +42,7 @@ pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
 pub mod virtual_address; // IP addresses that move between members
 
+pub use crate::compat::features::Feature;
 pub use ability::{Ability, OaepFeature, members_by_ability};
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;

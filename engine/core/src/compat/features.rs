@@ -1,0 +1,87 @@
+//! What each feature level adds. Other code names a feature, and only this table knows its number.
+
+use crate::domain::FeatureLevel;
+
+/// Something that earlier releases lack. It is never stored or sent: only its level is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// What release 0.1.0 has.
+    Base,
+    /// Post-quantum key types, their parameters, and key encapsulation.
+    PostQuantum,
+    /// The KMIP port. Members enforce the states that it gives keys.
+    KeyStates,
+    /// Owners of the keys that KMIP clients register.
+    KeyOwners,
+    /// Members tell their processes apart, look for those that have moved, and refuse copies.
+    MemberProcesses,
+    /// The places of a removed member wait for its replacement.
+    Places,
+    /// Applications report the servers that they depend on.
+    Dependencies,
+    /// Partitions, with protected and kept keys. Every change of an object or a PIN names its author.
+    Partitions,
+    /// Operators that change nothing.
+    ReadOnlyOperators,
+    /// Clients and operators get new TLS keys.
+    Certification,
+    /// The record of the last backup, and restores of chosen keys.
+    BackupRecords,
+    /// Operations on more data than one request holds.
+    Streams,
+    /// Several objects in one creation, and creations that depend on a label being unused.
+    Batches,
+    /// Further curves, RSA sizes and exponents, HMAC keys, and wrapping on every token.
+    MoreKeyTypes,
+    /// KMIP's unique names, changed attributes, dates, usage limits and opaque objects.
+    KmipAttributes,
+    /// The KMIP port's own CA, and the expiries of certificates in the status.
+    KmipAuthority,
+    /// The settings and certificates of each client.
+    ClientRecords,
+    /// Locked groups, their ceremonies and their keys.
+    LockedGroups,
+    /// The digest of the history, and what members report about a conflict.
+    Histories,
+    /// Fingerprints of keys, and their comparison in restores.
+    Fingerprints,
+    /// Scrubs, and repairs from other members.
+    Scrubs,
+    /// Members erase the versions of a key that permitted more.
+    Erasure,
+    /// A member reports its standing, its own lists and its failed lookups.
+    MemberReports,
+    /// Members refuse to move a protected key, and to restore a key whose partition refuses it.
+    StricterPartitions,
+    /// Options, errors, capabilities, status and state have numbered fields.
+    NumberedFields,
+}
+
+impl Feature {
+    /// The level that adds it.
+    pub const fn level(self) -> FeatureLevel {
+        FeatureLevel(match self {
+            Self::Base => 1,
+            Self::PostQuantum | Self::KeyStates => 2,
+            Self::KeyOwners | Self::MemberProcesses | Self::Places | Self::Dependencies => 3,
+            Self::Partitions | Self::ReadOnlyOperators | Self::Certification | Self::BackupRecords => 4,
+            Self::Streams | Self::Batches | Self::MoreKeyTypes => 5,
+            Self::KmipAttributes | Self::KmipAuthority | Self::ClientRecords => 6,
+            Self::LockedGroups => 7,
+            Self::Histories
+            | Self::Fingerprints
+            | Self::Scrubs
+            | Self::Erasure
+            | Self::MemberReports
+            | Self::StricterPartitions
+            | Self::NumberedFields => 8,
+        })
+    }
+}
+
+impl FeatureLevel {
+    /// True if a group or a connection at this level may use the feature.
+    pub const fn supports(self, feature: Feature) -> bool {
+        self.0 >= feature.level().0
+    }
+}
