@@ -6,9 +6,9 @@ SHIPPED := $(TARGET)/shipped
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh packaging/test/manual.sh \
 	tests/tests/clients/key_formats/files.sh
-CHECKED_PYTHON := tests/tests/conformance/barbican_plugin.py tests/tests/group/round_trips.py \
-	tests/tests/group/guards.py tests/tests/group/key_types.py tests/tests/group/mechanisms.py tests/tests/group/streams.py \
-	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip_*.py))
+CHECKED_PYTHON := tests/tests/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
+	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
+	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py))
 
 .PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-outside test-tokens soak-upgrade deps-rest deps-long conformance

@@ -1,0 +1,111 @@
+//! Backups of a group that keeps running: their age, their content, single keys, and a lost quorum.
+
+use keyraft_node::exit::Exit;
+use keyraft_tests::Group;
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::backups::new_key;
+use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::replication::with_cloning;
+use keyraft_tests::rotation::wait_for_rotation;
+use serde_json::json;
+
+const FILE: &str = "keys.backup --recovery-key recovery.key";
+
+pub async fn run_lines(group: &Group, lines: &str) {
+    for line in lines.lines() {
+        run(group, 0, line.trim(), Exit::Done).await;
+    }
+}
+
+async fn form() -> Group {
+    let mut group = Group::prepare(&[Embedded; 2]);
+    let (public, _) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    run_lines(&group, "operator add ops --out ops").await;
+    group
+}
+
+async fn check_status(group: &Group, expected: &str) {
+    group.wait_applied().await;
+    let text = group.run(0, &["status"]).await.text();
+    assert!(text.contains(expected), "{text}");
+}
+
+#[tokio::test]
+async fn chosen_keys_return_once_from_a_retired_generation() {
+    let group = form().await;
+    let lines = "partition create ca --keep-deleted 1d
+        partition create gone --keep-deleted off
+        key create ec:p256 --label root --partition ca --protect
+        key sign root --partition ca --in domain-secret --out root.sig
+        key create aes:256 --label 2 --partition gone
+        key create aes:256 --label old --partition ca
+        key delete old --partition ca";
+    run_lines(&group, lines).await;
+    check_status(&group, "last backup: never; 2 keys are in no backup").await;
+    let created = run_json(&group, "backup create keys.backup").await;
+    assert_eq!(
+        json!([created["quorum"], created["recorded"], created["not_asked"]]),
+        json!([true, true, []])
+    );
+    let listed = run_json(&group, &format!("backup list {FILE}")).await;
+    for (label, protected, deleted) in [("root", true, false), ("old", false, true)] {
+        let mut rows = listed["contents"].as_array().expect("has objects").iter();
+        let row = rows.find(|row| row["label"] == label).expect("is listed");
+        assert_eq!(
+            json!([row["partition"], row["protected"], row["deleted"]]),
+            json!(["ca", protected, deleted])
+        );
+    }
+    run_lines(&group, "key create aes:256 --label old --partition ca\nsmk rotate").await;
+    wait_for_rotation(&group, 0).await;
+    check_status(&group, "ago; 1 key is newer").await;
+
+    let restore = async |keys: &str, exit, expected: &str| {
+        let text = run(&group, 0, &format!("--operator ops backup restore {FILE} --key {keys}"), exit).await;
+        assert!(text.contains(expected), "{keys}: {text}");
+    };
+    restore("root", Exit::Done, "already exists").await;
+    let lines = "key delete root --partition ca --force
+        key delete label:2 --partition gone
+        partition delete gone";
+    run_lines(&group, lines).await;
+    restore("root 2", Exit::Usage, "id:2 or label:2").await;
+    restore("label:2", Exit::NotFound, "no partition 'gone'").await;
+    restore("old", Exit::Refused, "now has its label").await;
+    restore("old label:2 --partition default", Exit::Done, "was restored").await;
+    restore("root", Exit::Done, "was restored").await;
+    restore("root old label:2", Exit::Done, "already exists").await;
+    crate::access::audit::wait_for_record_in_ca(&group, "backup restore").await;
+    let twice = group.run(0, &["key", "restore", "root", "--partition", "ca"]).await;
+    assert_ne!(twice.code, 0, "{}", twice.text());
+    check_status(&group, "ago; 4 keys are newer").await;
+    let lines = "key verify root --partition ca --in domain-secret --signature root.sig
+        key sign root --partition ca --in domain-secret --out new.sig --at m2
+        key verify root --partition ca --in domain-secret --signature new.sig";
+    run_lines(&group, lines).await;
+    let refused = group.run(0, &["key", "delete", "root", "--partition", "ca"]).await;
+    assert!(refused.stderr.contains("protected"), "{}", refused.text());
+}
+
+#[test]
+fn chosen_keys_return_to_a_cloning_group() {
+    with_cloning(chosen_keys_return_once_from_a_retired_generation);
+}
+
+#[tokio::test]
+async fn backup_without_a_quorum_says_so() {
+    let mut group = form().await;
+    run_lines(&group, "key create aes:256 --label web\noption set isolated_service fence").await;
+    group.wait_applied().await;
+    let lost = group.primary(0).await;
+    group.kill(lost);
+    let output = group.run(1 - lost, &["backup", "create", "local.backup"]).await;
+    assert_eq!((output.code, output.stdout.lines().count()), (0, 1), "{}", output.text());
+    let text = output.stderr;
+    assert!(text.contains("has no quorum") && text.contains("could not be asked"), "{text}");
+    let created = run_json(&group, "--operator ops backup create keys.backup").await;
+    assert_eq!(json!([created["quorum"], created["recorded"]]), json!([false, false]));
+    assert_eq!(created["not_asked"], json!([group.members[lost].id.to_string()]));
+    assert_eq!(run_json(&group, &format!("backup verify {FILE}")).await["objects"], 1);
+}

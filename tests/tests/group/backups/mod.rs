@@ -1,0 +1,8 @@
+//! Backups, and keys that come back from them.
+
+pub(crate) mod backup; // backup files
+mod backup_keys;
+pub(crate) mod fingerprints; // what identifies a key
+mod kept; // deleted keys on disks and in backups
+mod other_histories; // backups in which the ids of the running group mean other keys
+mod recovery; // the offline recovery key

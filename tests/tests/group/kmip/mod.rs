@@ -1,0 +1,9 @@
+//! The KMIP port.
+
+mod crypto; // KMIP's cryptographic operations and key formats
+mod enrollment; // the certificates of KMIP clients
+mod port;
+mod products; // the requests of databases, hypervisors and storage
+pub(crate) mod pykmip; // the KMIP port
+mod script; // runs scripts against KMIP ports
+mod years; // five years of a database

@@ -1,0 +1,5 @@
+//! Programs and files of earlier releases.
+
+mod migrate; // data directories of commit b75852a
+mod released_backups;
+pub(crate) mod upgrade; // members and modules of different releases
