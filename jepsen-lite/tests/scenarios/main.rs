@@ -9,6 +9,7 @@ mod elections; // who is the primary, and when
 mod failover; // the calls of applications while members fail
 mod grants; // grants, moves and protection in partitions
 mod isolation; // members without a quorum, and leases
+mod key_pairs; // signatures while members fail
 mod login; // PINs and tickets
 mod members; // joins and removals
 mod regressions; // defects that were found once

@@ -1,7 +1,7 @@
 //! A simulated token. It replaces the C functions, so that all code above them is the real one.
 //!
-//! It supports AES keys, generic secrets, and the member's own two RSA-3072 keys, which it takes from a file
-//! instead of searching for primes. Other keys cannot be generated, so no member supports them. All random
+//! It supports AES keys, generic secrets, Ed25519 key pairs, and the member's own two RSA-3072 keys, which it takes
+//! from a file instead of searching for primes. Other keys cannot be generated, so no member supports them. All random
 //! numbers come from the `getrandom` crate: if that is seeded, every run produces the same bytes.
 //!
 //! It survives the members that use it. It can be lost, fail, return wrong results, lose its sessions, be
@@ -10,6 +10,7 @@
 pub(super) mod backend; // one interface for libraries and simulated tokens
 mod cipher; // operations with secret keys
 mod copies; // the keys in a simulated token, as tests see them
+mod edwards; // Ed25519
 mod oaep; // RSA-OAEP
 mod objects; // objects, and the operations on them
 mod session; // the PKCS#11 functions

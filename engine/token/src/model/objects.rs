@@ -2,9 +2,9 @@
 
 use super::super::backend::{Handle, Operation};
 use super::super::template::Template;
-use super::{cipher, oaep};
+use super::{cipher, edwards, oaep};
 use cryptoki_sys::{
-    CK_RV, CKK_AES, CKK_GENERIC_SECRET, CKK_RSA, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP,
+    CK_RV, CKK_AES, CKK_EC_EDWARDS, CKK_GENERIC_SECRET, CKK_RSA, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP,
     CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP, CKM_SHA_1,
     CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID,
     CKR_ATTRIBUTE_VALUE_INVALID, CKR_ENCRYPTED_DATA_INVALID, CKR_FUNCTION_FAILED,
@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 const MEMBER_KEY_BITS: u64 = 3072;
 
 /// The supported attributes. UNWRAP_TEMPLATE and COPYABLE are missing, as in many tokens.
-const SUPPORTED: [A; 22] = [
+const SUPPORTED: [A; 24] = [
     A::CLASS,
     A::TOKEN,
     A::PRIVATE,
@@ -48,6 +48,8 @@ const SUPPORTED: [A; 22] = [
     A::VALUE_LEN,
     A::EXTRACTABLE,
     A::MODIFIABLE,
+    A::EC_PARAMS,
+    A::EC_POINT,
 ];
 
 /// An object. Its value is a secret's bytes or a pair's PKCS#8. A public key has none.
@@ -79,8 +81,13 @@ impl Object {
     }
 
     fn is(&self, class: ObjectClass, key_type: u64) -> bool {
-        self.number(A::CLASS) == Some(class.number()) && self.number(A::KEY_TYPE) == Some(key_type)
+        is(&self.attributes, class, key_type)
     }
+}
+
+fn is(attributes: &Attributes, class: ObjectClass, key_type: u64) -> bool {
+    attributes.get(&A::CLASS) == Some(&V::Number(class.number()))
+        && attributes.get(&A::KEY_TYPE) == Some(&V::Number(key_type))
 }
 
 /// The objects and the sessions.
@@ -174,13 +181,21 @@ impl Objects {
         handle
     }
 
-    fn insert_secret(
+    /// Creates a secret key, or an Ed25519 key from PKCS#8.
+    fn insert_key(
         &mut self,
         session: u64,
         mut attributes: Attributes,
         value: Zeroizing<Vec<u8>>,
         wrong_length: CK_RV,
     ) -> Result<Handle, CK_RV> {
+        for flag in [A::SENSITIVE, A::EXTRACTABLE] {
+            attributes.entry(flag).or_insert(V::Bool(false));
+        }
+        if is(&attributes, ObjectClass::PrivateKey, CKK_EC_EDWARDS) {
+            attributes.extend(edwards::public_attributes(&value)?);
+            return Ok(self.insert(session, attributes, value));
+        }
         if attributes.get(&A::CLASS) != Some(&V::Number(ObjectClass::SecretKey.number())) {
             return Err(CKR_TEMPLATE_INCONSISTENT);
         }
@@ -193,9 +208,6 @@ impl Objects {
             return Err(wrong_length);
         }
         attributes.insert(A::VALUE_LEN, V::Number(value.len() as u64));
-        for flag in [A::SENSITIVE, A::EXTRACTABLE] {
-            attributes.entry(flag).or_insert(V::Bool(false));
-        }
         Ok(self.insert(session, attributes, value))
     }
 
@@ -220,11 +232,26 @@ impl Objects {
         };
         let length = usize::try_from(*length).ok().filter(|length| *length <= SECRET_MAX_BYTES);
         let value = random(length.ok_or(CKR_KEY_SIZE_RANGE)?)?;
-        self.insert_secret(session, attributes, value, CKR_KEY_SIZE_RANGE)
+        self.insert_key(session, attributes, value, CKR_KEY_SIZE_RANGE)
     }
 
-    /// C_GenerateKeyPair: only for the member's own keys, which either unwrap or decrypt.
-    pub fn generate_pair(
+    /// C_GenerateKeyPair for Ed25519.
+    pub fn generate_edwards_pair(
+        &mut self,
+        session: u64,
+        public: &Template,
+        private: &Template,
+    ) -> Result<(Handle, Handle), CK_RV> {
+        let (mut public, private) = (supported_attributes(public)?, supported_attributes(private)?);
+        edwards::check_curve(&public)?;
+        let key = edwards::from_seed(random(edwards::SEED_BYTES)?)?;
+        public.extend(edwards::public_attributes(&key)?);
+        let private = self.insert_key(session, private, key, CKR_KEY_SIZE_RANGE)?;
+        Ok((self.insert(session, public, Zeroizing::default()), private))
+    }
+
+    /// C_GenerateKeyPair for RSA: only the member's own keys, which either unwrap or decrypt.
+    pub fn generate_member_pair(
         &mut self,
         session: u64,
         pairs: usize,
@@ -263,7 +290,7 @@ impl Objects {
         Ok((public, self.insert(session, privates, pair)))
     }
 
-    /// C_CreateObject: secrets by value, RSA public keys, and the recovery key.
+    /// C_CreateObject: secrets and Ed25519 keys by value, public keys, and the recovery key.
     pub fn create(&mut self, session: u64, template: &Template) -> Result<Handle, CK_RV> {
         if template.get_bytes(A::PRIVATE_EXPONENT).is_some()
             && let Some(key) = oaep::recovery_key()
@@ -274,13 +301,16 @@ impl Objects {
             return Ok(self.insert(session, known.cloned().collect(), key));
         }
         let mut attributes = supported_attributes(template)?;
+        let is_edwards = attributes.get(&A::KEY_TYPE) == Some(&V::Number(CKK_EC_EDWARDS));
+        if is_edwards {
+            edwards::check_curve(&attributes)?;
+        }
         if let Some(V::Bytes(value)) = attributes.remove(&A::VALUE) {
-            return self.insert_secret(
-                session,
-                attributes,
-                Zeroizing::new(value),
-                CKR_ATTRIBUTE_VALUE_INVALID,
-            );
+            let value = if is_edwards { edwards::from_seed(value.into())? } else { value.into() };
+            return self.insert_key(session, attributes, value, CKR_ATTRIBUTE_VALUE_INVALID);
+        }
+        if is(&attributes, ObjectClass::PublicKey, CKK_EC_EDWARDS) {
+            return Ok(self.insert(session, attributes, Zeroizing::default()));
         }
         let object = Object { attributes, value: Zeroizing::default(), owner: None };
         if !object.is(ObjectClass::PublicKey, CKK_RSA) {
@@ -297,14 +327,16 @@ impl Objects {
         if key.flag(usage) { Ok(key) } else { Err(CKR_KEY_FUNCTION_NOT_PERMITTED) }
     }
 
-    /// C_WrapKey: secret keys, by AES or RSA.
+    /// C_WrapKey: secret keys and Ed25519 keys, by AES or RSA.
     pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> Result<Vec<u8>, CK_RV> {
         let wrapping = self.key(wrapping, A::WRAP, CKR_WRAPPING_KEY_HANDLE_INVALID)?;
         let key = self.table.get(&key).ok_or(CKR_KEY_HANDLE_INVALID)?;
         if !key.flag(A::EXTRACTABLE) {
             return Err(CKR_KEY_UNEXTRACTABLE);
         }
-        if key.number(A::CLASS) != Some(ObjectClass::SecretKey.number()) {
+        if key.number(A::CLASS) != Some(ObjectClass::SecretKey.number())
+            && !key.is(ObjectClass::PrivateKey, CKK_EC_EDWARDS)
+        {
             return Err(CKR_KEY_NOT_WRAPPABLE);
         }
         match mechanism.number {
@@ -319,7 +351,7 @@ impl Objects {
         }
     }
 
-    /// C_UnwrapKey: secret keys.
+    /// C_UnwrapKey: secret keys and Ed25519 keys.
     pub fn unwrap(
         &mut self,
         session: u64,
@@ -340,7 +372,7 @@ impl Objects {
             CKM_AES_KEY_WRAP_KWP | CKM_RSA_PKCS_OAEP => return Err(CKR_KEY_TYPE_INCONSISTENT),
             _ => return Err(CKR_MECHANISM_INVALID),
         };
-        self.insert_secret(session, attributes, value, CKR_WRAPPED_KEY_LEN_RANGE)
+        self.insert_key(session, attributes, value, CKR_WRAPPED_KEY_LEN_RANGE)
     }
 
     /// C_DestroyObject.
@@ -356,9 +388,14 @@ impl Objects {
     pub fn read(&self, object: Handle, attribute: A) -> Result<Zeroizing<Vec<u8>>, CK_RV> {
         let object = self.table.get(&object).ok_or(CKR_OBJECT_HANDLE_INVALID)?;
         if attribute == A::VALUE && !object.value.is_empty() {
-            let secret = object.number(A::CLASS) == Some(ObjectClass::SecretKey.number());
-            let readable = secret && object.flag(A::EXTRACTABLE) && !object.flag(A::SENSITIVE);
-            return if readable { Ok(object.value.clone()) } else { Err(CKR_ATTRIBUTE_SENSITIVE) };
+            return match object.number(A::KEY_TYPE) {
+                _ if !object.flag(A::EXTRACTABLE) || object.flag(A::SENSITIVE) => {
+                    Err(CKR_ATTRIBUTE_SENSITIVE)
+                }
+                Some(CKK_RSA) => Err(CKR_ATTRIBUTE_SENSITIVE),
+                Some(CKK_EC_EDWARDS) => edwards::seed(&object.value),
+                _ => Ok(object.value.clone()),
+            };
         }
         match object.attributes.get(&attribute) {
             Some(V::Bool(flag)) => Ok(Zeroizing::new(vec![u8::from(*flag)])),
@@ -414,6 +451,9 @@ impl Objects {
             Operation::Sign if key.is(ObjectClass::SecretKey, CKK_GENERIC_SECRET) => {
                 cipher::mac(mechanism, &key.value, data).map(Zeroizing::new)
             }
+            Operation::Sign if key.is(ObjectClass::PrivateKey, CKK_EC_EDWARDS) => {
+                edwards::sign(mechanism, &key.value, data).map(Zeroizing::new)
+            }
             Operation::Encrypt | Operation::Decrypt if key.is(ObjectClass::SecretKey, CKK_AES) => {
                 cipher::aes(operation, mechanism, &key.value, data)
             }
@@ -437,6 +477,9 @@ impl Objects {
         signature: &[u8],
     ) -> Result<(), CK_RV> {
         let key = self.key(key, A::VERIFY, CKR_KEY_HANDLE_INVALID)?;
+        if key.is(ObjectClass::PublicKey, CKK_EC_EDWARDS) {
+            return edwards::verify(mechanism, key.bytes(A::EC_POINT), data, signature);
+        }
         if !key.is(ObjectClass::SecretKey, CKK_GENERIC_SECRET) {
             return Err(CKR_KEY_TYPE_INCONSISTENT);
         }

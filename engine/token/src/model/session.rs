@@ -8,10 +8,10 @@ use cryptoki_sys::{
     CK_RV, CKF_DECRYPT, CKF_ENCRYPT, CKF_GENERATE, CKF_GENERATE_KEY_PAIR, CKF_LOGIN_REQUIRED, CKF_SIGN,
     CKF_TOKEN_INITIALIZED, CKF_UNWRAP, CKF_USER_PIN_INITIALIZED, CKF_VERIFY, CKF_WRAP, CKM_AES_CBC,
     CKM_AES_CBC_PAD, CKM_AES_ECB, CKM_AES_GCM, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP,
-    CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP, CKM_SHA_1_HMAC,
-    CKM_SHA256_HMAC, CKM_SHA384_HMAC, CKM_SHA512_HMAC, CKR_CRYPTOKI_NOT_INITIALIZED, CKR_DEVICE_ERROR,
-    CKR_DEVICE_REMOVED, CKR_FUNCTION_NOT_SUPPORTED, CKR_MECHANISM_INVALID, CKR_PIN_INCORRECT,
-    CKR_USER_ALREADY_LOGGED_IN, CKR_USER_NOT_LOGGED_IN,
+    CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EDDSA, CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN,
+    CKM_RSA_PKCS_OAEP, CKM_SHA_1_HMAC, CKM_SHA256_HMAC, CKM_SHA384_HMAC, CKM_SHA512_HMAC,
+    CKR_CRYPTOKI_NOT_INITIALIZED, CKR_DEVICE_ERROR, CKR_DEVICE_REMOVED, CKR_FUNCTION_NOT_SUPPORTED,
+    CKR_MECHANISM_INVALID, CKR_PIN_INCORRECT, CKR_USER_ALREADY_LOGGED_IN, CKR_USER_NOT_LOGGED_IN,
 };
 use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo};
 use keyraft_core::limits::SECRET_MAX_BYTES;
@@ -26,6 +26,8 @@ fn supported_mechanisms() -> Vec<MechanismInfo> {
     let mut all: Vec<MechanismInfo> = [
         (CKM_RSA_PKCS_KEY_PAIR_GEN, 3072, 3072, CKF_GENERATE_KEY_PAIR),
         (CKM_RSA_PKCS_OAEP, 2048, 4096, both | CKF_WRAP | CKF_UNWRAP),
+        (CKM_EC_EDWARDS_KEY_PAIR_GEN, 255, 255, CKF_GENERATE_KEY_PAIR),
+        (CKM_EDDSA, 255, 255, mac),
         (CKM_SHA_1_HMAC, 1, secret, mac),
         (CKM_SHA256_HMAC, 1, secret, mac),
         (CKM_SHA384_HMAC, 1, secret, mac),
@@ -207,8 +209,9 @@ impl ModelSession {
         private: &Template,
     ) -> CallResult<(Handle, Handle)> {
         let pairs = self.token.pairs();
-        self.act("C_GenerateKeyPair", Effect::Write, |objects| {
-            objects.generate_pair(self.handle, pairs, mechanism, (public, private))
+        self.act("C_GenerateKeyPair", Effect::Write, |objects| match mechanism.number {
+            CKM_EC_EDWARDS_KEY_PAIR_GEN => objects.generate_edwards_pair(self.handle, public, private),
+            _ => objects.generate_member_pair(self.handle, pairs, mechanism, (public, private)),
         })
     }
 

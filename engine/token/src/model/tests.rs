@@ -108,7 +108,7 @@ async fn keys_are_transferred_between_model_tokens() {
 
     let kinds = first.profile().supported_key_types.clone();
     let texts: Vec<String> = kinds.iter().map(ToString::to_string).collect();
-    assert_eq!(texts.len(), 4, "{texts:?}");
+    assert_eq!(texts.len(), 5, "{texts:?}");
     assert!(first.profile().exact_lengths && first.profile().supported_in_memory.is_empty());
     for (object, kind) in (1..).zip(kinds.into_iter().chain([KeyAlgorithm::ODD_SECRET])) {
         let key = create_key(&first, object, kind).await;
@@ -131,6 +131,14 @@ async fn keys_are_transferred_between_model_tokens() {
 async fn check_on_both_tokens(first: &Token, second: &Token, key: &Key) {
     let object = key.name.object;
     let data = [5; 48];
+    if key.record.algorithm == Some(KeyAlgorithm::Ed25519) {
+        let eddsa = Mechanism::plain(cryptoki_sys::CKM_EDDSA);
+        let sign = async |token: &Token| {
+            token.use_key(object, &UseKind::Sign, &eddsa, &data).await.unwrap().to_vec()
+        };
+        assert_eq!(sign(first).await, sign(second).await);
+        return;
+    }
     if matches!(key.record.algorithm, Some(KeyAlgorithm::GenericSecret { .. })) {
         let mac = Mechanism::plain(0x251);
         let signature = first.use_key(object, &UseKind::Sign, &mac, &data).await.unwrap().to_vec();

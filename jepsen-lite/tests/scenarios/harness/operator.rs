@@ -16,7 +16,7 @@ use keyraft_protocol::{
     Request, Response, Role, SecretBytes, SlotAnswer, SlotCall, SlotRequest, Ticket,
 };
 
-/// The keys of scenarios. The simulated token has no key pairs.
+/// The keys of most scenarios.
 pub const AES: NewObject = NewObject::Generated(KeyAlgorithm::Aes { bits: 256 });
 /// One block of AES.
 pub const BLOCK: &str = "sixteen bytes ..";
