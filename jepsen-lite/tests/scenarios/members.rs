@@ -25,6 +25,7 @@ fn a_wrong_domain_secret_and_a_used_invitation_are_refused() {
         // The member is admitted without learning it. Only this member can use the invitation again.
         let join = group.machine(second).join_task(invitation.clone());
         group.machine(second).run(async { drop(join.await) }).expect("runs");
+        group.pause(second);
         while group.status(0).members.len() == 1 {
             group.resume(second);
             group.advance(keyraft_jepsen_lite::sim::parts::TICK);
