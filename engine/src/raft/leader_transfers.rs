@@ -5,31 +5,33 @@
 use crate::leadership::LeaderTransfer;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits::LEADER_TRANSFER_NOTICE;
+use keyraft_state::raft::Vote;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The last announcement that this member received.
+/// The last announcement that this member received: the leader's vote, and its successor.
 #[derive(Default)]
-pub(super) struct LeaderTransfers(watch::Sender<Option<LeaderTransfer>>);
+pub(super) struct LeaderTransfers(watch::Sender<Option<(Vote, MemberId)>>);
 
 impl LeaderTransfers {
-    /// The leader of this term transfers its leadership to `to`.
-    pub(super) fn announce(&self, term: u64, to: MemberId) {
-        self.0.send_replace(Some(LeaderTransfer { term, to }));
+    /// The leader with this vote transfers its leadership to `to`.
+    pub(super) fn announce(&self, leader: Vote, to: MemberId) {
+        self.0.send_replace(Some((leader, to)));
     }
 
     pub(super) fn last(&self) -> Option<LeaderTransfer> {
-        *self.0.borrow()
+        self.0.borrow().map(|(leader, to)| LeaderTransfer { term: leader.leader_id.term, to })
     }
 
-    /// True if the previous leader designated this candidate for this term. The announcement and the vote
+    /// The vote of the previous leader, if it designated this candidate for this term. The announcement and the vote
     /// request arrive on different connections, so this waits a moment for the announcement.
-    pub(super) async fn is_announced(&self, candidate: MemberId, term: u64) -> bool {
+    pub(super) async fn announced_by(&self, candidate: MemberId, term: u64) -> Option<Vote> {
         let mut announced = self.0.subscribe();
-        let expected = term.checked_sub(1).map(|before| LeaderTransfer { term: before, to: candidate });
-        let announcement =
-            timeout(LEADER_TRANSFER_NOTICE, announced.wait_for(|last| last.is_some() && *last == expected));
-        matches!(announcement.await, Ok(Ok(_)))
+        let expected = (term.checked_sub(1)?, candidate);
+        let announcement = announced
+            .wait_for(|last| last.is_some_and(|(leader, to)| (leader.leader_id.term, to) == expected));
+        let (leader, _) = (*timeout(LEADER_TRANSFER_NOTICE, announcement).await.ok()?.ok()?)?;
+        Some(leader)
     }
 }
 
@@ -41,13 +43,17 @@ mod tests {
     async fn only_the_announced_successor_may_be_a_candidate() {
         let transfers = LeaderTransfers::default();
         let (two, three) = (MemberId(2), MemberId(3));
-        assert!(!transfers.is_announced(two, 0).await && !transfers.is_announced(two, 8).await);
-        let (late, ()) = tokio::join!(transfers.is_announced(two, 8), async {
+        let leader = Vote::new_committed(7, 1);
+        assert_eq!(
+            (transfers.announced_by(two, 0).await, transfers.announced_by(two, 8).await),
+            (None, None)
+        );
+        let (late, ()) = tokio::join!(transfers.announced_by(two, 8), async {
             tokio::time::sleep(LEADER_TRANSFER_NOTICE / 2).await;
-            transfers.announce(7, two);
+            transfers.announce(leader, two);
         });
-        assert!(late, "the vote request arrived before the announcement");
-        assert!(!transfers.is_announced(three, 8).await, "another candidate");
-        assert!(!transfers.is_announced(two, 9).await, "a later term");
+        assert_eq!(late, Some(leader), "the vote request arrived before the announcement");
+        assert_eq!(transfers.announced_by(three, 8).await, None, "another candidate");
+        assert_eq!(transfers.announced_by(two, 9).await, None, "a later term");
     }
 }

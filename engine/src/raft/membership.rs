@@ -21,7 +21,7 @@ impl Consensus {
 
     /// The members that replicate without a vote.
     pub fn learners(&self) -> BTreeSet<MemberId> {
-        self.metrics().membership_config.membership().learner_ids().map(MemberId).collect()
+        self.metrics().membership_config.membership().non_write_voter_ids().map(MemberId).collect()
     }
 
     /// At the leader: the number of entries that a member lacks. None if unknown.

@@ -10,7 +10,7 @@ use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_protocol::RaftCall;
 use keyraft_state::Relation;
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
-use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// Decodes a message that fits in one frame.
@@ -57,25 +57,30 @@ pub(super) enum AppendResponse {
     HigherVote(Vote),
 }
 
-impl From<AppendEntriesResponse<TypeConfig>> for AppendResponse {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
     }
 }
 
-impl From<AppendResponse> for AppendEntriesResponse<TypeConfig> {
-    fn from(response: AppendResponse) -> Self {
-        match response {
-            AppendResponse::Success => Self::Success,
-            AppendResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendResponse::Conflict => Self::Conflict,
-            AppendResponse::HigherVote(vote) => Self::HigherVote(vote),
-        }
+impl AppendResponse {
+    /// The answer to a request whose entries follow `previous` and end with `last`. None for a conflict at the start of
+    /// the log, which no correct member reports.
+    pub(super) fn into_result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        Some(match self {
+            Self::Success => Ok(last.or(previous)),
+            Self::PartialSuccess(matched) => Ok(matched),
+            Self::Conflict => Err(AppendError::Conflict { log_id: previous?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
     }
 }
 
@@ -84,20 +89,14 @@ impl From<AppendResponse> for AppendEntriesResponse<TypeConfig> {
 pub(super) struct VoteMessage {
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
+    /// True if the candidate claims that the leader has chosen it as its successor.
     pub(super) transfer: bool,
 }
 
 impl From<VoteRequest<TypeConfig>> for VoteMessage {
     fn from(request: VoteRequest<TypeConfig>) -> Self {
-        Self { vote: request.vote, last: request.last_log_id, transfer: request.leadership_transfer }
-    }
-}
-
-impl From<VoteMessage> for VoteRequest<TypeConfig> {
-    fn from(vote_request: VoteMessage) -> Self {
-        let mut request = Self::new(vote_request.vote, vote_request.last);
-        request.leadership_transfer = vote_request.transfer;
-        request
+        let transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last: request.last_log_id, transfer }
     }
 }
 

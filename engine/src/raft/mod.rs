@@ -12,6 +12,7 @@ mod fast_election; // faster elections after a crash
 mod force_new_cluster; // a new cluster epoch after a lost majority
 mod history_check; // compares the histories of members
 mod leader_transfers; // announced leadership transfers
+mod leadership; // who leads
 mod membership; // voters and leadership
 mod message; // Raft messages
 #[cfg(feature = "test-hooks")]
@@ -31,9 +32,10 @@ mod uncommitted; // objects whose entries are being committed
 pub use applied_state::{AppliedState, ChangeSet};
 pub use error::ConsensusError;
 pub use force_new_cluster::{SurvivingLog, read_surviving_log};
+pub use leadership::Leadership;
 #[cfg(feature = "test-hooks")]
 pub(crate) use message::accepts;
-pub use node::{Consensus, Leadership};
+pub use node::Consensus;
 pub use rpc_client::{LinkFailure, RaftTransport};
 pub use settings::Timings;
 pub use uncommitted::UncommittedObject;

@@ -3,6 +3,7 @@ use super::applied_state::AppliedState;
 use super::force_new_cluster::check_no_gap;
 use super::history_check::HistoryCheck;
 use super::leader_transfers::LeaderTransfers;
+use super::leadership::{Leadership, Metrics, has_quorum, watch_metrics};
 use super::proposals::{ExpectedProposal, Proposal, Proposals, TermMarker};
 use super::rollback_detector::RollbackDetector;
 use super::rpc_client::{NetworkFactory, RaftTransport};
@@ -11,7 +12,6 @@ use super::settings::{Timings, config};
 use super::snapshot_store::{SnapshotStore, blocking};
 use super::state_machine::StateMachine;
 use crate::leadership::LeaderTransfer;
-use crate::timer::next_tick;
 use keyraft_core::codec;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
@@ -21,33 +21,16 @@ use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_state::{Bootstrap, Command, CommandResult, Rejection};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{
-    ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
-};
+use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::metrics::WaitError;
 use openraft::storage::RaftLogStorage;
-use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{EmptyNode, Instant, Raft, RaftMetrics, ReadPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-
-/// The leader, as this member knows it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
-    /// Raft's term.
-    pub term: u64,
-    /// The last known leader. It may have failed since: see [`Consensus::last_contact`].
-    pub leader: Option<MemberId>,
-    /// True if this member is the leader.
-    pub is_me: bool,
-    /// True if this member is the leader and has applied an entry of its own term: its state contains
-    /// everything that earlier leaders have acknowledged.
-    pub ready: bool,
-}
 
 /// A member's Raft node. Clones refer to the same node.
 #[derive(Clone)]
@@ -76,14 +59,6 @@ pub(super) struct Inner {
 }
 
 impl Inner {
-    /// At the leader: the longest time for which another member has not answered.
-    fn longest_silence(&self) -> Duration {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let others = metrics.heartbeat.iter().flatten().filter(|(member, _)| **member != self.me.0);
-        others.map(|(_, answer)| answer.map_or(Duration::MAX, |at| at.elapsed())).max().unwrap_or_default()
-    }
-
     /// When the leader was last heard, and which member it was.
     pub(super) fn last_leader_contact(&self) -> Option<(MemberId, tokio::time::Instant)> {
         self.rpc_server.last_leader_contact()
@@ -147,7 +122,6 @@ impl Consensus {
             changing,
             is_shut_down: AtomicBool::new(false),
         });
-        tokio::spawn(replace_timers(Arc::downgrade(&inner), timings));
         Ok(Self { inner })
     }
 
@@ -426,82 +400,5 @@ pub(super) fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConf
             ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_),
         ) => ConsensusError::ChangeInProgress,
         RaftError::Fatal(fatal) => ConsensusError::stopped(fatal),
-    }
-}
-
-type Metrics = RaftMetrics<TypeConfig>;
-
-/// True for a leader that a quorum has answered within a time.
-fn has_quorum(metrics: &Metrics, time: Duration) -> bool {
-    let is_only_voter =
-        || metrics.membership_config.membership().voter_ids().all(|voter| voter == metrics.id);
-    metrics.state.is_leader()
-        && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < time) || is_only_voter())
-}
-
-fn leadership_of(me: MemberId, metrics: &Metrics) -> Leadership {
-    if metrics.running_state.is_err() {
-        return Leadership { term: metrics.current_term, ..Leadership::default() };
-    }
-    let is_me = metrics.state.is_leader();
-    let applied_term = metrics.last_applied.map(|last| last.leader_id.term);
-    Leadership {
-        term: metrics.current_term,
-        leader: if is_me { Some(me) } else { metrics.current_leader.map(MemberId) },
-        is_me,
-        ready: is_me && applied_term == Some(metrics.current_term),
-    }
-}
-
-/// Follows openraft's metrics until it stops.
-fn watch_metrics(
-    me: MemberId,
-    mut metrics: WatchReceiverOf<TypeConfig, Metrics>,
-) -> (watch::Receiver<Leadership>, watch::Receiver<Option<String>>) {
-    let (leadership, leadership_rx) = watch::channel(Leadership::default());
-    let (fatal, fatal_rx) = watch::channel(None);
-    tokio::spawn(async move {
-        loop {
-            let (now, running) = {
-                let metrics = metrics.borrow_and_update();
-                (leadership_of(me, &metrics), metrics.running_state.clone())
-            };
-            leadership.send_if_modified(|known| std::mem::replace(known, now) != now);
-            if let Err(error) = running
-                && error != Fatal::Stopped
-            {
-                fatal.send_replace(Some(error.to_string()));
-            }
-            if metrics.changed().await.is_err() {
-                return;
-            }
-        }
-    });
-    (leadership_rx, fatal_rx)
-}
-
-/// openraft checks its timers a hundred times a second, which is most of the work of an idle member. A follower needs them
-/// only to become a candidate, and it never does that during the lease of its leader. A leader needs them only for its
-/// heartbeats, which this task triggers instead. Runs until the node is dropped or stopped.
-async fn replace_timers(node: std::sync::Weak<Inner>, timings: Timings) {
-    while let Some(node) = node.upgrade() {
-        let (mut leadership, now) = (node.leadership.clone(), tokio::time::Instant::now());
-        let Leadership { leader, is_me, .. } = *leadership.borrow_and_update();
-        let contact = node.last_leader_contact().filter(|(from, _)| Some(*from) == leader);
-        let lease_end = contact.map(|(_, at)| at + node.lease).filter(|end| *end > now);
-        node.raft.runtime_config().tick(lease_end.is_none() && !is_me);
-        if is_me
-            && (node.is_shut_down.load(Ordering::SeqCst) || node.raft.trigger().heartbeat().await.is_err())
-        {
-            return;
-        }
-        let next_check = match is_me {
-            true => next_tick(timings.heartbeat_after(node.longest_silence())).deadline(),
-            false => lease_end.unwrap_or(now + node.lease),
-        };
-        drop(node);
-        if let Ok(Err(_)) = tokio::time::timeout_at(next_check, leadership.changed()).await {
-            return;
-        }
     }
 }

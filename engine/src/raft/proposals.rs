@@ -2,7 +2,7 @@
 //! their syncs and requests on all members.
 
 use super::applied_state::AppliedState;
-use super::node::Leadership;
+use super::leadership::Leadership;
 use super::state_machine::StateMachine;
 use keyraft_core::limits::{EXPECTED_PROPOSAL_WAIT, MEMBER_DEAD, PROPOSAL_DELAY_MAX, RAFT_QUEUE_MAX};
 use keyraft_state::Command;

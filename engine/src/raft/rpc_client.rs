@@ -24,8 +24,8 @@ use keyraft_state::raft::{LogId, TypeConfig, Vote, is_routine};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
@@ -204,7 +204,7 @@ impl Network {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         deadline: Duration,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         let AppendEntriesRequest { vote, mut prev_log_id, entries, leader_commit } = request;
         let mut entries = entries.into_iter().peekable();
         let mut sent_some = false;
@@ -227,11 +227,14 @@ impl Network {
                     sent_some = true;
                 }
                 Ok(answer) if !sent_some || matches!(answer, AppendResponse::Success) => {
-                    return Ok(answer.into());
+                    let invalid = || Unreachable::from_string("it reports a conflict before the first entry");
+                    return answer
+                        .into_result(prev_log_id, last)
+                        .ok_or_else(|| RPCError::Unreachable(invalid()));
                 }
                 Err(error) if !sent_some => return Err(error),
                 // The accepted entries count. The next request will reveal the problem.
-                Ok(_) | Err(_) => return Ok(AppendEntriesResponse::PartialSuccess(prev_log_id)),
+                Ok(_) | Err(_) => return Ok(Ok(prev_log_id)),
             }
         }
     }
@@ -324,7 +327,7 @@ where
     })
 }
 
-type AppendResults<'a> = BoxStream<'a, Rpc<StreamAppendResult<TypeConfig>>>;
+type AppendResults<'a> = BoxStream<'a, Rpc<AppendResult<TypeConfig>>>;
 
 impl RaftNetworkV2<TypeConfig> for Network {
     type SnapshotData = Snapshot;
@@ -333,7 +336,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         // openraft allows one heartbeat interval, which a busy disk exceeds. Heartbeats already detect failed
         // members, so requests with entries may take longer.
         let deadline = match self.append_channel {
@@ -391,7 +394,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             last: request.last_log_id().copied(),
         };
         // The successor will ask this member for its vote too.
-        self.leader_transfers.announce(transfer.from.leader_id.term, transfer.to);
+        self.leader_transfers.announce(transfer.from, transfer.to);
         let answer = self
             .call(Channel::Heartbeat, (RaftCall::Transfer, transfer.from), &transfer, option.soft_ttl())
             .await?;

@@ -19,7 +19,7 @@ use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote, command_of};
 use keyraft_state::store::{Checkpoint, is_disk_full};
 use keyraft_state::{Command, NewObject};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use openraft::{Instant as _, Raft};
 use parking_lot::Mutex;
 use std::io;
@@ -245,10 +245,13 @@ impl RpcServer {
     }
 
     async fn vote(&self, from: MemberId, call: RaftCall, body: &[u8]) -> Result<VoteReply, ConsensusError> {
-        let mut vote_request: VoteMessage = decode(body).map_err(|e| bad_message(from, e))?;
+        let vote_request: VoteMessage = decode(body).map_err(|e| bad_message(from, e))?;
         self.check_sender(from, &vote_request.vote)?;
-        vote_request.transfer = vote_request.transfer
-            && self.leader_transfers.is_announced(from, vote_request.vote.leader_id.term).await;
+        let mut request = VoteRequest::new(vote_request.vote, vote_request.last);
+        if vote_request.transfer {
+            request.leadership_transfer_from =
+                self.leader_transfers.announced_by(from, vote_request.vote.leader_id.term).await;
+        }
         // A pre-vote changes nothing, and may be based on old data.
         let is_vote = call == RaftCall::Vote;
         if is_vote
@@ -261,8 +264,8 @@ impl RpcServer {
             return Err(ConsensusError::RolledBack(from));
         }
         let answer = match call {
-            RaftCall::PreVote => self.raft.pre_vote(vote_request.into()).await,
-            _ => self.raft.vote(vote_request.into()).await,
+            RaftCall::PreVote => self.raft.pre_vote(request).await,
+            _ => self.raft.vote(request).await,
         };
         Ok(answer.map_err(ConsensusError::stopped)?.into())
     }
@@ -271,7 +274,7 @@ impl RpcServer {
         let transfer: TransferRequest = decode(body).map_err(|e| bad_message(from, e))?;
         self.check_sender(from, &transfer.from)?;
         if transfer.from >= self.raft.metrics().borrow_watched().vote {
-            self.leader_transfers.announce(transfer.from.leader_id.term, transfer.to);
+            self.leader_transfers.announce(transfer.from, transfer.to);
         }
         let request = TransferLeaderRequest::new(transfer.from, transfer.to.0, transfer.last);
         let answer = self.raft.handle_transfer_leader(request).await.map_err(ConsensusError::stopped)?;

@@ -29,11 +29,11 @@ impl Default for Timings {
 }
 
 impl Timings {
-    /// The time until the next heartbeat, if no member has been silent for longer than `silence`. Heartbeats are most of
-    /// an idle member's work, so every second one is left out while all are answered and three still fit into the lease.
-    pub(super) fn heartbeat_after(self, silence: Duration) -> Duration {
-        let may_skip = silence < self.heartbeat * 5 / 2 && self.heartbeat * 6 <= self.election_max;
-        if may_skip { self.heartbeat * 2 } else { self.heartbeat }
+    /// A member gets no heartbeat for this long after a request that it has answered. Heartbeats are most of an idle
+    /// member's work, so every second one is left out if three still fit into the lease.
+    fn heartbeat_pause(self) -> Duration {
+        let may_skip = self.heartbeat * 6 <= self.election_max && self.heartbeat * 3 <= self.election_min;
+        if may_skip { self.heartbeat * 5 / 4 } else { Duration::ZERO }
     }
 }
 
@@ -46,6 +46,7 @@ pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {
     let config = Config {
         cluster_name: "keyraft".into(),
         heartbeat_interval: millis(timings.heartbeat),
+        heartbeat_min_interval: Some(millis(timings.heartbeat_pause())),
         election_timeout_min: millis(timings.election_min),
         election_timeout_max: election_max,
         // A partitioned member asks for pre-votes before it increases the term.
@@ -53,8 +54,7 @@ pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {
         // A leader that has lost its quorum stops its heartbeats now and then, so that members with a quorum
         // can elect another one.
         quorum_loss_probe_interval: Some(election_max.saturating_mul(2)),
-        // A restarted leader has to be elected again: its lease and its knowledge of committed entries are
-        // lost.
+        // A restarted leader would begin a new term without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
         // The network code limits the bytes as well.
         max_payload_entries: limits::APPEND_ENTRIES_MAX,
@@ -63,7 +63,7 @@ pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {
         replication_lag_threshold: limits::SNAPSHOT_EVERY_ENTRIES + limits::LOG_KEPT_ENTRIES,
         install_snapshot_timeout: millis(limits::SNAPSHOT_INSTALL),
         // The connections have their own backoff. This one must not delay a member that is back.
-        backoff: "10ms 20ms ...200ms".into(),
+        backoff: Some("10ms 20ms ...200ms".into()),
         api_channel_size: Some(limits::RAFT_QUEUE_MAX),
         ..Config::default()
     };
@@ -75,11 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeats_are_left_out_only_while_all_are_answered_and_the_lease_is_long() {
-        let next = |heartbeat, silence| {
-            let timings = Timings { heartbeat: Duration::from_millis(heartbeat), ..Timings::default() };
-            timings.heartbeat_after(Duration::from_millis(silence)).as_millis()
+    fn heartbeats_are_left_out_only_if_the_timeouts_are_long() {
+        let pause = |heartbeat, election_min| {
+            let (heartbeat, election_min) =
+                (Duration::from_millis(heartbeat), Duration::from_millis(election_min));
+            config(Timings { heartbeat, election_min, ..Timings::default() })
+                .expect("is valid")
+                .heartbeat_min_interval
         };
-        assert_eq!([next(50, 101), next(50, 150), next(51, 0)], [100, 50, 51]);
+        assert_eq!([pause(50, 150), pause(51, 200), pause(50, 100)], [Some(62), Some(0), Some(0)]);
     }
 }

@@ -54,6 +54,37 @@ fn silent_primary_does_not_remove_healthy_members() {
     });
 }
 
+/// A heartbeat that waited for the entries before it would be answered only after the lease has ended.
+#[test]
+fn slow_disks_of_the_followers_do_not_end_the_lease() {
+    scenario(3, |group| {
+        let (term, sync) = (group.status(0).term, 2 * ELECTION_MAX);
+        [1, 2].into_iter().for_each(|member| group.machine(member).disk.set_sync_time(sync));
+        let (creator, reader) = (group.socket(0), group.socket(0));
+        let creates = group.repeat(move || creator.clone().create("key".into()));
+        let reads = group.repeat(move || reader.clone().call(ClientRequest::StatusAtReadIndex));
+        group.advance(10 * sync);
+        assert_within(group.longest_call(&reads), ..ELECTION_MIN);
+        assert_within(group.longest_call(&creates), sync..=6 * sync);
+        assert_eq!((group.status(0).term, group.primary(1)), (term, Some(0)));
+    });
+}
+
+/// The primary answers reads by itself until the lease ends that the follower has granted before its restart.
+#[test]
+fn restarted_follower_elects_nobody_during_the_lease_that_it_has_granted() {
+    scenario(3, |group| {
+        let term = group.status(0).term;
+        group.cut(&[0], &[2]);
+        group.advance(ELECTION_MAX + ELECTION_MIN);
+        group.isolate(0);
+        group.kill(1);
+        group.start(1);
+        let latest = ELECTION_MAX + 2 * (ELECTION_MAX + 2 * COMMIT);
+        assert_within(group.wait_until(|group| group.status(2).term > term), ELECTION_MAX..=latest);
+    });
+}
+
 #[test]
 fn one_step_down_makes_any_member_the_primary() {
     scenario(3, |group| {

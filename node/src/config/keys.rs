@@ -432,7 +432,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Millis(10, 10_000),
         OPTIONAL,
         "50",
-        "Raft's heartbeat interval. While all members answer, it is doubled if it is at most a sixth of `election_max_ms`.",
+        "Raft's heartbeat interval. A member that answers gets only every second heartbeat, if this is at most a third of `election_min_ms` and a sixth of `election_max_ms`.",
     ),
     key(
         "timings",

@@ -7,15 +7,13 @@ use crate::raft::message::{
     TransferResponse, VoteMessage, VoteReply, decode, encode,
 };
 use keyraft_core::domain::MemberId;
-use keyraft_state::raft::{Entry, Vote};
+use keyraft_state::raft::{Entry, TypeConfig, Vote};
 use openraft::EntryPayload;
+use openraft::type_config::alias::EntryPayloadOf;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-fn entry(
-    index: u64,
-    payload: EntryPayload<keyraft_state::Command, u64, openraft::EmptyNode>,
-) -> EncodedEntry {
+fn entry(index: u64, payload: EntryPayloadOf<TypeConfig>) -> EncodedEntry {
     EncodedEntry(encode(&Entry { log_id: log_id(3, index), payload }).expect("encodes"))
 }
 

@@ -19,7 +19,7 @@ pub const ROUND_TRIP: Duration = Duration::from_millis(2 * LATENCY_MS.1).saturat
 /// The longest time from a proposal to its commit. Each disk may have to end another sync first.
 pub const COMMIT: Duration = ROUND_TRIP.saturating_add(SYNC.saturating_mul(4));
 
-/// openraft checks its timers, also that of heartbeats, at most this far apart.
+/// The time between two heartbeats of an idle group.
 pub const RAFT_TICK: Duration = keyraft_core::limits::RAFT_HEARTBEAT.saturating_mul(2);
 
 /// Asserts that a time is in the window that the protocol allows.
