@@ -2,7 +2,7 @@
 
 use super::Scrubber;
 use super::advice::{self, Obstacle};
-use super::task::{Interruption, Round};
+use super::round::{Interruption, Round};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, truncated};
 use crate::envelope;

@@ -4,6 +4,7 @@
 mod advice; // what helps if a repair is impossible (pure)
 mod envelopes; // verifies envelopes and their files, and fetches good copies
 mod ledger; // the position and the findings (pure)
+mod round; // what is carried from one object to the next
 mod task; // the loop, and its pace
 mod token_copies; // verifies the copies in the token
 

@@ -2,46 +2,16 @@
 
 use super::Scrubber;
 use super::ledger::{Ledger, Position};
+use super::round::{Interruption, Round};
 use super::token_copies::KeyOutcome;
 use crate::blocking::spawn_blocking;
 use crate::context::truncated;
-use keyraft_core::domain::{ContentKey, MemberId, ObjectId};
+use keyraft_core::domain::{ContentKey, ObjectId};
 use keyraft_core::events::Event;
 use keyraft_core::{atomic_file, limits};
 use keyraft_protocol::{Damage, DamagedPart};
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use tracing::{error, info, warn};
-
-/// Why a scrub cannot continue now.
-pub(super) struct Interruption(pub String);
-
-impl From<std::io::Error> for Interruption {
-    fn from(error: std::io::Error) -> Self {
-        Self(format!("the store cannot be read: {error}"))
-    }
-}
-
-/// What is remembered from one object to the next, so that many damaged ones do not each wait for the same timeout.
-#[derive(Default)]
-pub(super) struct Round {
-    pub silent: BTreeSet<MemberId>,
-    pub follows_primary: Option<bool>,
-    pub has_repaired_envelopes: bool,
-    /// The time spent waiting for other members since the last pause. It costs applications nothing.
-    pub waited: Duration,
-    /// True while the scrub is at an object, which it is only once.
-    is_at_object: bool,
-}
-
-impl Round {
-    /// The pause after a step that took this long.
-    fn pause_after(&mut self, time: Duration, min: Duration, max: Duration) -> Duration {
-        let work = time.saturating_sub(std::mem::take(&mut self.waited));
-        work.saturating_mul(limits::SCRUB_PAUSE_FACTOR).clamp(min, max)
-    }
-}
 
 impl Scrubber {
     /// Runs until it is dropped.

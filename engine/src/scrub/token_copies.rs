@@ -1,6 +1,6 @@
 //! Verifies the token's copies of a key, and has wrong ones replaced.
 
-use super::task::{Interruption, Round};
+use super::round::{Interruption, Round};
 use super::{Scrubber, advice};
 use crate::context::truncated;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId};
