@@ -6,85 +6,47 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
-mod access; // how the group is reached
-mod addresses; // virtual addresses
-mod applications; // applications with a certificate
+mod access; // clients, operators, PINs and certificate authorities
 mod apply; // applies a command
-mod authority; // rotation of the CA
-mod backups; // the last backup
-mod carry_over; // a state from another format
-mod certification; // new TLS keys of clients and operators
-mod clients; // the settings and certificates of clients
-mod cloning; // groups without an SMK
 pub mod command; // commands and their results
-mod command_summary; // one line for each command
-mod conflict; // members with another history
-mod deleted; // restores, purges and expires deleted objects
-#[cfg(all(test, feature = "test-hooks"))]
-mod deliberate_defects; // tests that deliberate defects are detected
-mod encoding; // the formats of checkpoints
-mod epoch_ids; // where the ids of a new epoch begin
-mod erasure; // earlier versions of keys that members erase
-mod feature_level; // which commands the members may use
-mod fencing; // members without a quorum
-mod fips; // keys that members in FIPS mode may not hold
-#[cfg(test)]
-mod fixtures; // what tests start from
-mod grants; // the roles of clients in partitions
+mod compat; // released formats, and feature levels
 mod history; // the digest of the applied entries
-mod kept; // the bounds of the deleted objects that are kept
-mod kmip_authority; // the CA of the KMIP ports
-mod lock; // locked groups
-mod lock_change; // their commands
-mod management; // host configurations, bindings and operators
-mod management_rejection; // why such a change is rejected
 mod members; // members, invitations and the in-sync set
 mod objects; // objects
-mod partition_pins; // the PINs of all partitions, and old PINs
-mod partition_rejection; // why a change in a partition is rejected
 mod partitions; // partitions and their objects
-pub mod pins; // PINs, and counters of wrong ones
-mod places; // the places of removed members
-#[cfg(test)]
-mod properties; // properties of all sequences of commands
-mod quotas; // the quotas of clients
 pub mod raft; // openraft's types
-mod rejection; // why a command is rejected
-mod requests; // the results of earlier requests
-mod rotation; // generations of the SMK
-mod rotation_change; // the commands of a rotation
-#[cfg(test)]
-mod scripts; // golden tests
 mod shared; // deserializes maps and sets
+mod smk; // generations of the SMK, and locked groups
 pub mod store; // what Raft needs of a store
-mod weights; // the weights of members
+#[cfg(test)]
+mod tests; // scripts and properties
 
 pub use access::Access;
-pub use applications::Applications;
-pub use clients::{ClientExpiry, ClientExpiryKind};
+pub use access::applications::Applications;
+pub use access::clients::{ClientExpiry, ClientExpiryKind};
+pub use access::kmip_authority::KmipAuthorityChange;
+pub use access::management_rejection::ManagementRejection;
+pub use access::partition_pins::{OldPin, PinId};
+pub use access::pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
+pub use command::rejection::Rejection;
+pub use command::requests::RequestTable;
 pub use command::{
     Author, Authority, Bootstrap, Command, CommandResult, DeletionKind, Finalization, FinalizationResult,
     NewObject, ObjectChange, Refusal, RequestContext, RequestState,
 };
-pub use deleted::KeptMarks;
-pub use erasure::Erasure;
-pub use fencing::Fence;
-pub use grants::Grants;
 pub use history::{EntryDigest, Relation};
-pub use kept::KeptObject;
-pub use kmip_authority::KmipAuthorityChange;
-pub use lock::{Lock, ReportedToken};
-pub use lock_change::{AnswerId, Ceremony, LockChange, LockRejection, TaggedSmk};
-pub use management_rejection::ManagementRejection;
-pub use partition_pins::{OldPin, PinId};
-pub use partition_rejection::PartitionRejection;
+pub use members::fencing::Fence;
+pub use objects::deleted::KeptMarks;
+pub use objects::erasure::Erasure;
+pub use objects::kept::KeptObject;
+pub use objects::quotas::{QuotaExceeded, Quotas};
+pub use partitions::grants::Grants;
+pub use partitions::partition_rejection::PartitionRejection;
 pub use partitions::{Partition, Placement};
-pub use pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
-pub use quotas::{QuotaExceeded, Quotas};
-pub use rejection::Rejection;
-pub use requests::RequestTable;
-pub use rotation::Rotation;
-pub use rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
+pub use smk::lock::{Lock, ReportedToken};
+pub use smk::lock_change::{AnswerId, Ceremony, LockChange, LockRejection, TaggedSmk};
+pub use smk::rotation::Rotation;
+pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
 
 pub use keyraft_core::{clock, codec, domain, events, group_size, limits, mutant, simulation};
 
@@ -250,13 +212,13 @@ pub struct State {
     #[serde(skip)]
     partitions: partitions::Partitions,
     #[serde(skip)]
-    backups: backups::Backups,
+    backups: objects::backups::Backups,
     #[serde(skip)]
-    deleted: deleted::Deleted,
+    deleted: objects::deleted::Deleted,
     #[serde(skip)]
-    clients: clients::Clients,
+    clients: access::clients::Clients,
     #[serde(skip)]
-    kmip_authorities: kmip_authority::KmipAuthorities,
+    kmip_authorities: access::kmip_authority::KmipAuthorities,
     #[serde(skip)]
     lock: Arc<Lock>,
     #[serde(skip)]

@@ -1,4 +1,4 @@
-use crate::fixtures::*;
+use crate::tests::fixtures::*;
 use crate::*;
 use keyraft_core::domain::ClientRole::{Officer, User};
 use keyraft_core::domain::PartitionChange::*;

@@ -1,0 +1,234 @@
+//! The records that clients have from feature level 6 on: the defaults of their keys, and their certificates.
+//!
+//! Invariant: a record's certificate and overlaps name only TLS keys that are listed for its client.
+
+use crate::apply::{Applied, malformed};
+use crate::{ManagementRejection, Rejection, State, shared};
+use imbl::OrdMap;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    ApplicationName, CertificateUse, ClientCertificate, ClientChange, ClientDetails, FeatureLevel,
+    Fingerprint, KeyDefaults, LogIndex, NewClient, PartitionChange, PartitionSettings, Principal,
+};
+use keyraft_core::limits::CLIENT_SUBJECT_MAX_BYTES;
+use serde::{Deserialize, Serialize};
+
+/// Empty below feature level 6.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Clients(
+    #[serde(deserialize_with = "shared::map")] pub OrdMap<ApplicationName, ClientDetails>,
+);
+
+/// A time at which a certificate of a client ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientExpiry {
+    /// The client.
+    pub client: ApplicationName,
+    /// The time.
+    pub at: UnixMillis,
+    /// What ends.
+    pub kind: ClientExpiryKind,
+}
+
+/// What ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientExpiryKind {
+    /// Its newest certificate.
+    Certificate,
+    /// An old one, which it is not known to need.
+    Overlap,
+    /// An old one with which it has connected, while the new one is still unused. The time can be in the past.
+    OverlapUnused,
+}
+
+impl State {
+    /// The protection of the keys that a client creates by KMIP. None if it was added below feature level 6, and
+    /// this was never set.
+    pub fn key_defaults(&self, client: &ApplicationName) -> Option<KeyDefaults> {
+        self.clients.0.get(client)?.keys
+    }
+
+    /// The clients that have a record, by name.
+    pub fn client_details(&self) -> impl Iterator<Item = (&ApplicationName, &ClientDetails)> {
+        self.clients.0.iter()
+    }
+
+    /// The ends of the certificates that nothing renews by itself, and of overlaps.
+    pub fn client_expiries(&self, now: UnixMillis) -> Vec<ClientExpiry> {
+        let rows = self.client_details().flat_map(|(client, details)| {
+            let row = |kind| move |at| ClientExpiry { client: client.clone(), at, kind };
+            let overlap = details
+                .end_of_key_in_use()
+                .map(row(ClientExpiryKind::OverlapUnused))
+                .or_else(|| details.overlap_end(now).map(row(ClientExpiryKind::Overlap)));
+            [details.expires().map(row(ClientExpiryKind::Certificate)), overlap]
+        });
+        rows.flatten().collect()
+    }
+
+    /// True if the client may connect with this TLS key now.
+    pub fn accepts_client(&self, name: &ApplicationName, tls: Fingerprint, now: UnixMillis) -> bool {
+        let end = self.clients.0.get(name).and_then(|details| details.overlaps.get(&tls));
+        self.lists_client_key(name, tls) && end.is_none_or(|end| now < *end)
+    }
+
+    /// The client that has this TLS key, or was added with it. The key may have ended.
+    pub fn client_with_key(&self, tls: Fingerprint) -> Option<&ApplicationName> {
+        let current = self.applications.all().find(|(_, listed)| *listed == tls).map(|(name, _)| name);
+        let mut old = self.partitions.old_client_keys.iter();
+        current.or_else(|| {
+            old.find(|(_, old)| old.first == tls || old.valid.contains(&tls)).map(|(name, _)| name)
+        })
+    }
+
+    /// True if a connection to a KMIP port with this key has to be recorded. That happens once for a key, also while
+    /// some of a client's machines have the old one and some the new one.
+    pub fn is_first_connection(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
+        self.feature_level >= FeatureLevel::SIXTH
+            && match self.clients.0.get(name).and_then(|details| details.connected_with) {
+                Some(known) => known != tls && self.applications.has(name, tls),
+                None => self.lists_client_key(name, tls),
+            }
+    }
+
+    /// Adds a client to the list. Repeating that changes nothing.
+    pub(crate) fn list_client(&mut self, name: ApplicationName, tls: Fingerprint) -> Applied {
+        let is_new = !self.applications.contains(&name);
+        let effects = self.applications.add(name.clone(), tls)?;
+        if is_new && self.feature_level >= FeatureLevel::SIXTH {
+            self.details_mut(&name).keys = Some(KeyDefaults::Protected);
+        }
+        Ok(effects)
+    }
+
+    /// Restores the invariant after a client's TLS keys have changed.
+    pub(crate) fn forget_unlisted_keys(&mut self, name: &ApplicationName) {
+        let Some(mut details) = self.clients.0.get(name).cloned() else { return };
+        details
+            .overlaps
+            .retain(|tls, _| self.lists_client_key(name, *tls) && !self.applications.has(name, *tls));
+        details.certificate.take_if(|certificate| !self.lists_client_key(name, certificate.tls));
+        self.clients.0.insert(name.clone(), details);
+    }
+
+    pub(crate) fn change_client(
+        &mut self,
+        index: LogIndex,
+        name: ApplicationName,
+        change: ClientChange,
+    ) -> Result<(), Rejection> {
+        if let ClientChange::Add(new, _) | ClientChange::Renew(new, _) | ClientChange::Connected(new) =
+            &change
+        {
+            self.check_certificate(&name, new)?;
+        }
+        let key_before = self.applications.key_of(&name);
+        match change {
+            ClientChange::Add(certificate, new) => {
+                // A copy, because a rejected client must leave no partition behind.
+                let mut next = self.clone();
+                next.add_new_client(index, &name, certificate.tls, new)?;
+                next.details_mut(&name).certificate = Some(certificate);
+                *self = next;
+            }
+            _ if !self.applications.contains(&name) => return Err(Rejection::NoSuchClient(name)),
+            ClientChange::Renew(certificate, end) => self.renew_client(&name, certificate, end)?,
+            ClientChange::SetKeys(keys) => self.details_mut(&name).keys = Some(keys),
+            ClientChange::Connected(certificate) => self.record_connection(&name, certificate),
+        }
+        if self.applications.key_of(&name) != key_before {
+            self.details_mut(&name).key_changed = index;
+        }
+        Ok(())
+    }
+
+    /// The KMIP port tells clients apart by their TLS keys, and the owners of keys by their first ones.
+    fn check_certificate(&self, name: &ApplicationName, new: &ClientCertificate) -> Result<(), Rejection> {
+        if new.subject.len() > CLIENT_SUBJECT_MAX_BYTES {
+            return Err(malformed("the subject of the certificate is too long"));
+        }
+        let holder = if let Some(other) = self.client_with_key(new.tls).filter(|other| *other != name) {
+            format!("the client '{other}'")
+        } else if let Some((operator, _)) = self.access.operators().find(|(_, tls)| *tls == new.tls) {
+            format!("the operator '{operator}'")
+        } else if let Some((member, _)) = self.members().find(|(_, row)| row.info.tls == new.tls) {
+            format!("the member {member}")
+        } else {
+            return Ok(());
+        };
+        Err(ManagementRejection::KeyInUse(holder).into())
+    }
+
+    fn add_new_client(
+        &mut self,
+        index: LogIndex,
+        name: &ApplicationName,
+        tls: Fingerprint,
+        new: NewClient,
+    ) -> Result<(), Rejection> {
+        let partition = new.partition.as_ref().unwrap_or(name);
+        if self.applications.contains(name) {
+            // A repeated command succeeds, but must not undo a later `client set`.
+            if self.key_defaults(name) != Some(new.keys)
+                || self.access.login_method(&Principal::of_application(name)) != new.login
+                || self.partition_named(partition).is_err()
+            {
+                return Err(Rejection::ClientExists(name.clone()));
+            }
+        } else if new.partition.is_none() {
+            if self.partition_named(name).is_ok() {
+                return Err(ManagementRejection::PartitionInUse(name.clone()).into());
+            }
+            self.change_partition(
+                index,
+                name.clone(),
+                PartitionChange::Create(PartitionSettings::default()),
+            )?;
+        }
+        let (partition, _) = self.partition_named(partition)?;
+        self.add_granted_client(index, name.clone(), tls, (partition, new.role), new.host_config)?;
+        self.details_mut(name).keys = Some(new.keys);
+        self.set_login_method(name.clone(), new.login)
+    }
+
+    fn renew_client(
+        &mut self,
+        name: &ApplicationName,
+        certificate: ClientCertificate,
+        end: Option<UnixMillis>,
+    ) -> Result<(), Rejection> {
+        // A full list loses its first key. Renewals that were never installed must not push out the one in use.
+        let in_use = self.clients.0.get(name).and_then(|details| details.connected_with);
+        if let Some(old) = self.partitions.old_client_keys.get_mut(name) {
+            old.valid.sort_by_key(|tls| Some(*tls) == in_use);
+        }
+        self.replace_client_key(name.clone(), certificate.tls, true)?;
+        let details = self.clients.0.entry(name.clone()).or_default();
+        let newest = details.certificate.insert(certificate).tls;
+        let Some(end) = end else { return self.revoke_old_keys(name.clone()) };
+        if let Some(old) = self.partitions.old_client_keys.get_mut(name) {
+            old.valid.retain(|tls| *tls != newest);
+            for tls in &old.valid {
+                // A key that has ended must not come back with the next renewal.
+                details.overlaps.entry(*tls).and_modify(|known| *known = end.min(*known)).or_insert(end);
+            }
+        }
+        Ok(())
+    }
+
+    fn record_connection(&mut self, name: &ApplicationName, presented: ClientCertificate) {
+        if !self.is_first_connection(name, presented.tls) {
+            return;
+        }
+        let is_newest = self.applications.has(name, presented.tls);
+        let details = self.details_mut(name);
+        details.connected_with = Some(presented.tls);
+        details.certificate.take_if(|known| is_newest && known.tls != presented.tls);
+        let certificate = details.certificate.get_or_insert(presented);
+        certificate.used_by = certificate.used_by.max(CertificateUse::Both);
+    }
+
+    fn details_mut(&mut self, name: &ApplicationName) -> &mut ClientDetails {
+        self.clients.0.entry(name.clone()).or_default()
+    }
+}

@@ -1,0 +1,83 @@
+//! How applications and operators reach the group.
+
+pub(crate) mod applications; // applications with a certificate
+pub(crate) mod authority; // rotation of the CA
+pub(crate) mod certification; // new TLS keys of clients and operators
+pub(crate) mod clients; // the settings and certificates of clients
+pub(crate) mod kmip_authority; // the CA of the KMIP ports
+pub(crate) mod management; // host configurations, bindings and operators
+pub(crate) mod management_rejection; // why such a change is rejected
+pub(crate) mod partition_pins; // the PINs of all partitions, and old PINs
+pub(crate) mod pins; // PINs, and counters of wrong ones
+
+use crate::shared;
+use imbl::{OrdMap, OrdSet};
+use keyraft_core::domain::{
+    ApplicationName, Fingerprint, HostConfig, LogIndex, LoginMethod, MemberId, Name, Principal,
+    VirtualAddress,
+};
+use serde::{Deserialize, Serialize};
+
+/// The part of the replicated state that says how the group is reached.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Access {
+    /// The last entry that changed the members, the options or this part.
+    pub(crate) changed: LogIndex,
+    #[serde(deserialize_with = "shared::map")]
+    pub(crate) host_configs: OrdMap<Name, HostConfig>,
+    /// The host configuration of each application that has one.
+    #[serde(deserialize_with = "shared::map")]
+    pub(crate) bindings: OrdMap<ApplicationName, Name>,
+    /// The applications that log in without a PIN.
+    #[serde(deserialize_with = "shared::set")]
+    pub(crate) certificate_logins: OrdSet<Principal>,
+    /// The operators on other machines, each with the key of its certificate.
+    #[serde(deserialize_with = "shared::map")]
+    pub(crate) operators: OrdMap<Name, Fingerprint>,
+    /// The weights that operators have set.
+    #[serde(deserialize_with = "shared::map")]
+    pub(crate) weights: OrdMap<MemberId, u32>,
+    pub(crate) addresses: Vec<VirtualAddress>,
+}
+
+impl Access {
+    /// The last entry that changed something that applications fetch.
+    pub fn changed(&self) -> LogIndex {
+        self.changed
+    }
+
+    /// All host configurations, by name.
+    pub fn host_configs(&self) -> impl Iterator<Item = (&Name, &HostConfig)> {
+        self.host_configs.iter()
+    }
+
+    /// The applications that are bound, each with its host configuration.
+    pub fn bindings(&self) -> impl Iterator<Item = (&ApplicationName, &Name)> {
+        self.bindings.iter()
+    }
+
+    /// How a client logs in as the user.
+    pub fn login_method(&self, client: &Principal) -> LoginMethod {
+        if self.certificate_logins.contains(client) { LoginMethod::Certificate } else { LoginMethod::Pin }
+    }
+
+    /// All operators with their TLS keys, by name.
+    pub fn operators(&self) -> impl Iterator<Item = (&Name, Fingerprint)> {
+        self.operators.iter().map(|(name, tls)| (name, *tls))
+    }
+
+    /// True if the operator is listed with this TLS key.
+    pub fn has_operator(&self, name: &Name, tls: Fingerprint) -> bool {
+        self.operators.get(name) == Some(&tls)
+    }
+
+    /// A host configuration.
+    pub fn host_config(&self, name: &Name) -> Option<&HostConfig> {
+        self.host_configs.get(name)
+    }
+
+    /// The name of an application's host configuration, if it is bound to one.
+    pub fn binding(&self, application: &ApplicationName) -> Option<&Name> {
+        self.bindings.get(application)
+    }
+}

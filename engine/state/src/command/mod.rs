@@ -1,0 +1,530 @@
+//! The commands in the log, and their results. The order of the variants is the log format: add new ones at
+//! the end, never behind a cfg. tests/scripts/format shows the bytes.
+
+pub(crate) mod rejection; // why a command is rejected
+pub(crate) mod requests;
+pub(crate) mod summary; // one line for each command // the results of earlier requests
+
+use crate::access::pins::{AttemptTag, PinChange, PinHash};
+use crate::command::rejection::Rejection;
+use crate::smk::rotation_change::{RotationChange, Smk};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::ServingRole;
+use keyraft_core::domain::{
+    AddressChange, ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
+    InviteId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, PartitionId,
+    Principal, RequestId, Role, Version,
+};
+use keyraft_core::domain::{FeatureLevel, GroupOption, ManagementChange, Name, Options};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// A client's change request: its id, and the bound below which the client will not repeat any request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestContext {
+    /// The request.
+    pub id: RequestId,
+    /// Results of requests with a lower sequence may be dropped. Asking for one returns Expired.
+    pub watermark: u64,
+    /// A keyed MAC of the request's parameters, which reveals nothing about them. A request with the same id
+    /// and other parameters is refused.
+    pub parameters: [u8; 16],
+    /// The generation of the key of that MAC. MACs of different generations cannot be compared.
+    pub generation: Generation,
+}
+
+/// A command in the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// The first entry of a group: its id, its first member (in sync), its first SMK generation.
+    Bootstrap(Box<Bootstrap>),
+    /// Creates an invitation.
+    Invite {
+        /// Its public id.
+        id: InviteId,
+        /// SHA-256 of its secret.
+        secret_hash: [u8; 32],
+        /// When it expires.
+        expires: UnixMillis,
+        /// When the primary created it. Invitations that had expired by then are removed.
+        at: UnixMillis,
+        /// The role of the invited member.
+        serving_role: ServingRole,
+    },
+    /// Admits the holder of an invitation as a new member, which is not in sync yet. The invitation is used
+    /// up.
+    Admit {
+        /// The invitation.
+        invite: InviteId,
+        /// When the primary checked it.
+        at: UnixMillis,
+        /// The new member.
+        info: Box<MemberInfo>,
+    },
+    /// A member reports new data about itself: a new address, token or capability.
+    Announce {
+        /// The member.
+        member: MemberId,
+        /// Its data.
+        info: Box<MemberInfo>,
+    },
+    /// Removes a member permanently. Its id is never used again.
+    RemoveMember {
+        /// The member.
+        member: MemberId,
+    },
+    /// From this entry on, changes wait for this member too. It is in sync once it has reached this entry.
+    EnterInSync {
+        /// The member.
+        member: MemberId,
+    },
+    /// The member's reconciler has reached an index at or after its entry: it is in sync.
+    ReachInSync {
+        /// The member.
+        member: MemberId,
+        /// The index that its reconciler has reached.
+        reached: LogIndex,
+    },
+    /// Removes a member from the in-sync set. Refused for the last one.
+    LeaveInSync {
+        /// The member.
+        member: MemberId,
+        /// The reason.
+        reason: LeaveReason,
+    },
+    /// Reserves the next block of object ids for one primary.
+    ReserveIds {
+        /// The primary.
+        member: MemberId,
+        /// The number of ids.
+        count: u64,
+    },
+    /// Creates objects. They are invisible until they are finalized.
+    CreateObjects {
+        /// The request.
+        request: RequestContext,
+        /// One object, or a key pair.
+        objects: Vec<NewObject>,
+    },
+    /// Finalizes creations and deletions.
+    Finalize {
+        /// One per request.
+        finalizations: Vec<Finalization>,
+    },
+    /// Deletes objects. They are invisible immediately. The deletion is complete when all in-sync members
+    /// have deleted their copies.
+    Remove {
+        /// The request.
+        request: RequestContext,
+        /// The objects (two for a key pair).
+        objects: Vec<ObjectId>,
+    },
+    /// Sets an option of the group.
+    SetOption(GroupOption),
+    /// Sets or removes a role's PIN, and resets all counters of wrong PINs for it.
+    SetPin {
+        /// The role.
+        role: Role,
+        /// The hash of the new PIN. None means that nobody can log in with this role.
+        hash: Option<PinHash>,
+        /// The version that it replaces. Refused if the PIN was changed in the meantime.
+        follows: u32,
+        /// The application's request, if there is one.
+        by: Option<RequestId>,
+    },
+    /// Counts an attempt to log in as wrong before the PIN is checked. Repeating the same attempt counts
+    /// once.
+    CountPinAttempt {
+        /// The client.
+        who: Principal,
+        /// The role.
+        role: Role,
+        /// The attempt.
+        attempt: RequestId,
+        /// Distinguishes this attempt's PIN from another PIN that is tried under the same attempt.
+        tag: AttemptTag,
+    },
+    /// The PIN was correct: resets this client's counter.
+    ClearPin {
+        /// The client.
+        who: Principal,
+        /// The role.
+        role: Role,
+    },
+    /// Replaces a finalized object by its next version. The change is visible immediately, and members import
+    /// the object again.
+    Replace {
+        /// The request.
+        request: RequestContext,
+        /// The next version of the object. Its class and exclusions do not change.
+        object: NewObject,
+    },
+    /// Allows an application to authenticate with a certificate. Repeating this changes nothing.
+    AddClient {
+        /// Its name.
+        name: ApplicationName,
+        /// The key of its certificate.
+        tls: Fingerprint,
+    },
+    /// Revokes an application's access.
+    RemoveClient {
+        /// Its name.
+        name: ApplicationName,
+    },
+    /// Makes a member active or a standby member. Refused for the last active member. Repeating this changes
+    /// nothing.
+    SetServingRole {
+        /// The member.
+        member: MemberId,
+        /// The new role.
+        serving_role: ServingRole,
+    },
+    /// Counts a failed attempt to readmit a member to the in-sync set, because it could not be reached.
+    CountRetry {
+        /// The member.
+        member: MemberId,
+    },
+    /// An operator asks to readmit a member to the in-sync set, regardless of the number of attempts.
+    RequestReadmission {
+        /// The member.
+        member: MemberId,
+    },
+    /// Sets a member's priority for the selection of the primary.
+    SetPriority {
+        /// The member.
+        member: MemberId,
+        /// The lowest value is preferred.
+        priority: u8,
+    },
+    /// A member has stored on disk that fencing is enabled since this entry. From now on it never serves
+    /// without a lease, whatever happens to it.
+    ConfirmFence {
+        /// The member.
+        member: MemberId,
+        /// The entry that enabled fencing.
+        since: LogIndex,
+    },
+    /// The comparison of a compare-and-set failed: its request ends, and the object does not change.
+    CompareFailed {
+        /// The request.
+        request: RequestContext,
+        /// The object.
+        object: ObjectId,
+        /// The compared version. Refused if the object was changed in the meantime.
+        version: Version,
+    },
+    /// Changes a host configuration, a binding or the list of operators, once for each request.
+    Manage {
+        /// The request.
+        request: RequestContext,
+        /// The change.
+        change: Box<ManagementChange>,
+    },
+    /// Like AddClient, for an application that is bound to a host configuration.
+    AddBoundClient {
+        /// Its name.
+        name: ApplicationName,
+        /// The key of its certificate.
+        tls: Fingerprint,
+        /// Its host configuration.
+        host_config: Name,
+    },
+    /// Allows an operator to authenticate with a certificate. Repeating this changes nothing.
+    AddOperator {
+        /// Its name.
+        name: Name,
+        /// The key of its certificate.
+        tls: Fingerprint,
+    },
+    /// Sets a member's share of the sources in service mode `distributed`.
+    SetWeight {
+        /// The member.
+        member: MemberId,
+        /// Its weight. With 0, it gets calls only while no other member is healthy.
+        weight: u32,
+    },
+    /// Adds, replaces or removes a virtual address.
+    ChangeAddress(AddressChange),
+    /// A step of the rotation of the SMK.
+    Rotation(RotationChange),
+    /// Replaces the CA by one of the current SMK generation.
+    ReplaceAuthority(Authority),
+    /// Stores the hash of a PIN under a newer envelope key. Logins and counters do not change.
+    ReencryptPin {
+        /// The role.
+        role: Role,
+        /// The version of the PIN. Refused if the PIN was changed in the meantime.
+        version: u32,
+        /// The same hash, encrypted again.
+        hash: PinHash,
+    },
+    /// Lets members use the commands and requests of this level. Refused unless all of them support it.
+    RaiseFeatureLevel(FeatureLevel),
+    /// CreateObjects, Replace or Remove in a partition. From feature level 4, it takes their place.
+    ChangeObjects {
+        /// The request.
+        request: RequestContext,
+        /// Who makes the change, and where.
+        author: Author,
+        /// The change.
+        change: ObjectChange,
+    },
+    /// Records a backup whose file is complete.
+    RecordBackup(keyraft_core::domain::BackupPoint),
+    /// Records objects that were restored from a backup, each with the id that it first had.
+    RecordOrigins(Vec<(ObjectId, ObjectId)>),
+    /// Like AddOperator, for one that changes nothing and uses no key.
+    AddReadOnlyOperator {
+        /// Its name.
+        name: Name,
+        /// The key of its certificate.
+        tls: Fingerprint,
+    },
+    /// Advances the timer of the deleted objects that are kept, and drops the expired ones.
+    AgeKept {
+        /// The timer's last step. Ignored if there was another one since.
+        since: LogIndex,
+        /// The time since then, by a monotonic clock.
+        elapsed_ms: u64,
+    },
+    /// From feature level 4, it takes the place of SetPin, ReencryptPin, CountPinAttempt and ClearPin.
+    ChangePin {
+        /// Who makes the change or the attempt, and where.
+        author: Author,
+        /// Whose PIN it is.
+        role: Role,
+        /// The change.
+        change: PinChange,
+    },
+    /// Changes the CA of the KMIP ports.
+    ChangeKmipAuthority(crate::KmipAuthorityChange),
+    /// A change to a locked group.
+    Lock(Box<crate::LockChange>),
+    /// Random bytes, with which a primary begins its term. They change only the digest of the history.
+    MarkTerm([u8; 16]),
+}
+
+/// Who changes objects or PINs, and in which partition. Its role is checked when the change is applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// The client, or an operator.
+    pub who: Principal,
+    /// The partition.
+    pub partition: PartitionId,
+}
+
+impl Author {
+    /// An operator in a partition.
+    pub fn operator(partition: PartitionId) -> Self {
+        Self { who: Principal::operator(), partition }
+    }
+
+    /// The client whose quotas apply. Operators have none.
+    pub fn owner(&self) -> Option<&Principal> {
+        (!self.who.is_operator()).then_some(&self.who)
+    }
+}
+
+/// A change to the objects of a partition. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ObjectChange {
+    /// See [`Command::CreateObjects`].
+    Create {
+        /// One object, or a key pair. From feature level 5, also a batch.
+        objects: Vec<NewObject>,
+        /// True if they are protected.
+        protected: bool,
+    },
+    /// See [`Command::Replace`].
+    Replace(NewObject),
+    /// See [`Command::Remove`].
+    Remove {
+        /// The objects.
+        objects: Vec<ObjectId>,
+        /// When the primary proposed it.
+        at: UnixMillis,
+        /// How it was requested.
+        kind: DeletionKind,
+    },
+    /// Like Create, from deleted objects. They are kept until it is finalized.
+    Restore {
+        /// The deleted objects.
+        deleted: Vec<ObjectId>,
+        /// The new ones, in the same order.
+        objects: Vec<NewObject>,
+    },
+    /// Like Replace, by a version that permits less. Members erase the earlier ones. From feature level 8.
+    Restrict {
+        /// The new version.
+        object: NewObject,
+        /// True if it is locked, and the last one was not.
+        locks: bool,
+    },
+}
+
+/// How a deletion was requested. The order of the variants is the log format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeletionKind {
+    /// By a program. The kept object may be evicted for its later deletions.
+    Ordinary,
+    /// Like Manual, and protected objects are deleted too.
+    Forced,
+    /// By `key delete`. The kept object is never evicted.
+    Manual,
+}
+
+impl Command {
+    /// True for the frequent commands that only create objects or finalize changes. Nothing but their own requests waits
+    /// for them, so members can save work.
+    pub fn is_routine(&self) -> bool {
+        matches!(self, Self::ReserveIds { .. } | Self::Finalize { .. }) || !self.new_objects().is_empty()
+    }
+
+    /// The objects that this command creates.
+    pub fn new_objects(&self) -> &[NewObject] {
+        match self {
+            Self::CreateObjects { objects, .. }
+            | Self::ChangeObjects { change: ObjectChange::Create { objects, .. }, .. } => objects,
+            _ => &[],
+        }
+    }
+}
+
+/// The initial state of a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bootstrap {
+    /// Its id.
+    pub group: GroupId,
+    /// 1 for a new group.
+    pub epoch: ClusterEpoch,
+    /// The virtual token's label.
+    pub label: String,
+    /// The first member.
+    pub info: MemberInfo,
+    /// The first SMK generation.
+    pub smk: Smk,
+    /// The group's certificate authority.
+    pub authority: Authority,
+    /// The initial options.
+    pub options: Options,
+}
+
+/// The group's certificate authority.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authority {
+    /// Its certificate, DER.
+    pub certificate: Vec<u8>,
+    /// The SMK generation that it belongs to.
+    pub generation: Generation,
+    /// Its private key (PKCS#8), encrypted with the envelope key of that generation.
+    pub sealed_key: Envelope,
+}
+
+impl fmt::Debug for Authority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Authority(..)")
+    }
+}
+
+/// A new object as created by the primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewObject {
+    /// Its name. The id comes from a block reserved for this primary.
+    pub content: ContentKey,
+    /// Its class, which determines whether members import it.
+    pub class: ObjectClass,
+    /// The type of a secret or private key that is not approved in FIPS mode.
+    pub not_approved: Option<KeyAlgorithm>,
+    /// Its encrypted content.
+    pub envelope: Envelope,
+    /// Members that do not support it (only with `partial_keys = allow`), with the reason.
+    pub excluded: BTreeMap<MemberId, Refusal>,
+    /// The client whose quotas it counts against. With None, a new object has no owner, and a new version keeps
+    /// the previous one.
+    pub owner: Option<Principal>,
+}
+
+/// The end of a pending creation or deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finalization {
+    /// The request that started it.
+    pub request: RequestId,
+    /// The result.
+    pub result: FinalizationResult,
+}
+
+/// The result of a pending request. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FinalizationResult {
+    /// These members have imported (creation) or deleted (deletion) the object. Only valid if they include
+    /// the whole in-sync set.
+    Done {
+        /// The members.
+        holders: BTreeSet<MemberId>,
+        /// Members whose tokens refused it, with `partial_keys = allow`.
+        excluded: BTreeMap<MemberId, Refusal>,
+    },
+    /// A healthy token refused the object: it is deleted everywhere. Only for creations.
+    Aborted(Refusal),
+}
+
+/// Why a healthy member refused an object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    /// The member.
+    pub member: MemberId,
+    /// The reason, for the operator. At most `limits::TEXT_MAX_BYTES`.
+    pub reason: String,
+}
+
+/// The result of an applied command, which is the same on every member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommandResult {
+    /// Applied without a further result (also for openraft's own entries).
+    #[default]
+    Applied,
+    /// The id of the new member.
+    Admitted(MemberId),
+    /// The reserved ids: `first` to `first + count - 1`.
+    Reserved {
+        /// The first id.
+        first: ObjectId,
+        /// The number of ids.
+        count: u64,
+    },
+    /// The state of the request after this command: for CreateObjects and Remove.
+    Request(RequestState),
+    /// For each finished request, in order, whether it was applied now.
+    Finalized(Vec<bool>),
+    /// The command changed nothing.
+    Rejected(Rejection),
+    /// The client's number of wrong PINs including this one: for CountPinAttempt.
+    PinAttempts(u32),
+}
+
+/// The state of a request. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RequestState {
+    /// Created, waiting for the in-sync members.
+    Creating(Vec<ObjectId>),
+    /// Deleted, waiting for the in-sync members to delete their copies.
+    Removing(Vec<ObjectId>),
+    /// All in-sync members have the object.
+    Created(Vec<ObjectId>),
+    /// All in-sync members have deleted the object.
+    Removed(Vec<ObjectId>),
+    /// A healthy token refused the object. It was deleted everywhere.
+    Aborted(Refusal),
+    /// Rejected by `apply`: nothing was created or deleted.
+    Rejected(Rejection),
+    /// Replaced by a new version.
+    Replaced(ObjectId),
+    /// The comparison of a compare-and-set failed.
+    Differs(ObjectId),
+    /// A change without objects was applied.
+    Applied,
+}
+
+/// The version of a new object.
+pub const FIRST_VERSION: Version = Version(1);

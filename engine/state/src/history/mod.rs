@@ -1,0 +1,310 @@
+//! The digest of the applied entries.
+//!
+//! Raft takes two entries with the same term and index for equal. That is wrong after a majority was restored from
+//! snapshots, because it then writes these terms and indexes again. So each entry is hashed together with the digest of
+//! all before it, and members compare the result.
+//!
+//! Only the last digests are kept. Older positions are compared by marks: each primary begins its term with a random
+//! entry, so two members that have applied the same such entry have followed the same process since.
+
+pub(crate) mod conflict; // members with another history
+
+use crate::raft::{Entry, LogId, command_of};
+use crate::{Command, State, shared};
+use imbl::OrdMap;
+use keyraft_core::codec::{self, CodecError};
+use keyraft_core::domain::{FeatureLevel, HistoryDigest, LogIndex, ObjectId, Position};
+use keyraft_core::limits::{HISTORY_DIGESTS_MAX, HISTORY_MARKS_MAX};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+fn digest_of(value: &impl Serialize) -> Result<HistoryDigest, CodecError> {
+    Ok(hash(&[&codec::encode(value)?]))
+}
+
+fn hash(parts: &[&[u8]]) -> HistoryDigest {
+    let hash = parts.iter().fold(Sha256::new(), |hash, part| hash.chain_update(part)).finalize();
+    HistoryDigest(std::array::from_fn(|at| hash[at]))
+}
+
+fn chain(previous: HistoryDigest, entry: HistoryDigest) -> HistoryDigest {
+    hash(&[&previous.0, &entry.0])
+}
+
+/// The first entry of a term, or its random one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Mark {
+    digest: HistoryDigest,
+    /// All lower ids were reserved by then.
+    next_object: ObjectId,
+}
+
+/// Empty below feature level 8, and before the first entry of an epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// The first entry with a digest.
+    first: LogIndex,
+    /// The digest before that entry.
+    origin: Option<HistoryDigest>,
+    /// The term of the last entry.
+    term: u64,
+    /// The last term with a random entry.
+    marked_term: u64,
+    #[serde(deserialize_with = "shared::map")]
+    digests: OrdMap<LogIndex, HistoryDigest>,
+    #[serde(deserialize_with = "shared::map")]
+    marks: OrdMap<LogIndex, Mark>,
+}
+
+/// How a position relates to a state. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Relation {
+    /// The state has passed through it, as far as it remembers.
+    Contained,
+    /// The state has not reached its index.
+    Ahead,
+    /// The state has applied other entries up to its index.
+    Diverged,
+}
+
+/// What the history needs of an entry, whose command is consumed when it is applied.
+#[derive(Clone, Copy, Debug)]
+pub struct EntryDigest {
+    id: LogId,
+    digest: HistoryDigest,
+    is_random: bool,
+}
+
+impl EntryDigest {
+    /// Hashes an entry.
+    ///
+    /// # Errors
+    /// It cannot be encoded.
+    pub fn of(entry: &Entry) -> Result<Self, CodecError> {
+        let is_random = matches!(command_of(entry), Some(Command::MarkTerm(_)));
+        Ok(Self { id: entry.log_id, digest: digest_of(entry)?, is_random })
+    }
+}
+
+fn insert_bounded<V: Clone>(map: &mut OrdMap<LogIndex, V>, index: LogIndex, value: V, limit: usize) {
+    map.insert(index, value);
+    if let Some(oldest) = map.get_min().map(|(oldest, _)| *oldest).filter(|_| map.len() > limit) {
+        map.remove(&oldest);
+    }
+}
+
+impl State {
+    /// Adds the entry that was just applied.
+    ///
+    /// # Errors
+    /// The state cannot be encoded.
+    pub fn extend_history(&mut self, entry: EntryDigest) -> Result<(), CodecError> {
+        let (index, term) = (LogIndex(entry.id.index), entry.id.leader_id.term);
+        if self.feature_level < FeatureLevel::EIGHTH {
+            return Ok(());
+        }
+        let previous = match self.history.digests.get_max().copied() {
+            Some((last, _)) if last >= index => return Ok(()),
+            Some((_, digest)) => digest,
+            None => {
+                let origin = self.initial_digest()?;
+                (self.history.first, self.history.origin) = (index, Some(origin));
+                origin
+            }
+        };
+        let (history, digest) = (&mut self.history, chain(previous, entry.digest));
+        insert_bounded(&mut history.digests, index, digest, HISTORY_DIGESTS_MAX);
+        if entry.is_random || term != history.term || history.marks.is_empty() {
+            let mark = Mark { digest, next_object: ObjectId(self.next_object) };
+            insert_bounded(&mut history.marks, index, mark, HISTORY_MARKS_MAX);
+        }
+        history.term = term;
+        if entry.is_random {
+            history.marked_term = term;
+        }
+        Ok(())
+    }
+
+    /// Stands for the entries before the first digest, so that members that had diverged before their upgrade are found.
+    /// It has no texts, which releases word differently. The random ids of clients tell equal rows of objects apart.
+    fn initial_digest(&self) -> Result<HistoryDigest, CodecError> {
+        let objects =
+            Vec::from_iter(self.objects().map(|(id, row)| (row.index, self.placement(id).protected)));
+        let access =
+            (&self.applications, &self.access.operators, self.grants(), Vec::from_iter(self.all_pins()));
+        let (members, partitions) = (Vec::from_iter(self.members.keys()), &self.partitions.all);
+        let contents = Vec::from_iter(self.contents());
+        digest_of(&(objects, contents, access, members, partitions, &self.smks, self.requests.clients()))
+    }
+
+    /// True once the applied entries have a digest.
+    pub fn has_history(&self) -> bool {
+        !self.history.digests.is_empty()
+    }
+
+    /// The digest with which the history begins. Only members and former members know it.
+    pub fn history_origin(&self) -> Option<HistoryDigest> {
+        self.history.origin
+    }
+
+    /// True if the primary of this term has yet to propose [`Command::MarkTerm`].
+    pub fn lacks_mark_of(&self, term: u64) -> bool {
+        self.has_history() && self.history.marked_term != term
+    }
+
+    /// The position of this state.
+    pub fn position(&self) -> Position {
+        let last = self.history.digests.get_max().zip(self.history.marks.get_max());
+        Position { index: self.applied, digests: last.map(|((_, digest), (_, mark))| (*digest, mark.digest)) }
+    }
+
+    /// Looks for another member's position in this state's history.
+    pub fn relation_of(&self, other: Position) -> Relation {
+        let history = &self.history;
+        if other.index > self.applied {
+            return Relation::Ahead;
+        }
+        let had_history = self.has_history() && history.first <= other.index;
+        let is_equal = match other.digests {
+            None => !had_history,
+            Some((digest, last_mark)) => {
+                let by_digest = history.digests.get(&other.index).map(|own| *own == digest);
+                let by_mark = || history.marks.get_prev(&other.index).map(|(_, own)| own.digest == last_mark);
+                had_history && by_digest.or_else(by_mark).unwrap_or(true)
+            }
+        };
+        if is_equal { Relation::Contained } else { Relation::Diverged }
+    }
+
+    /// At the leader of `term`, while no later term can have begun: true if a position is of another history although it
+    /// is ahead. A follower can be ahead of its leader, but only within the leader's term.
+    pub fn is_ahead_in_other_term(&self, other: Position, term: u64) -> bool {
+        let last_mark = |position: Position| position.digests.map(|(_, mark)| mark);
+        self.has_history()
+            && self.history.marked_term == term
+            && other.index > self.applied
+            && last_mark(other) != last_mark(self.position())
+    }
+
+    /// True if this state is known to have applied another entry at the index of this one.
+    pub fn has_applied_other_than(&self, entry: &Entry) -> bool {
+        let digest_at = |index: u64| self.history.digests.get(&LogIndex(index)).copied();
+        let index = entry.log_id.index;
+        let Some((own, previous)) = digest_at(index).zip(index.checked_sub(1).and_then(digest_at)) else {
+            return false;
+        };
+        digest_of(entry).is_ok_and(|entry| chain(previous, entry) != own)
+    }
+
+    /// Below which id an object is the same in this state and in one with another history, and whether all higher ids were
+    /// reserved after they diverged.
+    pub(crate) fn ids_shared_with(&self, other: &Self) -> (ObjectId, bool) {
+        let is_shared = |(index, mark): &(&LogIndex, &Mark)| other.history.marks.get(*index) == Some(*mark);
+        let Some((index, shared)) = self.history.marks.iter().rev().find(is_shared) else {
+            return (ObjectId(0), false);
+        };
+        // A history usually leaves the shared one with a new term. That of a machine that has resumed with its memory does
+        // so earlier, and fills the same block of ids with other keys.
+        let after = LogIndex(index.0.saturating_add(1));
+        let next_marks = [self, other].into_iter().filter_map(|state| state.history.marks.get_next(&after));
+        let is_shared_before = |(next, _): &(&LogIndex, &Mark)| {
+            let previous = LogIndex(next.0 - 1);
+            let digests = [self, other].map(|state| state.history.digests.get(&previous));
+            previous == *index || digests[0].is_some() && digests[0] == digests[1]
+        };
+        match next_marks.min_by_key(|(next, _)| **next).filter(is_shared_before) {
+            Some((_, mark)) => (mark.next_object, true),
+            None => (shared.next_object, false),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::raft::LeaderId;
+    use crate::tests::fixtures::group_of_three;
+    use keyraft_core::domain::MemberId;
+    use openraft::EntryPayload;
+
+    fn entry(state: &State, term: u64, command: Command) -> Entry {
+        let log_id = LogId::new(LeaderId { term }, state.applied().0 + 1);
+        Entry { log_id, payload: EntryPayload::Normal(command) }
+    }
+
+    /// Applies a command like a member.
+    pub fn commit(state: &mut State, term: u64, command: Command) {
+        let entry = entry(state, term, command.clone());
+        state.apply(LogIndex(entry.log_id.index), command);
+        state.extend_history(EntryDigest::of(&entry).expect("encodes")).expect("encodes");
+    }
+
+    pub fn group() -> State {
+        let mut state = State { feature_level: FeatureLevel::EIGHTH, ..group_of_three() };
+        commit(&mut state, 1, Command::MarkTerm([1; 16]));
+        state
+    }
+
+    fn weight(weight: u32) -> Command {
+        Command::SetWeight { member: MemberId(1), weight }
+    }
+
+    #[test]
+    fn other_entry_with_the_same_term_and_index_is_found_also_after_a_checkpoint() {
+        let (before, mut one, mut other) = (group(), group(), group());
+        commit(&mut one, 1, weight(2));
+        commit(&mut other, 1, weight(3));
+        let one: State = codec::decode(&codec::encode(&one).expect("encodes"), 1 << 20).expect("decodes");
+        assert_eq!(one.relation_of(other.position()), Relation::Diverged);
+        assert_eq!(one.relation_of(before.position()), Relation::Contained);
+        assert_eq!(before.relation_of(one.position()), Relation::Ahead);
+        assert!(one.has_applied_other_than(&entry(&before, 1, weight(3))));
+        assert!(!one.has_applied_other_than(&entry(&before, 1, weight(2))));
+        assert!(!one.has_applied_other_than(&entry(&one, 1, weight(3))));
+    }
+
+    #[test]
+    fn position_that_is_older_than_the_digests_is_compared_by_its_mark() {
+        let (mut ahead, mut lost) = (group(), group());
+        commit(&mut ahead, 2, Command::MarkTerm([2; 16]));
+        commit(&mut lost, 2, Command::MarkTerm([3; 16]));
+        [&mut ahead, &mut lost].into_iter().for_each(|state| commit(state, 2, weight(2)));
+        let behind = ahead.position();
+        (0..HISTORY_DIGESTS_MAX).for_each(|_| commit(&mut ahead, 2, weight(2)));
+        assert_eq!(ahead.history.digests.len(), HISTORY_DIGESTS_MAX);
+        assert_eq!(ahead.relation_of(behind), Relation::Contained);
+        assert_eq!(ahead.relation_of(lost.position()), Relation::Diverged);
+    }
+
+    #[test]
+    fn only_a_follower_of_the_same_term_may_be_ahead_of_its_leader() {
+        let (mut leader, mut lost) = (group(), group());
+        commit(&mut leader, 2, Command::MarkTerm([2; 16]));
+        let mut follower = leader.clone();
+        commit(&mut follower, 2, weight(2));
+        (0..2).for_each(|_| commit(&mut lost, 1, weight(2)));
+        assert!(leader.is_ahead_in_other_term(lost.position(), 2));
+        assert!(!leader.is_ahead_in_other_term(follower.position(), 2));
+        assert!(!leader.is_ahead_in_other_term(lost.position(), 3), "its own term has no mark yet");
+    }
+
+    #[test]
+    fn members_that_have_diverged_before_their_upgrade_are_found() {
+        let upgraded = |client: &str| {
+            let mut state = group_of_three();
+            let (name, tls) = (client.parse().expect("a name"), keyraft_core::domain::Fingerprint([1; 32]));
+            commit(&mut state, 1, Command::AddClient { name, tls });
+            let before = state.position();
+            state.feature_level = FeatureLevel::EIGHTH;
+            commit(&mut state, 1, weight(2));
+            assert_eq!(state.relation_of(before), Relation::Contained);
+            state
+        };
+        assert_eq!(upgraded("web").relation_of(upgraded("web").position()), Relation::Contained);
+        assert_eq!(upgraded("web").relation_of(upgraded("db").position()), Relation::Diverged);
+        let mut never_upgraded = group_of_three();
+        (0..2).for_each(|_| commit(&mut never_upgraded, 1, weight(2)));
+        assert_eq!(upgraded("web").relation_of(never_upgraded.position()), Relation::Diverged);
+        assert_eq!(never_upgraded.relation_of(upgraded("web").position()), Relation::Diverged);
+    }
+}

@@ -1,0 +1,289 @@
+//! Bootstrap, members, invitations and the in-sync set.
+
+pub(crate) mod addresses; // virtual addresses
+pub(crate) mod carry_over; // a state from another format
+pub(crate) mod epoch_ids; // where the ids of a new epoch begin
+pub(crate) mod fencing; // members without a quorum
+pub(crate) mod places; // the places of removed members
+pub(crate) mod weights; // the weights of members
+
+use crate::apply::{Applied, malformed, truncate_reason};
+use crate::smk::cloning::check_smk;
+use crate::{
+    Bootstrap, CommandResult, Effects, Group, Invite, LeaveReason, Member, Rejection, RejoinAttempts,
+    ServingRole, State, SyncState,
+};
+use imbl::OrdMap;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{FeatureLevel, InviteId, LogIndex, MemberId, MemberInfo};
+use keyraft_core::limits::{
+    DOMAINS_MAX, INVITES_MAX, MEMBER_KEY_TYPES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES,
+    TOKEN_MECHANISMS_MAX,
+};
+
+/// The first member of a group.
+const FIRST_MEMBER: MemberId = MemberId(1);
+
+fn members_changed() -> Effects {
+    Effects { group_data_changed: true, ..Effects::default() }
+}
+
+impl State {
+    pub(crate) fn bootstrap(&mut self, index: LogIndex, bootstrap: Bootstrap) -> Applied {
+        if self.group.is_some() {
+            return Err(Rejection::AlreadyBootstrapped);
+        }
+        let Bootstrap { group, epoch, label, info, smk, authority, options } = bootstrap;
+        check_member_info(&info)?;
+        if label.is_empty() || label.len() > TEXT_MAX_BYTES {
+            return Err(malformed("the label is empty or too long"));
+        }
+        check_smk(&smk)?;
+        self.feature_level = info.release.newest_level;
+        self.group = Some(Group { id: group, epoch, label, authority });
+        self.options = options;
+        self.set_isolated_service(index, options.isolated_service);
+        self.smks.insert(smk.generation, smk);
+        self.members.insert(FIRST_MEMBER, Member::new(info, SyncState::InSync, ServingRole::Active, index));
+        self.record_admitted_generation(FIRST_MEMBER);
+        self.next_member = FIRST_MEMBER.0 + 1;
+        self.next_object = 1;
+        Ok(members_changed())
+    }
+
+    pub(crate) fn create_invite(
+        &mut self,
+        id: InviteId,
+        secret_hash: [u8; 32],
+        expires: UnixMillis,
+        at: UnixMillis,
+        serving_role: ServingRole,
+    ) -> Applied {
+        self.drop_expired(at);
+        if self.invites.contains_key(&id) || expires <= at {
+            return Err(Rejection::InviteInvalid);
+        }
+        if self.invites.len() >= INVITES_MAX {
+            return Err(Rejection::TooManyInvites);
+        }
+        self.invites.insert(id, Invite { secret_hash, expires, serving_role });
+        Ok(members_changed())
+    }
+
+    pub(crate) fn admit(
+        &mut self,
+        index: LogIndex,
+        invite: InviteId,
+        at: UnixMillis,
+        info: MemberInfo,
+    ) -> Applied {
+        self.drop_expired(at);
+        let serving_role =
+            self.invites.get(&invite).map(|invite| invite.serving_role).ok_or(Rejection::InviteInvalid)?;
+        if self.members.len() >= MEMBERS_MAX {
+            return Err(Rejection::TooManyMembers);
+        }
+        check_member_info(&info)?;
+        self.check_release(info.release)?;
+        self.check_unique(&info, None)?;
+        self.invites.remove(&invite);
+        let id = MemberId(self.next_member);
+        self.next_member += 1;
+        self.record_admitted_generation(id);
+        let is_fips = info.profile.fips;
+        self.members.insert(id, Member::new(info, SyncState::OutOfSync(None), serving_role, index));
+        let objects = if is_fips { self.update_fips_exclusions(id) } else { Vec::new() };
+        Ok(Effects { outcome: CommandResult::Admitted(id), objects, ..members_changed() })
+    }
+
+    /// Removes expired invitations. The time is part of the command, so that all members remove the same
+    /// ones.
+    fn drop_expired(&mut self, at: UnixMillis) {
+        let expired: Vec<InviteId> =
+            self.invites.iter().filter(|(_, invite)| invite.expires <= at).map(|(id, _)| *id).collect();
+        for id in expired {
+            self.invites.remove(&id);
+        }
+    }
+
+    pub(crate) fn announce(&mut self, index: LogIndex, id: MemberId, info: MemberInfo) -> Applied {
+        check_member_info(&info)?;
+        self.check_release(info.release)?;
+        self.check_unique(&info, Some(id))?;
+        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        if member.info.transport_key != info.transport_key {
+            self.rotation.forget_token_of(id);
+            std::sync::Arc::make_mut(&mut self.lock).replacing.remove(&id);
+        }
+        let has_changed_mode = member.info.profile.fips != info.profile.fips;
+        member.info = info;
+        member.index = index;
+        self.fill_vacant_places();
+        let objects = if has_changed_mode { self.update_fips_exclusions(id) } else { Vec::new() };
+        Ok(Effects { objects, ..members_changed() })
+    }
+
+    pub(crate) fn set_priority(&mut self, index: LogIndex, id: MemberId, priority: u8) -> Applied {
+        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        member.priority = priority;
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    /// Removes a member. Creations and deletions no longer wait for its confirmation. All open invitations
+    /// are revoked, because the removed member may have created or read one and could use it to join again.
+    pub(crate) fn remove_member(&mut self, id: MemberId) -> Applied {
+        self.check_not_last_holder(id)?;
+        self.check_not_last(id)?;
+        self.check_not_last_recipient(id)?;
+        let removed = self.members.remove(&id).ok_or(Rejection::NoSuchMember(id))?;
+        self.vacate_places(id, &removed.info.name);
+        self.lock_mut().accepted_names.remove(&removed.info.name);
+        self.reserved.remove(&id);
+        self.invites = OrdMap::new();
+        self.forget_fence_of(id);
+        self.record_former_member(id);
+        Ok(members_changed())
+    }
+
+    pub(crate) fn enter_in_sync(&mut self, index: LogIndex, id: MemberId) -> Applied {
+        let is_waiting = self.lacks_locked_smk(id);
+        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        if is_waiting || !matches!(member.sync_state, SyncState::OutOfSync(_)) {
+            return Err(Rejection::WrongSyncState(id));
+        }
+        if matches!(member.sync_state, SyncState::OutOfSync(Some(_))) {
+            member.rejoin_attempts.tries = member.rejoin_attempts.tries.saturating_add(1);
+        }
+        member.sync_state = SyncState::Entering(index);
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    pub(crate) fn reach_in_sync(&mut self, index: LogIndex, id: MemberId, reached: LogIndex) -> Applied {
+        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        match member.sync_state {
+            SyncState::Entering(entered) if reached >= entered => {
+                member.sync_state = SyncState::InSync;
+                member.rejoin_attempts = RejoinAttempts::default();
+                member.index = index;
+                self.fill_vacant_places();
+                Ok(members_changed())
+            }
+            _ => Err(Rejection::WrongSyncState(id)),
+        }
+    }
+
+    pub(crate) fn leave_in_sync(&mut self, index: LogIndex, id: MemberId, reason: LeaveReason) -> Applied {
+        self.check_not_last(id)?;
+        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        // A conflict is usually found when a member returns, and replaces the reason for which it has left.
+        let is_new_conflict = reason == LeaveReason::HistoryDiffers
+            && member.sync_state != SyncState::OutOfSync(Some(LeaveReason::HistoryDiffers));
+        if matches!(member.sync_state, SyncState::OutOfSync(_)) && !is_new_conflict {
+            return Err(Rejection::WrongSyncState(id));
+        }
+        member.sync_state = SyncState::OutOfSync(Some(truncate_reason(reason)));
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    /// Members that are not in sync count as active, because they will be readmitted.
+    pub(crate) fn set_serving_role(
+        &mut self,
+        index: LogIndex,
+        id: MemberId,
+        serving_role: ServingRole,
+    ) -> Applied {
+        let has_other_active = self
+            .members
+            .iter()
+            .any(|(other, member)| *other != id && member.serving_role == ServingRole::Active);
+        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        if member.serving_role == serving_role {
+            return Ok(Effects::default());
+        }
+        if serving_role == ServingRole::Standby && !has_other_active {
+            return Err(Rejection::LastActive(id));
+        }
+        member.serving_role = serving_role;
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    pub(crate) fn count_retry(&mut self, index: LogIndex, id: MemberId) -> Applied {
+        let member = self.out_of_sync_member(id)?;
+        member.rejoin_attempts.tries = member.rejoin_attempts.tries.saturating_add(1);
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    /// There is nothing to do for a member that is in sync or about to be.
+    pub(crate) fn request_readmission(&mut self, index: LogIndex, id: MemberId) -> Applied {
+        match self.out_of_sync_member(id) {
+            Ok(member) => {
+                member.rejoin_attempts.requested = true;
+                member.index = index;
+                Ok(members_changed())
+            }
+            Err(Rejection::WrongSyncState(_)) => Ok(Effects::default()),
+            Err(other) => Err(other),
+        }
+    }
+
+    /// A member that is not in the in-sync set.
+    fn out_of_sync_member(&mut self, id: MemberId) -> Result<&mut Member, Rejection> {
+        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        match member.sync_state {
+            SyncState::OutOfSync(Some(_)) => Ok(member),
+            _ => Err(Rejection::WrongSyncState(id)),
+        }
+    }
+
+    /// Members that are about to be in sync do not count, because they may lack any key.
+    fn check_not_last(&self, id: MemberId) -> Result<(), Rejection> {
+        let member = self.members.get(&id).ok_or(Rejection::NoSuchMember(id))?;
+        if member.sync_state == SyncState::InSync && self.in_sync().len() == 1 {
+            return Err(Rejection::LastInSync(id));
+        }
+        Ok(())
+    }
+
+    fn check_unique(&self, info: &MemberInfo, except: Option<MemberId>) -> Result<(), Rejection> {
+        for (_, other) in self.members.iter().filter(|(id, _)| Some(**id) != except) {
+            if other.info.name == info.name {
+                return Err(Rejection::MemberExists(info.name.clone()));
+            }
+            // Members can exchange their addresses, and announce that one after the other.
+            let may_share = except.is_some() && self.feature_level >= FeatureLevel::THIRD;
+            if other.info.address == info.address && !may_share {
+                return Err(Rejection::MemberExists(info.address.clone()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_member_info(info: &MemberInfo) -> Result<(), Rejection> {
+    let token = &info.profile.identity;
+    let texts = [&token.manufacturer, &token.model, &token.serial, &token.label];
+    if info.name.is_empty() || info.address.is_empty() || info.transport_key.is_empty() {
+        return Err(malformed("a member needs a name, an address and a transport key"));
+    }
+    if !(1..=DOMAINS_MAX).contains(&info.domains.len())
+        || info.domains.iter().any(|domain| !(1..=TEXT_MAX_BYTES).contains(&domain.name.len()))
+    {
+        return Err(malformed("a member needs one to three cloning domains with valid names"));
+    }
+    if texts.into_iter().chain([&info.name, &info.address]).any(|text| text.len() > TEXT_MAX_BYTES) {
+        return Err(malformed("a text in the member's record is too long"));
+    }
+    if info.transport_key.len() > PUBLIC_KEY_MAX_BYTES
+        || info.profile.supported_key_types.len() > MEMBER_KEY_TYPES_MAX
+        || info.profile.supported_in_memory.len() > MEMBER_KEY_TYPES_MAX
+        || info.profile.mechanisms.len() > TOKEN_MECHANISMS_MAX
+    {
+        return Err(malformed("the member's transport key or its list of key types is too long"));
+    }
+    Ok(())
+}

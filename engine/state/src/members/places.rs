@@ -1,0 +1,97 @@
+//! Keeps the places of removed members, and gives them to the members that replace them.
+//!
+//! `State::access` names only current members. `State::vacancies` has a complete copy of each host configuration and
+//! order with a vacant place, and is empty below [`FeatureLevel::THIRD`]. Only [`State::set_places`] writes them.
+
+use crate::{State, SyncState};
+use keyraft_core::domain::{FeatureLevel, MemberId, MemberInfo, Places};
+use std::sync::Arc;
+
+impl State {
+    /// The places of the current members, and the vacant ones.
+    pub fn places(&self) -> Places {
+        let mut places = Places::clone(&self.vacancies);
+        for (name, config) in self.access.host_configs() {
+            places.host_configs.entry(name.clone()).or_insert_with(|| config.clone());
+        }
+        for address in &self.access.addresses {
+            places.orders.entry(address.ip).or_insert_with(|| address.order.clone());
+        }
+        places.weights.extend(self.access.weights.clone());
+        places
+    }
+
+    /// Stores the places. A host configuration or an order without a current member stands for all members.
+    pub(crate) fn set_places(&mut self, mut places: Places) {
+        places.enforce_limits();
+        let is_current = |member: &MemberId| self.members.contains_key(member);
+        let configs = places.host_configs.iter();
+        self.access.host_configs = configs
+            .map(|(name, config)| {
+                (name.clone(), config.map_members(|member| Some(member).filter(is_current)))
+            })
+            .collect();
+        for address in &mut self.access.addresses {
+            address.order =
+                places.orders.get(&address.ip).into_iter().flatten().copied().filter(is_current).collect();
+        }
+        self.access.weights =
+            places.weights.clone().into_iter().filter(|(member, _)| is_current(member)).collect();
+        self.vacancies = Arc::new(places.only_vacant());
+    }
+
+    pub(crate) fn change_places(&mut self, change: impl FnOnce(&mut Places)) {
+        let mut places = self.places();
+        change(&mut places);
+        self.set_places(places);
+    }
+
+    /// Takes a member that has left the member list out of its places.
+    pub(crate) fn vacate_places(&mut self, member: MemberId, name: &str) {
+        let mut places = self.places();
+        if self.feature_level >= FeatureLevel::THIRD {
+            places.vacate(member, name);
+        }
+        self.set_places(places);
+    }
+
+    /// Gives vacant places to the members with their names. Only to those in sync: a member that has joined may not
+    /// run yet, and would end the service of a host configuration or an address that has no other member left.
+    pub(crate) fn fill_vacant_places(&mut self) {
+        let in_sync = self.members().filter(|(_, row)| row.sync_state == SyncState::InSync);
+        let successors: Vec<(MemberId, MemberId)> = in_sync
+            .filter_map(|(member, row)| Some((self.vacancies.former_named(&row.info.name)?, member)))
+            .collect();
+        for (former, member) in successors {
+            self.change_places(|places| places.transfer(former, member));
+        }
+    }
+
+    /// Sets the places of a new epoch, which continues `before` with one survivor. No other member has to apply this,
+    /// so the survivor's release decides, and a state of an older level is raised if it has places to keep.
+    pub(crate) fn vacate_places_of_lost(&mut self, before: &Self, survivor: MemberId, info: &MemberInfo) {
+        let mut places = before.places();
+        if info.release.newest_level.max(before.feature_level) >= FeatureLevel::THIRD {
+            for (member, row) in before.members().filter(|(member, _)| *member != survivor) {
+                places.vacate(member, &row.info.name);
+            }
+            // A restored member has the id of the member that wrote the backup, but may replace another one.
+            if let Some(row) = before.member(survivor).filter(|row| row.info.name != info.name)
+                && places.former_named(&info.name).is_some()
+            {
+                // The new epoch skips this id.
+                let unused = MemberId(before.next_member);
+                places.transfer(survivor, unused);
+                places.vacate(unused, &row.info.name);
+            }
+        }
+        self.set_places(places);
+        self.fill_vacant_places();
+        if !self.vacancies.former.is_empty() {
+            self.feature_level = self.feature_level.max(FeatureLevel::THIRD);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,292 @@
+//! Keeps, restores, purges and expires deleted objects.
+//!
+//! Invariants: an object is kept from the entry that deletes it, so it is also in `objects`, with the same envelope,
+//! until that is finalized. It stays kept until a restore is finalized, and nothing else removes it meanwhile.
+
+use crate::apply::{Applied, malformed};
+use crate::objects::kept::{KeptObject, KeptTable, Scope};
+use crate::{
+    Author, CommandResult, DeletionKind, Effects, NewObject, Object, PartitionRejection, Phase, Placement,
+    Rejection, RequestContext, State,
+};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    ContentKey, FeatureLevel, LogIndex, ObjectId, PartitionId, QuotaUsage, RequestId,
+};
+use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deleted {
+    kept: KeptTable,
+    /// The sum of the times that primaries have reported.
+    timer_ms: u64,
+    marks: KeptMarks,
+}
+
+/// The last entries that have changed the kept objects in a way that members act on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptMarks {
+    /// The last step of the timer.
+    pub aged: LogIndex,
+    /// The last purge, or a later entry that may contain a purged object.
+    pub purged: LogIndex,
+    /// The last expiry or eviction.
+    pub expired: LogIndex,
+}
+
+impl State {
+    /// The kept objects of all partitions with an id above `last`.
+    pub fn kept_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = &KeptObject> {
+        let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.deleted.kept.rows.range(later).map(|(_, row)| row)
+    }
+
+    /// A kept object of any partition.
+    pub fn kept(&self, id: ObjectId) -> Option<&KeptObject> {
+        self.deleted.kept.rows.get(&id)
+    }
+
+    /// A kept object of a partition.
+    ///
+    /// # Errors
+    /// [`PartitionRejection::NotKept`].
+    pub fn kept_in(&self, partition: PartitionId, id: ObjectId) -> Result<&KeptObject, Rejection> {
+        Ok(self.kept(id).filter(|row| row.partition == partition).ok_or(PartitionRejection::NotKept(id))?)
+    }
+
+    /// What a partition keeps.
+    pub fn kept_usage(&self, partition: PartitionId) -> QuotaUsage {
+        self.deleted.kept.usage(&Scope::Partition(partition))
+    }
+
+    /// See [`KeptMarks`].
+    pub fn kept_marks(&self) -> KeptMarks {
+        self.deleted.marks
+    }
+
+    /// How long after the timer's last step the next one is due. None while nothing is kept.
+    pub fn next_aging(&self) -> Option<Duration> {
+        let (first, _) = self.deleted.kept.by_expiry.get_min()?;
+        let left = first.unwrap_or(0).saturating_sub(self.deleted.timer_ms);
+        Some(Duration::from_millis(left).min(limits::KEPT_AGING_INTERVAL))
+    }
+
+    /// The kept objects that a step of the timer by this time may drop.
+    pub fn expiring(&self, elapsed_ms: u64) -> impl Iterator<Item = &KeptObject> {
+        let due = self.deleted.kept.due(self.deleted.timer_ms.saturating_add(elapsed_ms));
+        due.filter_map(|(expires, id)| expires.and(self.kept(id)))
+    }
+
+    /// Like [`State::contents`], but only those of objects with an id above `last`.
+    pub fn contents_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = ContentKey> {
+        let mut existing = self.objects_after(last).map(|(_, row)| row.content).peekable();
+        let mut kept = self.kept_after(last).map(|row| row.content).peekable();
+        std::iter::from_fn(move || {
+            let next = *existing.peek().into_iter().chain(kept.peek()).min()?;
+            existing.next_if_eq(&next);
+            kept.next_if_eq(&next);
+            Some(next)
+        })
+    }
+
+    /// The length of [`State::contents`].
+    pub fn content_count(&self) -> usize {
+        let in_both = self.pending_objects().filter(|(id, _)| self.kept(*id).is_some()).count();
+        (self.objects.len() + self.deleted.kept.rows.len()).saturating_sub(in_both)
+    }
+
+    /// Checks that the bounds of kept objects allow the deletion of all of these.
+    ///
+    /// # Errors
+    /// [`PartitionRejection::KeptFull`].
+    pub fn check_room_to_keep(&self, author: &Author, ids: &[ObjectId]) -> Result<(), Rejection> {
+        self.clone().keep_objects(author, ids, DeletionKind::Ordinary, UnixMillis(0))
+    }
+
+    /// Keeps all of these objects if their partition wants that, or changes nothing.
+    pub(crate) fn keep_objects(
+        &mut self,
+        author: &Author,
+        ids: &[ObjectId],
+        kind: DeletionKind,
+        at: UnixMillis,
+    ) -> Result<(), Rejection> {
+        let Some(partition) = self.partition(author.partition).filter(|row| row.keep_deleted_seconds > 0)
+        else {
+            return Ok(());
+        };
+        let (mut table, is_manual) = (self.deleted.kept.clone(), kind != DeletionKind::Ordinary);
+        for (id, object) in ids.iter().filter_map(|id| Some((*id, self.object(*id)?))) {
+            let Placement { protected, bytes, creator_owns, .. } = self.placement(id);
+            let is_own = creator_owns && self.quotas.owner_of(id) == author.owner();
+            let admitted = table.admit(KeptObject {
+                content: object.content,
+                class: object.class,
+                partition: author.partition,
+                protected,
+                by: author.who.clone(),
+                deleted: at,
+                keep_ms: partition.keep_deleted_seconds.saturating_mul(1000),
+                bytes,
+                origin: self.origin(id),
+                is_manual,
+                evictable: (is_own && !is_manual).then_some(self.applied),
+                expires_ms: None,
+                restoring: None,
+            });
+            admitted.map_err(|scope| {
+                let whose = match scope {
+                    Scope::Client(_, who) => who.to_string(),
+                    Scope::Manual(_) => "'keyraft key delete'".into(),
+                    Scope::Partition(_) => "the partition".into(),
+                    Scope::Group => "the group".into(),
+                };
+                PartitionRejection::KeptFull(id, partition.name.clone(), whose)
+            })?;
+        }
+        if table.rows.len() < self.deleted.kept.rows.len() + ids.len() {
+            self.deleted.marks.expired = self.applied;
+        }
+        self.deleted.kept = table;
+        Ok(())
+    }
+
+    pub(crate) fn restore_objects(
+        &mut self,
+        request: &RequestContext,
+        author: &Author,
+        deleted: &[ObjectId],
+        objects: Vec<NewObject>,
+    ) -> Applied {
+        if !author.who.is_operator()
+            || [deleted.len(), BTreeSet::from_iter(deleted).len()] != [objects.len(); 2]
+        {
+            return Err(malformed("an operator restores one deleted object, or two different ones"));
+        }
+        let mut protections = Vec::new();
+        for (old, new) in deleted.iter().zip(&objects) {
+            match self.kept_in(author.partition, *old) {
+                Ok(row) if row.restoring.is_some() => return Err(PartitionRejection::KeptBusy(*old).into()),
+                // From level 8 on, the primary compares the keys themselves.
+                Ok(row)
+                    if self.feature_level < FeatureLevel::EIGHTH
+                        && self.objects_with_origin(row.origin).next().is_some() =>
+                {
+                    return Err(malformed(
+                        "the key was already restored from a backup: see 'keyraft key list'",
+                    ));
+                }
+                Ok(row) => protections.push((new.content.object, row.protected)),
+                Err(gone) => {
+                    self.mark_late_envelope();
+                    return Ok(Effects { outcome: CommandResult::Rejected(gone), ..Effects::default() });
+                }
+            }
+        }
+        let effects = self.create_objects(self.applied, request, author, objects, false)?;
+        for (old, (new, protected)) in deleted.iter().zip(protections) {
+            // Otherwise a backup would restore the same key a second time.
+            self.record_origins(vec![(new, self.origin(*old))]);
+            self.deleted.kept.update(*old, |row| row.restoring = Some(request.id));
+            self.place(new, Placement { protected, creator_owns: false, ..self.placement(new) });
+        }
+        Ok(effects)
+    }
+
+    /// Ends a creation, in case it is a restore.
+    pub(crate) fn finish_restore(&mut self, request: RequestId, is_done: bool) {
+        let kept = &mut self.deleted.kept;
+        let restored = kept.restoring.range((request, ObjectId(0))..=(request, ObjectId(u64::MAX)));
+        for id in Vec::from_iter(restored.map(|(_, id)| *id)) {
+            if is_done {
+                kept.remove(id);
+            } else {
+                kept.update(id, |row| row.restoring = None);
+            }
+        }
+    }
+
+    pub(crate) fn purge_objects(
+        &mut self,
+        partition: PartitionId,
+        ids: &[ObjectId],
+    ) -> Result<(), Rejection> {
+        for id in ids {
+            self.kept_in(partition, *id)?;
+            if self.is_unsettled(*id) {
+                return Err(PartitionRejection::KeptBusy(*id).into());
+            }
+        }
+        for id in ids {
+            self.deleted.kept.remove(*id);
+            self.deleted.marks.purged = self.applied;
+        }
+        Ok(())
+    }
+
+    /// True while the deletion or the restore of a kept object waits to be finalized.
+    fn is_unsettled(&self, id: ObjectId) -> bool {
+        self.objects.contains_key(&id) || self.kept(id).is_some_and(|row| row.restoring.is_some())
+    }
+
+    /// The current entry has an envelope of an object that a purge may have overtaken, so it has to be erased too.
+    fn mark_late_envelope(&mut self) {
+        let KeptMarks { purged, expired, .. } = &mut self.deleted.marks;
+        for mark in [purged, expired].into_iter().filter(|mark| mark.0 > 0) {
+            *mark = self.applied;
+        }
+    }
+
+    /// Gives a kept object its envelope of a newer generation. False if there is no such object.
+    pub(crate) fn rewrap_kept(&mut self, name: ContentKey, bytes: usize) -> bool {
+        let old = self.kept(name.object).map(|row| row.content);
+        let is_newer = old.is_some_and(|old| old.version == name.version && old.generation < name.generation);
+        if is_newer {
+            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+            self.deleted.kept.update(name.object, |row| (row.content, row.bytes) = (name, bytes));
+        } else if old.is_none() && !self.objects.contains_key(&name.object) {
+            self.mark_late_envelope();
+        }
+        is_newer
+    }
+
+    pub(crate) fn age_kept(&mut self, since: LogIndex, elapsed_ms: u64) -> Effects {
+        let mut effects = Effects::default();
+        // Otherwise two primaries could report the same time.
+        if since != self.deleted.marks.aged {
+            return effects;
+        }
+        let now = self.deleted.timer_ms.saturating_add(elapsed_ms);
+        (self.deleted.timer_ms, self.deleted.marks.aged) = (now, self.applied);
+        for (expires, id) in Vec::from_iter(self.deleted.kept.due(now)) {
+            if expires.is_none() {
+                self.deleted.kept.update(id, |row| row.expires_ms = Some(now.saturating_add(row.keep_ms)));
+                if mutant::is_on(Mutant::ReviveKeptKey) && !self.is_unsettled(id) {
+                    self.revive(id);
+                    effects.objects.push(id);
+                }
+            } else if !self.is_unsettled(id) {
+                self.deleted.kept.remove(id);
+                self.deleted.marks.expired = self.applied;
+            }
+        }
+        effects
+    }
+
+    /// The deliberate defect.
+    fn revive(&mut self, id: ObjectId) {
+        if let Some(KeptObject { content, class, partition, .. }) = self.deleted.kept.remove(id) {
+            let (phase, excluded, index) = (Phase::Active, BTreeMap::new(), self.applied);
+            self.objects.insert(id, Object { content, class, not_approved: None, phase, excluded, index });
+            self.place(id, Placement { partition, ..Placement::default() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,264 @@
+use crate::PartitionRejection::{KeepsDeleted, KeptBusy, KeptFull, NotKept};
+use crate::tests::fixtures::*;
+use crate::*;
+use keyraft_core::domain::PartitionChange::*;
+use keyraft_core::domain::*;
+use proptest::prelude::{any, proptest};
+
+const CA: PartitionId = PartitionId(1);
+const KEEP_MS: u64 = 10_000;
+const LARGE: usize = limits::ENVELOPE_MAX_BYTES;
+/// The number of large objects in a client's share.
+const SHARE: u64 = limits::KEPT_EACH_CLIENT_MAX.bytes / LARGE as u64;
+/// Other numbers are users of the socket.
+const OPERATOR: u32 = 0;
+
+type Outcome = Result<(), Rejection>;
+
+fn ca() -> Name {
+    "ca".parse().expect("is a name")
+}
+
+fn author(user: u32) -> Author {
+    Author {
+        who: if user == OPERATOR { Principal::operator() } else { Principal::of_user(user) },
+        partition: CA,
+    }
+}
+
+fn request(state: &mut State, command: impl FnOnce(RequestContext) -> Command) -> Outcome {
+    let request = request_context(1, state.applied().0, 1, 0);
+    let id = RequestId { client: ClientId { born: state.applied(), ..request.id.client }, ..request.id };
+    match apply(state, command(RequestContext { id, ..request })) {
+        CommandResult::Rejected(why) | CommandResult::Request(RequestState::Rejected(why)) => Err(why),
+        _ => Ok(()),
+    }
+}
+
+fn manage(state: &mut State, change: PartitionChange) -> Outcome {
+    request(state, |request| Command::Manage {
+        request,
+        change: Box::new(ManagementChange::Partition(ca(), change)),
+    })
+}
+
+fn change(state: &mut State, user: u32, change: ObjectChange) -> Outcome {
+    request(state, |request| Command::ChangeObjects { request, author: author(user), change })
+}
+
+fn finalize(state: &mut State, is_done: bool) {
+    for request in Vec::from_iter(state.pending()) {
+        let result = match is_done {
+            true => FinalizationResult::Done { holders: state.in_sync(), excluded: BTreeMap::new() },
+            false => FinalizationResult::Aborted(Refusal { member: MemberId(1), reason: "full".into() }),
+        };
+        apply(state, Command::Finalize { finalizations: vec![Finalization { request, result }] });
+    }
+}
+
+fn version(state: &State, user: u32, id: ObjectId, version: u32, bytes: usize) -> NewObject {
+    let generation = state.generation().expect("has one");
+    let mut new =
+        object(ContentKey { object: id, version: Version(version), generation }, ObjectClass::SecretKey);
+    (new.owner, new.envelope.sealed) = (author(user).owner().cloned(), vec![0; bytes]);
+    new
+}
+
+fn reserve(state: &mut State) -> ObjectId {
+    apply(state, Command::ReserveIds { member: MemberId(1), count: 1 });
+    ObjectId(state.next_object - 1)
+}
+
+fn create(state: &mut State, user: u32, bytes: usize) -> ObjectId {
+    let id = reserve(state);
+    let objects = vec![version(state, user, id, 1, bytes)];
+    change(state, user, ObjectChange::Create { objects, protected: false }).expect("is created");
+    finalize(state, true);
+    id
+}
+
+fn delete(state: &mut State, user: u32, id: ObjectId) -> Outcome {
+    let kind = if state.placement(id).protected { DeletionKind::Forced } else { DeletionKind::Ordinary };
+    change(state, user, ObjectChange::Remove { objects: vec![id], at: UnixMillis(1), kind })
+}
+
+fn churn(state: &mut State, user: u32, bytes: usize) -> ObjectId {
+    let id = create(state, user, bytes);
+    delete(state, user, id).expect("is deleted");
+    finalize(state, true);
+    id
+}
+
+fn restore(state: &mut State, deleted: ObjectId) -> Result<ObjectId, Rejection> {
+    let id = reserve(state);
+    let objects = vec![version(state, OPERATOR, id, 1, 3)];
+    change(state, OPERATOR, ObjectChange::Restore { deleted: vec![deleted], objects }).map(|()| id)
+}
+
+fn age(state: &mut State, elapsed_ms: u64) {
+    apply(state, Command::AgeKept { since: state.kept_marks().aged, elapsed_ms });
+}
+
+fn group() -> State {
+    let mut state = State::default();
+    apply(&mut state, bootstrap());
+    state.feature_level = FeatureLevel::PARTITIONS;
+    let settings = PartitionSettings { keep_deleted_seconds: Some(KEEP_MS / 1000), ..Default::default() };
+    manage(&mut state, Create(settings)).expect("is created");
+    for user in 1..=12 {
+        manage(&mut state, Grant(author(user).who, ClientRole::Officer)).expect("is granted");
+    }
+    state
+}
+
+#[test]
+fn restore_happens_once_keeps_the_protection_and_loses_nothing_if_it_is_aborted() {
+    let state = &mut group();
+    let old = create(state, 1, 3);
+    manage(state, Protect(vec![old])).expect("is protected");
+    delete(state, OPERATOR, old).expect("is deleted");
+    finalize(state, true);
+    assert_eq!(manage(state, Delete), Err(KeepsDeleted(ca(), 1).into()));
+    assert_eq!(state.kept_in(PartitionId::DEFAULT, old), Err(NotKept(old).into()));
+    for is_done in [false, true] {
+        let new = restore(state, old).expect("begins");
+        assert_eq!(restore(state, old), Err(KeptBusy(old).into()));
+        assert_eq!(manage(state, Purge(vec![old])), Err(KeptBusy(old).into()));
+        (0..2).for_each(|_| age(state, KEEP_MS));
+        finalize(state, is_done);
+        assert_eq!([state.content_in(CA, new).is_some(), state.placement(new).protected], [is_done; 2]);
+    }
+    assert_eq!(restore(state, old), Err(NotKept(old).into()));
+}
+
+#[test]
+fn only_time_after_the_deletion_counts_and_only_once() {
+    let state = &mut group();
+    let id = churn(state, 1, 3);
+    age(state, 1000 * KEEP_MS);
+    let step = Command::AgeKept { since: state.kept_marks().aged, elapsed_ms: KEEP_MS - 1 };
+    apply(state, step.clone());
+    apply(state, step);
+    assert_eq!(state.next_aging().map(|due| due.as_millis()), Some(1));
+    assert_eq!([0, 1].map(|elapsed_ms| state.expiring(elapsed_ms).count()), [0, 1]);
+    age(state, 1);
+    assert_eq!(
+        (state.kept(id), state.next_aging(), state.kept_marks().expired),
+        (None, None, state.applied())
+    );
+}
+
+#[test]
+fn deletions_push_out_only_what_the_deleter_has_created_and_nobody_has_protected() {
+    let state = &mut group();
+    let [foreign, enlarged, of_operator, protected] = [2, 2, OPERATOR, 1].map(|user| create(state, user, 3));
+    change(state, 1, ObjectChange::Replace(version(state, 1, enlarged, 2, 9))).expect("is enlarged");
+    manage(state, Protect(vec![protected]))
+        .and(manage(state, Unprotect(vec![protected])))
+        .expect("is changed");
+    let mut safe = vec![foreign, enlarged, of_operator, protected];
+    safe.iter().for_each(|id| delete(state, 1, *id).expect("is deleted"));
+    safe.push(churn(state, 2, 3));
+    let junk = Vec::from_iter((0..2 * SHARE).map(|_| churn(state, 1, LARGE)));
+    safe.extend(&junk[SHARE as usize + 1..]);
+    assert_eq!(Vec::from_iter(state.contents().map(|content| content.object)), safe);
+}
+
+#[test]
+fn programs_of_operators_evict_no_manual_deletion_and_what_they_evict_is_erased() {
+    let state = &mut group();
+    let all = Vec::from_iter((0..=SHARE).map(|_| create(state, OPERATOR, LARGE)));
+    for (id, before) in all.iter().zip(0..) {
+        let remove =
+            ObjectChange::Remove { objects: vec![*id], at: UnixMillis(1), kind: DeletionKind::Manual };
+        assert_eq!(change(state, OPERATOR, remove).is_ok(), before < SHARE);
+    }
+    let junk = Vec::from_iter((0..SHARE).map(|_| churn(state, OPERATOR, LARGE)));
+    assert_eq!(state.kept_marks().expired, LogIndex(0));
+    let before = state.applied();
+    churn(state, OPERATOR, LARGE);
+    assert!(state.kept(junk[0]).is_none() && state.kept_marks().expired > before);
+    assert!(all[..SHARE as usize].iter().all(|id| state.kept(*id).is_some()));
+}
+
+#[test]
+fn deletion_that_cannot_be_kept_is_refused_until_a_purge() {
+    let state = &mut group();
+    let all = Vec::from_iter((0..=SHARE).map(|_| create(state, OPERATOR, LARGE)));
+    let (last, others) = all.split_last().expect("has some");
+    let full = Err(KeptFull(*last, ca(), "uid:1".into()).into());
+    assert_eq!(state.check_room_to_keep(&author(1), &all), full);
+    others.iter().for_each(|id| delete(state, 1, *id).expect("is deleted"));
+    assert_eq!(delete(state, 1, *last), full);
+    churn(state, 2, LARGE);
+    manage(state, Purge(vec![others[0]])).expect("is purged");
+    assert_eq!(delete(state, 1, *last), Ok(()));
+}
+
+#[test]
+fn busy_clients_leave_room_for_the_deletions_of_others() {
+    let state = &mut group();
+    for user in (1..=12).flat_map(|user| [user; SHARE as usize + 1]) {
+        churn(state, user, LARGE);
+    }
+    assert!(state.kept_usage(CA).bytes <= limits::KEPT_EACH_PARTITION_MAX.bytes / 2 + 12 * LARGE as u64);
+}
+
+#[test]
+fn equal_origin_prevents_a_restore_only_below_level_8() {
+    for (level, is_restored) in [(FeatureLevel::LOCKED_GROUPS, false), (FeatureLevel::EIGHTH, true)] {
+        let state = &mut group();
+        state.feature_level = level;
+        let (kept, other) = (churn(state, 1, 3), create(state, 1, 3));
+        apply(state, Command::RecordOrigins(vec![(other, kept)]));
+        assert_eq!(restore(state, kept).is_ok(), is_restored);
+    }
+}
+
+#[cfg(feature = "test-hooks")]
+#[test]
+fn defect_revives_a_kept_key() {
+    let state = &mut group();
+    let id = churn(state, 1, 3);
+    let _defect = mutant::MutantGuard::begin(mutant::Mutant::ReviveKeptKey);
+    age(state, 1);
+    assert!(state.content_in(CA, id).is_some());
+}
+
+proptest! {
+    /// Each key is traced through its restores by the id that it had first.
+    #[test]
+    fn no_sequence_loses_or_duplicates_a_deleted_key(steps in proptest::collection::vec((0..11u8, any::<usize>()), 1..80)) {
+        let state = &mut group();
+        let mut origins = BTreeMap::from_iter((0..6).map(|_| create(state, 1, 3)).map(|id| (id, id)));
+        let mut keys = BTreeSet::from_iter(origins.keys().copied());
+        for (step, pick) in steps {
+            let Some(name) = state.contents().nth(pick % state.content_count().max(1)) else { break };
+            let (id, origin) = (name.object, origins[&name.object]);
+            match step {
+                0..=2 => drop(delete(state, 1, id)),
+                3 | 4 => origins.extend(restore(state, id).map(|new| (new, origin))),
+                5 | 6 => finalize(state, step == 5),
+                7 if manage(state, Purge(vec![id])).is_ok() => assert!(keys.remove(&origin)),
+                8 => drop(apply(state, Command::Rotation(crate::smk::rotation::tests::next_step(state)))),
+                9 => {
+                    let name = ContentKey { generation: state.generation().expect("has one"), ..name };
+                    apply(state, Command::Rotation(RotationChange::Rewrap(vec![(name, envelope())])));
+                    assert!(state.has_content(name));
+                }
+                _ => age(state, KEEP_MS / 80),
+            }
+            let contents = Vec::from_iter(state.contents());
+            assert!(contents.is_sorted_by(|a, b| a.object < b.object));
+            assert_eq!(contents.len(), state.content_count());
+            let ids = contents.iter().map(|content| content.object);
+            let present = ids.filter(|id| state.kept(*id).is_some() || state.content_in(CA, *id).is_some());
+            let mut present = Vec::from_iter(present.map(|id| origins[&id]));
+            present.sort();
+            assert!(present.iter().eq(&keys), "{present:?} instead of {keys:?}");
+assert!(contents.iter().all(|name| state.origin(name.object) == origins[&name.object]));
+            let stored = codec::encode(state).expect("encodes");
+            assert_eq!(codec::decode::<State>(&stored, 1 << 20).expect("decodes"), *state);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The values and groups that the tests of this crate start from.
+
+use crate::*;
+use keyraft_core::domain::{ClientId, Fingerprint, Release, Residency, TokenCapabilities, TokenIdentity};
+
+/// Fixed, so that the golden scripts do not change with the package's version.
+pub(crate) const RELEASE: Release =
+    Release { version: [0, 1, 0], oldest_level: FeatureLevel::FIRST, newest_level: FeatureLevel::FIRST };
+
+pub(crate) fn info(name: &str) -> MemberInfo {
+    MemberInfo {
+        release: RELEASE,
+        name: name.into(),
+        domains: vec![keyraft_core::domain::DomainId { name: "test".into(), check: [0; 2] }],
+        address: format!("{name}:7100"),
+        tls: Fingerprint([1; 32]),
+        transport_key: vec![2; 4],
+        profile: TokenCapabilities {
+            identity: TokenIdentity::default(),
+            wrap_formats: BTreeSet::new(),
+            supported_key_types: BTreeSet::new(),
+            supported_in_memory: BTreeSet::new(),
+            exact_lengths: true,
+            unwrap_template: true,
+            residency: Residency::Session,
+            fips: false,
+            mechanisms: Vec::new(),
+        },
+    }
+}
+
+pub(crate) fn bootstrap() -> Command {
+    Command::Bootstrap(Box::new(Bootstrap {
+        group: GroupId([1; 8]),
+        epoch: ClusterEpoch(1),
+        label: "keys".into(),
+        info: info("one"),
+        smk: Smk { generation: Generation(1), self_blob: vec![3; 40], recovery: None, cloning: None },
+        authority: Authority { generation: Generation(1), certificate: vec![4], sealed_key: envelope() },
+        options: Options::default(),
+    }))
+}
+
+pub(crate) fn envelope() -> Envelope {
+    Envelope { nonce: [0; 12], sealed: vec![5; 3] }
+}
+
+pub(crate) fn pin_hash(text: &str) -> PinHash {
+    PinHash { generation: Generation(1), envelope: Envelope { nonce: [0; 12], sealed: text.into() } }
+}
+
+pub(crate) fn object(content: ContentKey, class: ObjectClass) -> NewObject {
+    let (envelope, excluded) = (envelope(), BTreeMap::new());
+    NewObject { content, class, not_approved: None, envelope, excluded, owner: None }
+}
+
+pub(crate) fn request_context(born: u64, nonce: u64, sequence: u64, watermark: u64) -> RequestContext {
+    let id = RequestId { client: ClientId { born: LogIndex(born), nonce }, sequence };
+    RequestContext { id, watermark, parameters: [0; 16], generation: Generation(1) }
+}
+
+pub(crate) fn apply(state: &mut State, command: Command) -> CommandResult {
+    state.apply(LogIndex(state.applied().0 + 1), command).outcome
+}
+
+pub(crate) fn invite(id: InviteId) -> Command {
+    let (at, expires) = (UnixMillis(1), UnixMillis(9));
+    Command::Invite { id, secret_hash: [0; 32], at, expires, serving_role: ServingRole::Active }
+}
+
+/// Invites a member, and uses the invitation.
+pub(crate) fn admit(state: &mut State, info: MemberInfo) -> CommandResult {
+    let id = InviteId([1; 8]);
+    apply(state, invite(id));
+    apply(state, Command::Admit { invite: id, at: UnixMillis(1), info: Box::new(info) })
+}
+
+/// A group of three members. The third is not in sync.
+pub(crate) fn group_of_three() -> State {
+    let (mut state, member) = (State::default(), MemberId(2));
+    apply(&mut state, bootstrap());
+    assert_eq!(admit(&mut state, info("n0")), CommandResult::Admitted(member));
+    assert_eq!(admit(&mut state, info("n1")), CommandResult::Admitted(MemberId(3)));
+    apply(&mut state, Command::EnterInSync { member });
+    apply(&mut state, Command::ReachInSync { member, reached: LogIndex(6) });
+    assert_eq!(state.in_sync(), [MemberId(1), member].into());
+    state
+}
