@@ -1,46 +1,27 @@
 //! Basic data types: identifiers, keys, attributes, objects, members. They have no behaviour except
 //! validation.
 
-pub mod ability; // what a token can do
-pub mod attribute; // attributes
-pub mod attribute_record; // the record of an object
 pub mod audit; // options for the audit log
 pub mod backup; // the moment of a backup
 pub mod ceremony; // the ceremonies of a locked group
-pub mod client; // the settings and certificates of clients
+mod clients; // clients, partitions and host configurations
 mod cloning; // replication without a shared SMK
 pub mod cloning_domain; // names of cloning domains
 pub mod conflict; // what a member with another history knows
-pub mod digest_info; // hashes as RSA signs them
-pub mod fips; // what is approved in FIPS mode
 pub mod group; // a group and its members
-pub mod host_config; // the servers that an application uses
-pub mod host_config_check; // limits of host configurations, and warnings
-pub mod host_config_edit; // changes to a host configuration
 pub mod ids; // identifiers and counters
-pub mod input_lengths; // the lengths that keys and mechanisms permit
-pub mod key_fingerprint; // what identifies a key itself
-pub mod key_state; // the life cycle of a key
-pub mod key_types; // key types
+mod keys; // keys, objects and attributes
 pub mod lock; // the SMK of a locked group
-pub mod login; // roles and users of a login
-pub mod management; // changes to host configurations, bindings and operators
-pub mod mechanism; // mechanisms with their parameters
-pub mod mechanism_table; // the supported mechanisms
-pub mod member; // members, and the capabilities of their tokens
 pub mod name; // names that operators choose
-pub mod object; // encrypted objects
-pub mod operation; // operations with keys
 pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
-pub mod partition; // partitions, and the roles of their clients
-pub mod pkcs11_names; // names of PKCS#11 constants
 pub mod places; // where members are named, and what former ones have left
-pub mod quota; // how much one client may use
 pub mod release; // releases and feature levels
 pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
-pub mod virtual_address; // IP addresses that move between members
+mod tokens; // mechanisms and capabilities
+
+pub use self::{clients::*, keys::*, tokens::*};
 
 pub use crate::compat::features::Feature;
 pub use ability::{Ability, OaepFeature, members_by_ability};

@@ -1,6 +1,6 @@
 //! The life cycle of a key (NIST SP 800-57, KMIP). PKCS#11 has no counterpart, so it is a vendor's attribute.
 
-use super::attribute::{AttributeType as A, AttributeValue as V, Attributes};
+use crate::domain::attribute::{AttributeType as A, AttributeValue as V, Attributes};
 use derive_more::Display;
 
 /// The value of CKA_KEYRAFT_STATE: one byte, with the numbers of KMIP. It never decreases.

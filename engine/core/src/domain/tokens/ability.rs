@@ -1,10 +1,10 @@
 //! What a member's token can do. Calls are routed by it, and `status` says what depends on few members.
 
-use super::key_types::KeyAlgorithm;
-use super::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
-use super::mechanism_table::SupportedMechanism;
-use super::member::{FIFTH_LEVEL_TYPES, TokenCapabilities};
-use super::object::WrapAlgorithm;
+use crate::domain::key_types::KeyAlgorithm;
+use crate::domain::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
+use crate::domain::mechanism_table::SupportedMechanism;
+use crate::domain::member::{FIFTH_LEVEL_TYPES, TokenCapabilities};
+use crate::domain::object::WrapAlgorithm;
 use crate::limits::TOKEN_MECHANISMS_MAX;
 use cryptoki_sys::*;
 use derive_more::Display;

@@ -45,7 +45,7 @@ fn flat<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<AttributeType, At
 
 impl AttributeValue {
     /// Length of the value, bytes.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Bool(_) => 1,
             Self::Number(_) => 8,
@@ -67,7 +67,7 @@ impl fmt::Debug for AttributeValue {
     }
 }
 
-/// The [`KeyState`](super::KeyState) of an object.
+/// The [`KeyState`](crate::domain::KeyState) of an object.
 const CKA_KEYRAFT_STATE: u64 = CKA_VENDOR_DEFINED | 0x4B52_0001;
 /// The KMIP attributes of an object that PKCS#11 does not have, in TTLV. It can only be extended, unless the
 /// change has CKA_KEYRAFT_KMIP_PREVIOUS.
@@ -253,7 +253,7 @@ impl ObjectClass {
             .find(|class| class.number() == number)
     }
 
-    /// The usage attributes that objects of this class can have. See also [`usages_of`](super::usages_of).
+    /// The usage attributes that objects of this class can have. See also [`usages_of`](crate::domain::usages_of).
     pub fn usages(self) -> &'static [AttributeType] {
         use AttributeType as A;
         match self {

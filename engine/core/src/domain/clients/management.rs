@@ -1,12 +1,12 @@
 //! Changes to host configurations, to the applications that use them, and to the list of operators.
 
-use super::host_config::HostConfig;
-use super::host_config_edit::HostConfigEdit;
-use super::ids::MemberId;
-use super::login::{LoginMethod, Principal};
-use super::name::{ApplicationName, Name};
-use super::quota::Resource;
-use super::{ClientChange, ClientRole, Fingerprint, PartitionChange};
+use crate::domain::host_config::HostConfig;
+use crate::domain::host_config_edit::HostConfigEdit;
+use crate::domain::ids::MemberId;
+use crate::domain::login::{LoginMethod, Principal};
+use crate::domain::name::{ApplicationName, Name};
+use crate::domain::quota::Resource;
+use crate::domain::{ClientChange, ClientRole, Fingerprint, PartitionChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
 //! The encrypted form in which an object is replicated.
 
-use super::Fingerprint;
-use super::attribute::{AttributeType as A, AttributeValue as V, Attributes};
-use super::attribute_record::AttributeRecord;
-use super::ids::{Generation, ObjectId, Version};
-use super::key_types::KeyAlgorithm;
-use super::lock::LockedSmkId;
+use crate::domain::Fingerprint;
+use crate::domain::attribute::{AttributeType as A, AttributeValue as V, Attributes};
+use crate::domain::attribute_record::AttributeRecord;
+use crate::domain::ids::{Generation, ObjectId, Version};
+use crate::domain::key_types::KeyAlgorithm;
+use crate::domain::lock::LockedSmkId;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -23,7 +23,7 @@ pub enum WrapAlgorithm {
     /// Not exported: the [`ForeignObject::name`] of a key that cannot leave its token. Only in that member's own
     /// slot.
     InToken,
-    /// Wrapped for certain tokens, without an SMK: an encoded [`ClonedKey`](super::ClonedKey).
+    /// Wrapped for certain tokens, without an SMK: an encoded [`ClonedKey`](crate::domain::ClonedKey).
     Cloned,
     /// RFC 5649 under a locked SMK. From feature level 7.
     Locked {

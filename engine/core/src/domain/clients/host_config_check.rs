@@ -1,7 +1,7 @@
 //! Which host configurations are refused, and which are accepted with a warning.
 
-use super::host_config::{HostConfig, HostSettings, PoolSize, Server};
-use super::name::Name;
+use crate::domain::host_config::{HostConfig, HostSettings, PoolSize, Server};
+use crate::domain::name::Name;
 use crate::limits::{
     CONNECTIONS_EACH_APPLICATION_MAX, HOST_CLUSTERS_MAX, HOST_DEADLINE_MAX, HOST_FAILBACK_DELAY_MAX,
     HOST_REQUEST_TIMEOUT_MIN, HOST_SERVERS_MAX, TEXT_MAX_BYTES,

@@ -4,9 +4,9 @@
 //! FIPS 186-5 (February 2023). It has not been checked line by line against NIST's current texts, so a token's
 //! security policy takes precedence. The remaining uses of SHA-1 end with 2030.
 
-use super::key_types::KeyAlgorithm;
-use super::mechanism::{Mechanism, MechanismInfo, Parameters};
-use super::mechanism_table::{FUNCTIONS, SupportedMechanism};
+use crate::domain::key_types::KeyAlgorithm;
+use crate::domain::mechanism::{Mechanism, MechanismInfo, Parameters};
+use crate::domain::mechanism_table::{FUNCTIONS, SupportedMechanism};
 use cryptoki_sys::*;
 
 /// The length of SHA-224, the shortest hash for new signatures, bytes.

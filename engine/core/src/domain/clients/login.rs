@@ -1,6 +1,6 @@
 //! Roles and users of a login.
 
-use super::name::ApplicationName;
+use crate::domain::name::ApplicationName;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,5 +1,5 @@
 //! The supported key types, and everything that depends only on the type and size of a key. Their mechanisms
-//! are in [`mechanism_table`](super::mechanism_table). To add a type, see CONTRIBUTING.md.
+//! are in [`mechanism_table`](crate::domain::mechanism_table). To add a type, see CONTRIBUTING.md.
 
 mod curve; // the curves of ECDSA and ECDH
 mod hmac; // secrets for one HMAC
@@ -15,8 +15,8 @@ pub use ml_kem::MlKem;
 pub use parameter_set::ParameterSet;
 pub use slh_dsa::SlhDsa;
 
-use super::attribute::{AttributeType as A, AttributeValue as V, ObjectClass};
-use super::release::FeatureLevel;
+use crate::domain::attribute::{AttributeType as A, AttributeValue as V, ObjectClass};
+use crate::domain::release::FeatureLevel;
 use crate::limits::SECRET_MAX_BYTES;
 use const_oid::ObjectIdentifier;
 use const_oid::db::{rfc5912, rfc8410};
@@ -487,5 +487,5 @@ impl FromStr for KeyAlgorithm {
 }
 
 #[cfg(test)]
-#[path = "../tests/key_types.rs"]
+#[path = "../../tests/key_types.rs"]
 mod tests;

@@ -1,7 +1,7 @@
 //! What a group records about a client from feature level 6 on. The order of all variants is the log format.
 
-use super::{ClientRole, Fingerprint, KeyAlgorithm, LogIndex, LoginMethod, Name};
 use crate::clock::UnixMillis;
+use crate::domain::{ClientRole, Fingerprint, KeyAlgorithm, LogIndex, LoginMethod, Name};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,13 +1,13 @@
 //! Members, and the capabilities of their tokens.
 
-use super::cloning_domain::DomainId;
-use super::fips;
-use super::ids::Fingerprint;
-use super::key_types::{KeyAlgorithm, RSA_MAX_BITS};
-use super::mechanism::MechanismInfo;
-use super::mechanism_table::SupportedMechanism;
-use super::object::WrapAlgorithm;
-use super::release::{FeatureLevel, Release};
+use crate::domain::cloning_domain::DomainId;
+use crate::domain::fips;
+use crate::domain::ids::Fingerprint;
+use crate::domain::key_types::{KeyAlgorithm, RSA_MAX_BITS};
+use crate::domain::mechanism::MechanismInfo;
+use crate::domain::mechanism_table::SupportedMechanism;
+use crate::domain::object::WrapAlgorithm;
+use crate::domain::release::{FeatureLevel, Release};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// An entry among the mechanisms, which all releases decode. It has one bit for each of the [`fifth_level_types`]: in
 /// `min_key` if the token unwraps it, and in `max_key` if it imports it by value. So a group knows these types of a
 /// member that is joining, or that was away when the level was raised.
-pub(super) const FIFTH_LEVEL_TYPES: u64 = u64::MAX - 1;
+pub(crate) const FIFTH_LEVEL_TYPES: u64 = u64::MAX - 1;
 
 /// With their bits, which are the log format.
 fn fifth_level_types() -> impl Iterator<Item = (KeyAlgorithm, u64)> {

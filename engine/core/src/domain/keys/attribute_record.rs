@@ -1,7 +1,7 @@
 //! The record of an object.
 
-use super::attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
-use super::key_types::KeyAlgorithm;
+use crate::domain::attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
+use crate::domain::key_types::KeyAlgorithm;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

@@ -3,10 +3,10 @@
 //!
 //! Every function expects a key of the mechanism's type, and a mechanism that [`SupportedMechanism::check`] accepts.
 
-use super::key_types::KeyAlgorithm;
-use super::mechanism::{Mechanism, Parameters};
-use super::mechanism_table::{ParameterShape, SupportedMechanism, hash_bytes, oaep_overhead_bytes};
-use super::operation::UseKind;
+use crate::domain::key_types::KeyAlgorithm;
+use crate::domain::mechanism::{Mechanism, Parameters};
+use crate::domain::mechanism_table::{ParameterShape, SupportedMechanism, hash_bytes, oaep_overhead_bytes};
+use crate::domain::operation::UseKind;
 use crate::limits::{CIPHERTEXT_MAX_BYTES, OPERATION_DATA_MAX_BYTES, WRAPPED_KEY_MAX_BYTES};
 use cryptoki_sys::*;
 use std::fmt;
@@ -343,5 +343,5 @@ fn derivation_hash(mechanism: u64) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[path = "tests/input_lengths.rs"]
+#[path = "../tests/input_lengths.rs"]
 mod tests;

@@ -1,7 +1,7 @@
 //! Partitions: the tokens that a group shows to its applications, and what each client may do in them.
 
-use super::FeatureLevel;
-use super::{GroupId, Name, ObjectId, Principal, Resource, SessionObjectId};
+use crate::domain::FeatureLevel;
+use crate::domain::{GroupId, Name, ObjectId, Principal, Resource, SessionObjectId};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ impl PartitionChange {
             Self::Create(settings) | Self::Set(settings) => {
                 let keep = settings.keep_deleted_seconds.map(|seconds| format!("keep-deleted {seconds} s"));
                 let quotas = settings.quotas.iter().map(|(resource, quota)| match *quota {
-                    super::UNLIMITED => format!("{resource} unlimited"),
+                    crate::domain::UNLIMITED => format!("{resource} unlimited"),
                     quota => format!("{resource} {quota}"),
                 });
                 keep.into_iter().chain(quotas).collect::<Vec<_>>().join(", ")

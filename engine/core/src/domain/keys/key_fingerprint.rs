@@ -1,6 +1,6 @@
 //! What identifies a key itself, whatever its id, its attributes, its wrapping and its group are.
 
-use super::Fingerprint;
+use crate::domain::Fingerprint;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,9 @@
 //! a one-way function, so that the derived key reveals no part of its base key. That excludes
 //! CKM_CONCATENATE_*, CKM_XOR_BASE_AND_DATA and CKM_EXTRACT_KEY_FROM_KEY.
 
-use super::attribute::{AttributeType, ObjectClass};
-use super::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
-use super::operation::UseKind;
+use crate::domain::attribute::{AttributeType, ObjectClass};
+use crate::domain::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
+use crate::domain::operation::UseKind;
 use crate::limits;
 use cryptoki_sys::*;
 
@@ -508,7 +508,7 @@ fn is_hash(number: u64) -> bool {
 }
 
 /// The length of a hash by its CKM_ constant: SHA-1, SHA-2, SHA-3.
-pub(super) fn hash_bytes(number: u64) -> Option<usize> {
+pub(crate) fn hash_bytes(number: u64) -> Option<usize> {
     match number {
         CKM_SHA_1 => Some(20),
         CKM_SHA224 | CKM_SHA512_224 | CKM_SHA3_224 => Some(28),
@@ -536,5 +536,5 @@ fn is_kdf(number: u64) -> bool {
 }
 
 #[cfg(test)]
-#[path = "tests/mechanism_table.rs"]
+#[path = "../tests/mechanism_table.rs"]
 mod tests;

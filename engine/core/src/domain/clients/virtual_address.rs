@@ -1,6 +1,6 @@
 //! Virtual addresses: IP addresses that move between members. The order of fields and variants is the log format.
 
-use super::ids::MemberId;
+use crate::domain::ids::MemberId;
 use crate::limits;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! Host configurations: which servers an application uses, in which order, and with which timeouts. The group
 //! stores them, and applications fetch them. The order of fields and variants is the log format.
 
-use super::ids::MemberId;
-use super::name::Name;
+use crate::domain::ids::MemberId;
+use crate::domain::name::Name;
 use crate::limits;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,8 +1,8 @@
 //! Changes to a host configuration. The order of fields and variants is the log format.
 
-use super::host_config::{Cluster, HostConfig, HostSettings, PoolSize, Server};
-use super::host_config_check::HostConfigError;
-use super::name::Name;
+use crate::domain::host_config::{Cluster, HostConfig, HostSettings, PoolSize, Server};
+use crate::domain::host_config_check::HostConfigError;
+use crate::domain::name::Name;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
