@@ -2,3 +2,4 @@
 
 mod capabilities; // the capabilities of tokens
 pub(crate) mod features; // what each feature level adds
+pub(crate) mod release; // which releases work together

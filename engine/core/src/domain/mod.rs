@@ -16,7 +16,6 @@ pub mod name; // names that operators choose
 pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
 pub mod places; // where members are named, and what former ones have left
-pub mod release; // releases and feature levels
 pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
 mod tokens; // mechanisms and capabilities
@@ -24,6 +23,7 @@ mod tokens; // mechanisms and capabilities
 pub use self::{clients::*, keys::*, tokens::*};
 
 pub use crate::compat::features::Feature;
+pub use crate::compat::release::{FeatureLevel, Release, UnsupportedLevel};
 pub use ability::{Ability, OaepFeature, members_by_ability};
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
@@ -74,7 +74,6 @@ pub use options::{
 pub use partition::{ClientRole, PartitionChange, PartitionId, PartitionSettings};
 pub use places::{Place, Places};
 pub use quota::{QuotaUsage, Resource, UNLIMITED};
-pub use release::{FeatureLevel, Release, UnsupportedLevel};
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use rotation::{Recipient, RotationInterval, RotationReason};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

@@ -7,7 +7,7 @@ use crate::domain::key_types::{KeyAlgorithm, RSA_MAX_BITS};
 use crate::domain::mechanism::MechanismInfo;
 use crate::domain::mechanism_table::SupportedMechanism;
 use crate::domain::object::WrapAlgorithm;
-use crate::domain::release::{FeatureLevel, Release};
+use crate::domain::{FeatureLevel, Release};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

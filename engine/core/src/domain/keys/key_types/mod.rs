@@ -15,8 +15,8 @@ pub use ml_kem::MlKem;
 pub use parameter_set::ParameterSet;
 pub use slh_dsa::SlhDsa;
 
+use crate::domain::FeatureLevel;
 use crate::domain::attribute::{AttributeType as A, AttributeValue as V, ObjectClass};
-use crate::domain::release::FeatureLevel;
 use crate::limits::SECRET_MAX_BYTES;
 use const_oid::ObjectIdentifier;
 use const_oid::db::{rfc5912, rfc8410};

@@ -14,7 +14,7 @@ impl FeatureLevel {
     pub const FIRST: Self = Self(1);
     /// Adds post-quantum key types, their parameters, and key encapsulation.
     pub const POST_QUANTUM: Self = Self(2);
-    /// Members enforce the [`KeyState`](super::KeyState) that KMIP sets.
+    /// Members enforce the [`KeyState`](crate::domain::KeyState) that KMIP sets.
     pub const KEY_STATES: Self = Self(2);
     /// Adds what docs/UPGRADING.md lists for level 3.
     pub const THIRD: Self = Self(3);
