@@ -7,7 +7,7 @@
 pub mod atomic_file; // atomic file replacement
 pub mod clock; // the only place that reads the clock
 pub mod codec; // encoding and decoding
-pub mod compat; // feature levels, and the released forms of these types
+mod compat; // feature levels, and the released forms of these types
 pub mod domain; // objects, attributes, members, options
 pub mod duration; // durations as text
 pub mod escape; // control characters in outputs

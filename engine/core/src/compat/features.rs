@@ -1,6 +1,12 @@
 //! What each feature level adds. Other code names a feature, and only this table knows its number.
 
-use crate::domain::FeatureLevel;
+use derive_more::Display;
+use serde::{Deserialize, Serialize};
+
+/// Numbers the sets of messages and log entries. A release that adds any gets the next level. A group's level
+/// says which of them its members may use, and never decreases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+pub struct FeatureLevel(pub u16);
 
 /// Something that earlier releases lack. It is never stored or sent: only its level is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +57,8 @@ pub enum Feature {
     Erasure,
     /// A member reports its standing, its own lists and its failed lookups.
     MemberReports,
-    /// Members refuse to move a protected key, and to restore a key whose partition refuses it.
-    StricterPartitions,
+    /// Members refuse to move a protected key to another partition.
+    ProtectedMoves,
     /// Options, errors, capabilities, status and state have numbered fields.
     NumberedFields,
 }
@@ -73,15 +79,41 @@ impl Feature {
             | Self::Scrubs
             | Self::Erasure
             | Self::MemberReports
-            | Self::StricterPartitions
+            | Self::ProtectedMoves
             | Self::NumberedFields => 8,
         })
     }
 }
 
+/// A group lacks a feature. In a message it follows "needs".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
+#[display("feature level {needed}, and the group is at level {level}")]
+pub struct MissingFeature {
+    needed: FeatureLevel,
+    level: FeatureLevel,
+}
+
 impl FeatureLevel {
+    /// The level of release 0.1.0.
+    pub const FIRST: Self = Feature::Base.level();
+
     /// True if a group or a connection at this level may use the feature.
     pub const fn supports(self, feature: Feature) -> bool {
         self.0 >= feature.level().0
+    }
+
+    /// Refuses a feature that a group at this level lacks.
+    pub fn require(self, feature: Feature) -> Result<(), MissingFeature> {
+        if self.supports(feature) {
+            Ok(())
+        } else {
+            Err(MissingFeature { needed: feature.level(), level: self })
+        }
+    }
+}
+
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::FIRST
     }
 }

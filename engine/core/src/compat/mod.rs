@@ -1,5 +1,8 @@
-//! What the shared types need to work with other releases. docs/UPGRADING.md has the rules.
+//! What the shared types need to work with other releases: their released encodings, and the level of each variant.
+//! docs/UPGRADING.md has the rules, and decision 30 the design.
 
 mod capabilities; // the capabilities of tokens
 pub(crate) mod features; // what each feature level adds
+mod options; // the options of a group
 pub(crate) mod release; // which releases work together
+mod variants; // the enums within log entries

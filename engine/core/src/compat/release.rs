@@ -1,40 +1,9 @@
 //! Releases of keyraft, and which of them work together. docs/UPGRADING.md has the rules.
 
+use super::features::{Feature, FeatureLevel};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
-/// Numbers the sets of messages and log entries. A release that adds any gets the next level. A group's level
-/// says which of them its members may use, and never decreases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
-pub struct FeatureLevel(pub u16);
-
-impl FeatureLevel {
-    /// The level of release 0.1.0.
-    pub const FIRST: Self = Self(1);
-    /// Adds post-quantum key types, their parameters, and key encapsulation.
-    pub const POST_QUANTUM: Self = Self(2);
-    /// Members enforce the [`KeyState`](crate::domain::KeyState) that KMIP sets.
-    pub const KEY_STATES: Self = Self(2);
-    /// Adds what docs/UPGRADING.md lists for level 3.
-    pub const THIRD: Self = Self(3);
-    /// Adds partitions, and what else docs/UPGRADING.md lists for level 4.
-    pub const PARTITIONS: Self = Self(4);
-    /// Adds key types, and what else docs/UPGRADING.md lists for level 5.
-    pub const FIFTH: Self = Self(5);
-    /// Adds the KMIP port's own CA, and what else docs/UPGRADING.md lists for level 6.
-    pub const SIXTH: Self = Self(6);
-    /// Adds locked groups.
-    pub const LOCKED_GROUPS: Self = Self(7);
-    /// Adds the digest of the history, and what else docs/UPGRADING.md lists for level 8.
-    pub const EIGHTH: Self = Self(8);
-}
-
-impl Default for FeatureLevel {
-    fn default() -> Self {
-        Self::FIRST
-    }
-}
 
 /// A release, with the feature levels that it supports. Every hello begins with it, so its encoding must never
 /// change.
@@ -96,7 +65,7 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
         oldest_level: FeatureLevel::FIRST,
-        newest_level: FeatureLevel::EIGHTH,
+        newest_level: Feature::NumberedFields.level(),
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
@@ -121,6 +90,11 @@ impl Release {
         let [major, minor, _] = self.version;
         let newest_level = FeatureLevel(self.newest_level.0.saturating_add(1));
         Self { version: [major, minor.saturating_add(1), 0], newest_level, ..self }
+    }
+
+    /// This release, as if it supported all later levels too, so that no member refuses it as too old.
+    pub fn claiming_all_levels(self) -> Self {
+        Self { newest_level: FeatureLevel(u16::MAX), ..self }
     }
 
     /// Checks whether this release can be a member of a group at this level.

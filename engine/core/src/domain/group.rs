@@ -27,7 +27,7 @@ pub enum LeaveReason {
     /// It was shut down.
     #[display("stopped")]
     Stopped,
-    /// It has applied other entries than the group. Needs feature level 8.
+    /// It has applied other entries than the group.
     #[display("its history conflicts with the group's")]
     HistoryDiffers,
 }

@@ -22,9 +22,8 @@ mod tokens; // mechanisms and capabilities
 
 pub use self::{clients::*, keys::*, tokens::*};
 
-pub use crate::compat::features::Feature;
-pub use crate::compat::release::{FeatureLevel, Release, UnsupportedLevel};
-pub use ability::{Ability, OaepFeature, members_by_ability};
+pub use crate::compat::{features::*, release::*};
+pub use ability::{Ability, members_by_ability};
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
 pub use audit::{AuditFull, AuditKeep};
@@ -55,7 +54,9 @@ pub use key_types::{
 pub use lock::{LockedSmk, LockedSmkId, WayOut, accept_command};
 pub use login::{LoginForChanges, LoginMethod, Principal, Role};
 pub use management::{Certification, ManagementChange};
-pub use mechanism::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MechanismInfo, Parameters};
+pub use mechanism::{
+    CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MechanismInfo, OaepFeature, Parameters,
+};
 pub use mechanism_table::{
     FUNCTIONS, MechanismError, ParameterShape, SupportedMechanism, can_have_usage, has_usage,
     is_slow_signature, oaep_overhead_bytes, usages_of,

@@ -116,7 +116,7 @@ impl Distribution {
 
 /// The options of a group. [`OPTIONS`](super::OPTIONS) has their meanings.
 #[expect(missing_docs, reason = "the table of the options explains each field")]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     pub partial_keys: PartialKeys,
     pub allow_inmemory_import: bool,

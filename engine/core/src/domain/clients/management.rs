@@ -61,15 +61,15 @@ pub enum ManagementChange {
     },
     /// Removes the quotas that were set for a client, or with None the defaults that were set.
     ResetQuotas(Option<Principal>),
-    /// Drops the vacant places of a former member. Needs feature level 3.
+    /// Drops the vacant places of a former member.
     ForgetMember(MemberId),
-    /// Changes the named partition. Needs feature level 4.
+    /// Changes the named partition.
     Partition(Name, PartitionChange),
-    /// Lists a TLS key for the named client or operator. Needs feature level 4.
+    /// Lists a TLS key for the named client or operator.
     Certify(Name, Fingerprint, Certification),
-    /// Ends the keys that a client has kept beside its newest one. Needs feature level 4.
+    /// Ends the keys that a client has kept beside its newest one.
     RevokeOldKeys(ApplicationName),
-    /// Adds or changes the named client. Needs feature level 6.
+    /// Adds or changes the named client.
     Client(ApplicationName, ClientChange),
 }
 

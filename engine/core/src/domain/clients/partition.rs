@@ -1,6 +1,5 @@
 //! Partitions: the tokens that a group shows to its applications, and what each client may do in them.
 
-use crate::domain::FeatureLevel;
 use crate::domain::{GroupId, Name, ObjectId, Principal, Resource, SessionObjectId};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
@@ -113,15 +112,6 @@ impl PartitionChange {
             }
             Self::Move(_, to) => format!("to {to}"),
             Self::Delete | Self::Protect(_) | Self::Unprotect(_) | Self::Purge(_) => String::new(),
-        }
-    }
-
-    /// The level that a group needs for it.
-    pub fn feature_level(&self) -> FeatureLevel {
-        if matches!(self, Self::RefuseUnlocked(_)) {
-            FeatureLevel::LOCKED_GROUPS
-        } else {
-            FeatureLevel::PARTITIONS
         }
     }
 

@@ -74,7 +74,7 @@ fn other_names_and_sizes_have_their_levels() {
     ] {
         let key: KeyAlgorithm = name.parse().expect(name);
         assert_eq!(
-            (&*key.to_string(), key.record_level().0, key.feature_level().0),
+            (&*key.to_string(), key.record_feature().level().0, key.feature().level().0),
             (shown, record_level, level)
         );
     }

@@ -1,60 +1,16 @@
 //! What a member's token can do. Calls are routed by it, and `status` says what depends on few members.
 
 use crate::domain::key_types::KeyAlgorithm;
-use crate::domain::mechanism::{CKM_KEYRAFT_AES_GCM, Mechanism, MechanismInfo, Parameters};
+use crate::domain::mechanism::{
+    CKM_KEYRAFT_AES_GCM, FIRST_RESERVED_MECHANISM, Mechanism, MechanismInfo, OaepFeature, Parameters,
+};
 use crate::domain::mechanism_table::SupportedMechanism;
-use crate::domain::member::{FIFTH_LEVEL_TYPES, TokenCapabilities};
+use crate::domain::member::TokenCapabilities;
 use crate::domain::object::WrapAlgorithm;
 use crate::limits::TOKEN_MECHANISMS_MAX;
 use cryptoki_sys::*;
 use derive_more::Display;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The entry of a member's mechanisms whose flags are the [`OaepFeature`]s that its token refuses. All releases
-/// decode the list, and ignore the numbers that they do not support.
-const REFUSED_PARAMETERS: u64 = u64::MAX;
-
-/// A part of the parameter of CKM_RSA_PKCS_OAEP that some tokens refuse. The order of the variants is the log
-/// format: add new ones at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
-pub enum OaepFeature {
-    /// CKM_SHA_1
-    #[display("SHA-1")]
-    Sha1,
-    /// CKM_SHA224
-    #[display("SHA-224")]
-    Sha224,
-    /// CKM_SHA256
-    #[display("SHA-256")]
-    Sha256,
-    /// CKM_SHA384
-    #[display("SHA-384")]
-    Sha384,
-    /// CKM_SHA512
-    #[display("SHA-512")]
-    Sha512,
-    /// MGF1 does not use the hash of the label.
-    #[display("another hash for MGF1")]
-    OtherMgf,
-    /// A label that is not empty.
-    #[display("a label")]
-    Label,
-}
-
-impl OaepFeature {
-    /// The hashes, with their CKM_ and CKG_ constants.
-    pub const HASHES: [(Self, u64, u64); 5] = [
-        (Self::Sha1, CKM_SHA_1, CKG_MGF1_SHA1),
-        (Self::Sha256, CKM_SHA256, CKG_MGF1_SHA256),
-        (Self::Sha384, CKM_SHA384, CKG_MGF1_SHA384),
-        (Self::Sha512, CKM_SHA512, CKG_MGF1_SHA512),
-        (Self::Sha224, CKM_SHA224, CKG_MGF1_SHA224),
-    ];
-
-    fn flag(self) -> u64 {
-        1 << self as u8
-    }
-}
 
 /// Something that some tokens can do and others cannot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
@@ -164,7 +120,7 @@ impl TokenCapabilities {
 
     /// False for a member of an older release.
     pub fn has_tested_parameters(&self) -> bool {
-        self.mechanism(REFUSED_PARAMETERS).is_some()
+        self.refused_oaep.is_some()
     }
 
     /// True if it encrypts by AES-GCM only with IVs that it generates.
@@ -175,57 +131,50 @@ impl TokenCapabilities {
     /// True if both tokens can be expected to refuse the same calls.
     pub fn is_same_kind(&self, other: &Self) -> bool {
         let are_tested = self.has_tested_parameters() && other.has_tested_parameters();
-        let is_known = |info: &&MechanismInfo| match info.number {
-            REFUSED_PARAMETERS => are_tested,
-            // Equal tokens differ in these during an upgrade.
-            FIFTH_LEVEL_TYPES | CKM_EC_MONTGOMERY_KEY_PAIR_GEN => false,
-            _ => true,
-        };
+        // Equal tokens differ in this one during an upgrade.
+        let is_known = |info: &&MechanismInfo| info.number != CKM_EC_MONTGOMERY_KEY_PAIR_GEN;
         self.identity.manufacturer == other.identity.manufacturer
             && self.identity.model == other.identity.model
             && (self.fips, self.exact_lengths) == (other.fips, other.exact_lengths)
             && self.supported_key_types == other.supported_key_types
+            && (!are_tested || self.refused_oaep == other.refused_oaep)
             && self.mechanisms.iter().filter(is_known).eq(other.mechanisms.iter().filter(is_known))
     }
 
-    /// Adds the result of the test of parameters to the mechanisms.
+    /// Records the result of the test of parameters.
     pub fn record_parameters(&mut self, refused: &[OaepFeature], generates_ivs: bool) {
-        self.mechanisms.retain(|info| !matches!(info.number, CKM_KEYRAFT_AES_GCM | REFUSED_PARAMETERS));
+        self.mechanisms
+            .retain(|info| !matches!(info.number, CKM_KEYRAFT_AES_GCM | FIRST_RESERVED_MECHANISM..));
+        // Both results count against the limit.
         self.mechanisms.truncate(TOKEN_MECHANISMS_MAX - 2);
         if let Some(gcm) = self.mechanism(CKM_AES_GCM).filter(|_| generates_ivs) {
             self.mechanisms.push(MechanismInfo { number: CKM_KEYRAFT_AES_GCM, flags: CKF_ENCRYPT, ..gcm });
         }
-        let flags = refused.iter().fold(0, |flags, feature| flags | feature.flag());
-        self.mechanisms.push(MechanismInfo { number: REFUSED_PARAMETERS, min_key: 0, max_key: 0, flags });
+        self.refused_oaep = Some(refused.iter().copied().collect());
         self.mechanisms.sort_unstable();
     }
 
     fn refuses(&self, feature: OaepFeature) -> bool {
-        self.lists(REFUSED_PARAMETERS, feature.flag())
+        self.refused_oaep.as_ref().is_some_and(|refused| refused.contains(&feature))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::{Curve, Residency, TokenIdentity};
+    use crate::domain::Curve;
 
     /// It only imports EC keys, and has not tested its parameters.
     fn untested() -> TokenCapabilities {
         let listed =
             [(CKM_RSA_PKCS_OAEP, CKF_DECRYPT), (CKM_AES_KEY_GEN, CKF_GENERATE), (CKM_AES_GCM, CKF_ENCRYPT)];
         TokenCapabilities {
-            identity: TokenIdentity::default(),
             wrap_formats: [WrapAlgorithm::Rfc5649].into(),
             supported_key_types: [KeyAlgorithm::Aes { bits: 256 }, KeyAlgorithm::Ec(Curve::P256)].into(),
-            supported_in_memory: [].into(),
-            exact_lengths: true,
-            unwrap_template: true,
-            residency: Residency::Token,
-            fips: false,
             mechanisms: listed
                 .map(|(number, flags)| MechanismInfo { number, min_key: 0, max_key: 0, flags })
                 .into(),
+            ..TokenCapabilities::default()
         }
     }
 
@@ -253,10 +202,6 @@ mod tests {
     fn call_needs_its_function_hash_mgf_and_label() {
         use OaepFeature::{Label, OtherMgf, Sha256};
         let token = tested(&[Sha256, OtherMgf, Label], false);
-        assert_eq!(
-            token.mechanisms.last().map(|info| (info.number, info.flags)),
-            Some((u64::MAX, 0b110_0100))
-        );
         for (hash, mgf, label, missing) in [
             (CKM_SHA_1, CKG_MGF1_SHA1, "", None),
             (CKM_SHA256, CKG_MGF1_SHA256, "", Some(Sha256)),

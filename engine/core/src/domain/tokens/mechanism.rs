@@ -1,6 +1,7 @@
 //! Mechanisms with their parameters, as defined by PKCS#11.
 
-use cryptoki_sys::{CKM_AES_GCM, CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_VENDOR_DEFINED};
+use cryptoki_sys::*;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// Encryption by CKM_AES_GCM with an IV that the token generates. The parameter has a zeroed IV, and the output begins
@@ -8,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub const CKM_KEYRAFT_AES_GCM: u64 = CKM_VENDOR_DEFINED | 0x4B52_0000 | CKM_AES_GCM;
 /// The length of that IV, bytes.
 pub const GENERATED_IV_BYTES: usize = 12;
+/// The numbers from this one on are no mechanisms of a token, because the released format has its own use for them.
+pub(crate) const FIRST_RESERVED_MECHANISM: u64 = u64::MAX - 1;
 
 /// A CKM_ constant with its parameter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,6 +141,44 @@ pub enum Parameters {
         /// hash (CKM_)
         hash: u64,
     },
+}
+
+/// A part of the parameter of CKM_RSA_PKCS_OAEP that some tokens refuse. The order of the variants is the log
+/// format: add new ones at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+pub enum OaepFeature {
+    /// CKM_SHA_1
+    #[display("SHA-1")]
+    Sha1,
+    /// CKM_SHA224
+    #[display("SHA-224")]
+    Sha224,
+    /// CKM_SHA256
+    #[display("SHA-256")]
+    Sha256,
+    /// CKM_SHA384
+    #[display("SHA-384")]
+    Sha384,
+    /// CKM_SHA512
+    #[display("SHA-512")]
+    Sha512,
+    /// MGF1 does not use the hash of the label.
+    #[display("another hash for MGF1")]
+    OtherMgf,
+    /// A label that is not empty.
+    #[display("a label")]
+    Label,
+}
+
+impl OaepFeature {
+    /// The hashes, with their CKM_ and CKG_ constants.
+    pub const HASHES: [(Self, u64, u64); 5] = [
+        (Self::Sha1, CKM_SHA_1, CKG_MGF1_SHA1),
+        (Self::Sha256, CKM_SHA256, CKG_MGF1_SHA256),
+        (Self::Sha384, CKM_SHA384, CKG_MGF1_SHA384),
+        (Self::Sha512, CKM_SHA512, CKG_MGF1_SHA512),
+        (Self::Sha224, CKM_SHA224, CKG_MGF1_SHA224),
+    ];
 }
 
 /// CK_MECHANISM_INFO of a mechanism.

@@ -1,27 +1,15 @@
 //! Members, and the capabilities of their tokens.
 
+use crate::domain::Release;
 use crate::domain::cloning_domain::DomainId;
 use crate::domain::fips;
 use crate::domain::ids::Fingerprint;
-use crate::domain::key_types::{KeyAlgorithm, RSA_MAX_BITS};
-use crate::domain::mechanism::MechanismInfo;
-use crate::domain::mechanism_table::SupportedMechanism;
+use crate::domain::key_types::KeyAlgorithm;
+use crate::domain::mechanism::{MechanismInfo, OaepFeature};
 use crate::domain::object::WrapAlgorithm;
-use crate::domain::{FeatureLevel, Release};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// An entry among the mechanisms, which all releases decode. It has one bit for each of the [`fifth_level_types`]: in
-/// `min_key` if the token unwraps it, and in `max_key` if it imports it by value. So a group knows these types of a
-/// member that is joining, or that was away when the level was raised.
-pub(crate) const FIFTH_LEVEL_TYPES: u64 = u64::MAX - 1;
-
-/// With their bits, which are the log format.
-fn fifth_level_types() -> impl Iterator<Item = (KeyAlgorithm, u64)> {
-    let types = KeyAlgorithm::optional_curves().chain([KeyAlgorithm::Rsa { bits: RSA_MAX_BITS }]);
-    types.enumerate().map(|(at, key)| (key, 1 << at))
-}
 
 /// The identity that a token reports (CK_TOKEN_INFO, without padding).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,9 +26,10 @@ pub struct TokenIdentity {
 
 /// How a member stores imported keys in its token. The order of the variants is the log format: add new ones
 /// at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Residency {
     /// As token objects. Default for a vendor's PKCS#11 library.
+    #[default]
     Token,
     /// As session objects, which are imported again at each start. Default for the embedded token.
     Session,
@@ -52,7 +41,7 @@ pub enum Residency {
 }
 
 /// The capabilities of a token, as tested at the start of its member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenCapabilities {
     /// The token.
     pub identity: TokenIdentity,
@@ -75,9 +64,15 @@ pub struct TokenCapabilities {
     /// True in FIPS mode: the token gets only approved keys and mechanisms.
     pub fips: bool,
     /// The mechanisms that it reports (C_GetMechanismList, C_GetMechanismInfo), by number. At most
-    /// [`TOKEN_MECHANISMS_MAX`](crate::limits::TOKEN_MECHANISMS_MAX), with those that
-    /// [`TokenCapabilities::record_parameters`] adds.
+    /// [`TOKEN_MECHANISMS_MAX`](crate::limits::TOKEN_MECHANISMS_MAX).
     pub mechanisms: Vec<MechanismInfo>,
+    /// What it refuses in the parameter of OAEP. None for a member of a release that does not test that.
+    pub refused_oaep: Option<BTreeSet<OaepFeature>>,
+    /// Further `supported_key_types`, which the group gets with an upgrade. So it then knows them of a member that is
+    /// joining, or that was away.
+    pub upcoming_key_types: BTreeSet<KeyAlgorithm>,
+    /// The same for `supported_in_memory`.
+    pub upcoming_in_memory: BTreeSet<KeyAlgorithm>,
 }
 
 /// Why a token does not support a key type.
@@ -136,57 +131,15 @@ impl TokenCapabilities {
         self.wrap_formats.contains(&WrapAlgorithm::InEnvelope)
     }
 
-    /// The lowest level at which members can decode these capabilities.
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.key_types().map(KeyAlgorithm::feature_level).max().unwrap_or_default()
-    }
-
-    /// Without the key types that members at this level cannot decode.
-    pub fn at_level(&self, level: FeatureLevel) -> Self {
-        let mut profile = self.clone();
-        let [min_key, max_key] = [&self.supported_key_types, &self.supported_in_memory].map(|types| {
-            fifth_level_types().filter(|(key, _)| types.contains(key)).map(|(_, bit)| bit).sum::<u64>()
-        });
-        if level < FeatureLevel::FIFTH
-            && min_key | max_key != 0
-            && self.mechanisms.len() < crate::limits::TOKEN_MECHANISMS_MAX
-        {
-            profile.mechanisms.push(MechanismInfo { number: FIFTH_LEVEL_TYPES, min_key, max_key, flags: 0 });
-            profile.mechanisms.sort_unstable();
-        }
-        profile.supported_key_types.retain(|key| key.feature_level() <= level);
-        profile.supported_in_memory.retain(|key| key.feature_level() <= level);
-        profile
-    }
-
     /// True if it lists the mechanism that generates keys of this type. For a post-quantum type, a member does so
     /// only if such a key has passed its test.
     pub fn generates(&self, algorithm: KeyAlgorithm) -> bool {
         self.mechanisms.iter().any(|info| info.number == algorithm.generator())
     }
 
-    /// True if [`TokenCapabilities::at_level`] has removed this type, so that its support is unknown until the
-    /// member announces itself again.
-    pub fn has_not_announced(&self, algorithm: KeyAlgorithm) -> bool {
-        // An importing member lists no generator, so any mechanism of the type counts.
-        let mut listed = self.mechanisms.iter().filter_map(|info| SupportedMechanism::find(info.number));
-        algorithm.is_post_quantum()
-            && self.feature_level() < algorithm.feature_level()
-            && listed.any(|row| row.key_type == algorithm.key_type())
-    }
-
     /// The key types that it imports only by value.
     pub fn by_value_types(&self) -> impl Iterator<Item = KeyAlgorithm> {
-        self.supported_in_memory.iter().copied().chain(self.types_in_bits(|info| info.max_key))
-    }
-
-    fn types_in_bits(&self, field: fn(MechanismInfo) -> u64) -> impl Iterator<Item = KeyAlgorithm> {
-        let bits = self.mechanism(FIFTH_LEVEL_TYPES).map_or(0, field);
-        fifth_level_types().filter(move |(_, bit)| bits & bit != 0).map(|(key, _)| key)
-    }
-
-    fn key_types(&self) -> impl Iterator<Item = KeyAlgorithm> {
-        self.supported_key_types.iter().chain(&self.supported_in_memory).copied()
+        self.supported_in_memory.iter().chain(&self.upcoming_in_memory).copied()
     }
 
     /// Refuses a key type that is not approved, if this token is in FIPS mode.
@@ -209,10 +162,7 @@ impl TokenCapabilities {
                 }
                 self.supported_key_types.iter().any(|k| matches!(k, KeyAlgorithm::GenericSecret { .. }))
             }
-            other => {
-                self.supported_key_types.contains(&other)
-                    || self.types_in_bits(|info| info.min_key).any(|key| key == other)
-            }
+            other => self.supported_key_types.contains(&other) || self.upcoming_key_types.contains(&other),
         };
         if supported { Ok(()) } else { Err(UnsupportedReason::Kind) }
     }
@@ -246,15 +196,11 @@ mod tests {
         let ed = KeyAlgorithm::Ed25519;
         let secret = |bytes| KeyAlgorithm::GenericSecret { bytes };
         let mut profile = TokenCapabilities {
-            identity: TokenIdentity::default(),
             wrap_formats: [WrapAlgorithm::Rfc5649].into(),
             supported_key_types: [secret(32)].into(),
             supported_in_memory: [ed, KeyAlgorithm::ODD_SECRET].into(),
             exact_lengths: false,
-            unwrap_template: true,
-            residency: Residency::Token,
-            fips: false,
-            mechanisms: Vec::new(),
+            ..TokenCapabilities::default()
         };
         for (kind, without_memory, with_memory) in [
             (secret(40), Ok(()), Ok(())),
@@ -268,15 +214,6 @@ mod tests {
                 "{kind}"
             );
         }
-        let mut newer = profile.clone();
-        newer
-            .supported_key_types
-            .extend(["ec:secp256k1", "rsa:8192"].map(|name| name.parse::<KeyAlgorithm>().unwrap()));
-        newer.supported_in_memory.insert(KeyAlgorithm::X25519);
-        let older = newer.at_level(FeatureLevel::PARTITIONS);
-        assert_eq!(older.feature_level(), FeatureLevel::FIRST);
-        assert_eq!((older.mechanisms[0].min_key, older.mechanisms[0].max_key), (0b1000_0001, 0b10_0000));
-        assert!(fifth_level_types().all(|(key, _)| older.supports(key, false) == newer.supports(key, false)));
         profile.supported_in_memory.clear();
         assert_eq!(profile.supports(secret(7), true), Err(UnsupportedReason::Length));
         profile.wrap_formats.clear();

@@ -15,7 +15,6 @@ pub use ml_kem::MlKem;
 pub use parameter_set::ParameterSet;
 pub use slh_dsa::SlhDsa;
 
-use crate::domain::FeatureLevel;
 use crate::domain::attribute::{AttributeType as A, AttributeValue as V, ObjectClass};
 use crate::limits::SECRET_MAX_BYTES;
 use const_oid::ObjectIdentifier;
@@ -179,30 +178,6 @@ impl KeyAlgorithm {
     #[must_use]
     pub const fn in_token(self) -> Self {
         if let Self::Hmac { bytes, .. } = self { Self::GenericSecret { bytes } } else { self }
-    }
-
-    /// The level from which members and clients can read the record of such a key. That is enough for a public key.
-    pub const fn record_level(self) -> FeatureLevel {
-        match self {
-            Self::Ec(curve) if !curve.is_nist() => FeatureLevel::FIFTH,
-            Self::Rsa { bits } if bits % 8 != 0 => FeatureLevel::FIFTH,
-            Self::Ed448 | Self::X25519 | Self::X448 | Self::Hmac { .. } => FeatureLevel::FIFTH,
-            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => FeatureLevel::POST_QUANTUM,
-            Self::Aes { .. }
-            | Self::GenericSecret { .. }
-            | Self::Rsa { .. }
-            | Self::Ec(_)
-            | Self::Ed25519 => FeatureLevel::FIRST,
-        }
-    }
-
-    /// The level from which members can hold a secret or private key of this type and size.
-    pub const fn feature_level(self) -> FeatureLevel {
-        match self {
-            Self::Rsa { bits: 1024 | 2048 | 3072 | 4096 } => FeatureLevel::FIRST,
-            Self::Rsa { .. } | Self::GenericSecret { bytes: 1025.. } => FeatureLevel::FIFTH,
-            _ => self.record_level(),
-        }
     }
 
     /// All types that tokens hold, with their usual sizes.
