@@ -1,7 +1,7 @@
 //! Connects the features of a member, and starts their tasks. A feature can only use those that are created before it.
 
 use super::MemberConfig;
-use super::feature_level::store_feature_level;
+use super::compat::store_feature_level;
 use super::group_size::store_group_size;
 use crate::access::Access;
 use crate::addresses::Addresses;

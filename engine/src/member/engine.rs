@@ -1,7 +1,7 @@
 //! A running member.
 
 use super::assembly::{Parts, assemble};
-use super::feature_level::unsupported_level;
+use super::compat::unsupported_level;
 use super::{
     MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, conflict_file,
     data_dir, member_info, open_token, setup_attempt, token_reopening,

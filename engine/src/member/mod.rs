@@ -4,9 +4,9 @@ mod assembly; // connects the features
 mod backup_fingerprints; // the fingerprints of the keys in a backup
 mod backup_objects; // lists the objects of a backup, and wraps them for the running group
 mod check; // checks a member before it serves
+mod compat; // follows the group's feature level
 mod conflict_file; // records a conflict of histories
 mod engine; // a running member
-mod feature_level; // follows the group's feature level
 mod force_quorum; // a new cluster epoch after a majority is lost
 mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
