@@ -175,7 +175,7 @@ impl Model {
 
 fn tag_of(entry: &Entry) -> u64 {
     match &entry.payload {
-        EntryPayload::Normal(LogCommand::CreateObjects { request, .. }) => request.watermark,
+        EntryPayload::Normal(LogCommand::ChangeObjects { request, .. }) => request.watermark,
         other => panic!("not an entry of this test: {other:?}"),
     }
 }

@@ -15,7 +15,9 @@ use keyraft_engine::transport::random_bytes;
 use keyraft_engine::virtual_slot::pin::PinVerifier;
 use keyraft_protocol::{Roster, RosterRow};
 use keyraft_state::store::{Checkpoint, Store};
-use keyraft_state::{Authority, Bootstrap, Command, CommandResult, Object, Phase, Smk, State};
+use keyraft_state::{
+    Authority, Authorship, Bootstrap, Command, CommandResult, Object, Phase, PinChange, Smk, State,
+};
 use keyraft_storage::Storage;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,7 +41,7 @@ pub(crate) async fn write(
         locked_envelope_key,
     };
     let mut identity = Identity {
-        feature_level: Release::current().newest_level,
+        level: Release::current().newest_level,
         group: old.identity.group,
         epoch: ClusterEpoch(epoch.0 + 1),
         member,
@@ -146,15 +148,25 @@ fn settings(old: &old::Directory, key: &EnvelopeKey) -> Result<Vec<Command>, Mig
         let hash = verifier
             .seal((GENERATION, key), (PartitionId::DEFAULT, role), nonce)
             .map_err(StartError::from)?;
-        commands.push(Command::SetPin { role, hash: Some(hash), follows: 0, by: None });
+        let change = PinChange::Set { hash: Some(hash), follows: 0, by: None };
+        commands.push(Command::ChangePin { author: Authorship::Unchecked(None), role, change });
     }
     for ((who, role), tries) in &pins.tries {
         for (attempt, tag) in tries.attempts.iter().copied() {
-            commands.push(Command::CountPinAttempt { who: who.clone(), role: *role, attempt, tag });
+            let author = Authorship::Unchecked(Some(who.clone()));
+            commands.push(Command::ChangePin {
+                author,
+                role: *role,
+                change: PinChange::CountAttempt(attempt, tag),
+            });
         }
     }
     let clients = old.state.applications.iter();
-    commands.extend(clients.map(|(name, tls)| Command::AddClient { name: name.clone(), tls: *tls }));
+    commands.extend(clients.map(|(name, tls)| Command::AddClient {
+        name: name.clone(),
+        tls: *tls,
+        host_config: None,
+    }));
     let row = old.state.members.get(&member);
     commands.extend(row.map(|row| Command::SetPriority { member, priority: row.priority }));
     Ok(commands)

@@ -13,7 +13,7 @@ impl Response {
     #[must_use]
     pub fn at_level(mut self, level: FeatureLevel) -> Self {
         let hide = |algorithm: &mut Option<KeyAlgorithm>| {
-            algorithm.take_if(|algorithm| algorithm.record_level() > level).is_some()
+            algorithm.take_if(|algorithm| algorithm.record_feature().level() > level).is_some()
         };
         let restrict = |record: &mut AttributeRecord| {
             if hide(&mut record.algorithm) {
@@ -49,7 +49,7 @@ impl Response {
             },
             Self::Client(Answer::Status(status)) => {
                 for member in &mut status.members {
-                    member.cannot.retain(|(algorithm, _)| algorithm.feature_level() <= level);
+                    member.cannot.retain(|(algorithm, _)| level.supports(algorithm.feature()));
                     if level < FeatureLevel::EIGHTH && member.reason == Some(LeaveReason::HistoryDiffers) {
                         member.reason = Some(LeaveReason::Unreachable);
                     }

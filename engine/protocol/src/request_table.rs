@@ -135,7 +135,7 @@ impl ClientRequest {
                 ManagementRequest::Change { change: ManagementChange::Partition(_, change), .. } => {
                     row(Primary, Modification)
                         .audited(change.label(), change.detail())
-                        .since(change.feature_level())
+                        .since(change.feature().level())
                 }
                 ManagementRequest::Change { change: ManagementChange::Client(name, change), .. } => {
                     row(Primary, Modification)

@@ -67,13 +67,17 @@ impl Access {
             }
             ManagementRequest::AddOperator { name, signing_request } => {
                 let (tls, certified) = self.certify_caller(pki::sign_operator, &name, &signing_request)?;
-                self.cx.propose_simple(Command::AddOperator { name: name.clone(), tls }).await?;
+                self.cx
+                    .propose_simple(Command::AddOperator { name: name.clone(), tls, is_read_only: false })
+                    .await?;
                 info!(code = Event::ClientCertified.code(), %name, "an operator has a certificate");
                 Ok(certified)
             }
             ManagementRequest::AddReadOnlyOperator { name, signing_request } => {
                 let (tls, certified) = self.certify_caller(pki::sign_operator, &name, &signing_request)?;
-                self.cx.propose_simple(Command::AddReadOnlyOperator { name: name.clone(), tls }).await?;
+                self.cx
+                    .propose_simple(Command::AddOperator { name: name.clone(), tls, is_read_only: true })
+                    .await?;
                 info!(code = Event::ClientCertified.code(), %name, "a read-only operator has a certificate");
                 Ok(certified)
             }
@@ -105,11 +109,7 @@ impl Access {
         host_config: Option<Name>,
     ) -> ApiResult<Answer> {
         let (tls, certified) = self.certify_caller(pki::sign_application, &name, signing_request)?;
-        let command = match host_config {
-            Some(host_config) => Command::AddBoundClient { name: name.clone(), tls, host_config },
-            None => Command::AddClient { name: name.clone(), tls },
-        };
-        self.cx.propose_simple(command).await?;
+        self.cx.propose_simple(Command::AddClient { name: name.clone(), tls, host_config }).await?;
         info!(code = Event::ClientCertified.code(), %name, "a client has a certificate");
         Ok(certified)
     }

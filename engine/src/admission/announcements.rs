@@ -36,8 +36,7 @@ impl Admission {
                 );
             }
             info.domains = domains.borrow_and_update().ids();
-            // While the log is applied after a start, the state has a lower level than the identity file.
-            let level = self.cx.feature_level().max(info.profile.feature_level());
+            let level = self.cx.level_to_announce(&info.profile);
             // The identity may say that the PIN is sealed, which the token does not know.
             let identity = std::mem::take(&mut info.profile.identity);
             info.profile = self.token.profile().at_level(level);

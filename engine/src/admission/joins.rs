@@ -205,7 +205,7 @@ impl Admission {
         let is_locked = self.cx.state.read(State::is_locked);
         if is_locked {
             // An older release could not decode the challenge.
-            let level = info.release.check_level(self.cx.feature_level());
+            let level = self.cx.state.read(|state| state.check_release(info.release));
             level.map_err(|error| rejection_failure(&Rejection::UnsupportedLevel(error)))?;
         }
         let joiner =

@@ -22,7 +22,7 @@ pub fn consensus_failure(error: &ConsensusError) -> ApiError {
         | ConsensusError::TooManyVoters
         | ConsensusError::LastVoter(_)
         | ConsensusError::OtherGroup
-        | ConsensusError::FeatureLevel { .. }
+        | ConsensusError::MissingFeature(_)
         | ConsensusError::Gap { .. }
         | ConsensusError::TooLarge { .. } => FailureKind::Refused,
         ConsensusError::RolledBack(_) | ConsensusError::Diverged(_) => FailureKind::Forbidden,

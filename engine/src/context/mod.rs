@@ -1,6 +1,7 @@
 //! What every feature of a member needs: who it is, the log, the replicated state, and the other members.
 
 pub(crate) mod calls; // requests to other members, with the types of their answers
+mod compat; // the group's feature level
 mod conflicts; // what is refused while histories conflict
 mod domain_overlap; // which members have cloning domains in common
 pub(crate) mod failpoints; // stops this process between two steps, for tests
@@ -22,12 +23,12 @@ use crate::raft::{AppliedState, Consensus};
 use crate::transport::{Peers, random_bytes};
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{
-    ClientId, ClusterEpoch, ContentKey, FeatureLevel, Fingerprint, GroupId, LogIndex, LoginMethod, MemberId,
-    ObjectId, PartitionId, Principal, RequestId, Role,
+    ClientId, ClusterEpoch, ContentKey, Fingerprint, GroupId, LogIndex, LoginMethod, MemberId, ObjectId,
+    PartitionId, Principal, RequestId, Role,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Roster, RosterRow};
-use keyraft_state::{Author, Command, CommandResult, ObjectChange, RequestContext, RequestState, State};
+use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State};
 use keyraft_token::TokenTimeouts;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -64,26 +65,6 @@ impl Context {
         self.consensus.has_leader_contact(limits::MEMBER_DEAD)
     }
 
-    /// The group's feature level, as far as this member has applied the log.
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.state.read(State::feature_level)
-    }
-
-    /// Resolves with the group's level when it is higher than `level`.
-    pub async fn level_above(&self, level: FeatureLevel) -> FeatureLevel {
-        let mut applied = self.state.last_non_routine();
-        loop {
-            applied.mark_unchanged();
-            let current = self.feature_level();
-            if current > level {
-                return current;
-            }
-            if applied.changed().await.is_err() {
-                return std::future::pending().await;
-            }
-        }
-    }
-
     /// The members that this one knows.
     pub fn roster(&self) -> Roster {
         self.state.read(roster_of)
@@ -104,11 +85,6 @@ impl Context {
     /// The envelope name of a finalized object of a partition.
     pub fn active_content(&self, partition: PartitionId, object: ObjectId) -> Option<ContentKey> {
         self.state.read(|state| state.content_in(partition, object))
-    }
-
-    /// The command for a change of objects.
-    pub fn object_command(&self, request: RequestContext, author: &Author, change: ObjectChange) -> Command {
-        Command::of_objects(self.feature_level(), request, author.clone(), change)
     }
 
     /// True if members need a lease to use keys.

@@ -36,7 +36,7 @@ pub struct LockedGeneration {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The highest feature level of the group that this member has seen.
-    pub feature_level: FeatureLevel,
+    pub level: FeatureLevel,
     /// Its group.
     pub group: GroupId,
     /// Its group's cluster epoch.
@@ -146,7 +146,7 @@ pub fn load(dir: &Path) -> Result<Identity, DataDirError> {
         return Err(DataDirError::NeedsMigration(dir.to_path_buf()));
     }
     let identity = identity?.ok_or_else(|| DataDirError::Empty(dir.to_path_buf()))?;
-    let supported = Release::current().check_level(identity.feature_level);
+    let supported = Release::current().check_level(identity.level);
     supported.map_err(|source| DataDirError::Release { dir: dir.to_path_buf(), source })?;
     Ok(identity)
 }
@@ -196,7 +196,7 @@ mod tests {
 
     fn identity() -> Identity {
         Identity {
-            feature_level: FeatureLevel::FIRST,
+            level: FeatureLevel::FIRST,
             group: GroupId([7; 8]),
             epoch: ClusterEpoch(1),
             member: MemberId(3),

@@ -5,7 +5,7 @@ use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal, ticks, truncated, unexpected_answer};
 use futures::future::join_all;
 use keyraft_core::domain::{
-    ConflictReport, FeatureLevel, HistoryDigest, LogIndex, MemberId, ObjectDifference, ObjectId, Position,
+    ConflictReport, Feature, HistoryDigest, LogIndex, MemberId, ObjectDifference, ObjectId, Position,
     unlisted_differences,
 };
 use keyraft_core::{codec, limits};
@@ -70,8 +70,9 @@ impl Diagnostics {
     /// What only this member knows. None unless it is in conflict.
     pub async fn conflict_report(&self) -> ApiResult<Option<ConflictReport>> {
         let Some(primary) = self.cx.consensus.conflict() else { return Ok(None) };
-        if self.cx.feature_level() < FeatureLevel::EIGHTH {
-            let text = format!("members compare their states from feature level {}", FeatureLevel::EIGHTH);
+        if !self.cx.supports(Feature::Histories) {
+            let text =
+                format!("members compare their states from feature level {}", Feature::Histories.level());
             return Err(ApiError::new(FailureKind::Refused, text));
         }
         let unreachable = |failure: ApiError| match self.cx.links.refusal_age(primary) {

@@ -26,8 +26,7 @@ impl Diagnostics {
         let removed = self.removed.last(limits::REMOVED_MEMBERS_MAX, |_| true);
         Answer::Status(Box::new(self.cx.state.read(|state| {
             // Members at a lower level could not decode the newer types.
-            let kinds =
-                KeyAlgorithm::supported().filter(|kind| kind.feature_level() <= state.feature_level());
+            let kinds = KeyAlgorithm::supported().filter(|kind| state.supports(kind.feature()));
             // Nobody misses a rare curve that no member has.
             let is_held =
                 |kind| state.members().any(|(_, row)| row.info.profile.supports(kind, true).is_ok());

@@ -9,7 +9,7 @@ use crate::transport::NoContact;
 use futures::future::{FusedFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use keyraft_core::domain::{FeatureLevel, MemberId, Release};
+use keyraft_core::domain::{Feature, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -47,7 +47,7 @@ impl Processes {
             }
         };
         // A process that claims an older release in a test would not recognize its own answer.
-        if Release::current().newest_level >= FeatureLevel::THIRD {
+        if Release::current().newest_level.supports(Feature::MemberProcesses) {
             join_all(addresses.into_iter().map(check)).await;
         }
         self.discovery.has_checked_own_address.send_replace(true);

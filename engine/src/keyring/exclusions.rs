@@ -3,7 +3,7 @@
 use crate::context::quoted_label;
 use crate::virtual_slot::Entry;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, FeatureLevel, FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys,
+    AttributeRecord, AttributeType, Feature, FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys,
     TokenCapabilities, UnsupportedReason,
 };
 use keyraft_core::key_encoding::bit_length;
@@ -33,28 +33,22 @@ pub(super) fn check_record_level(state: &State, record: &AttributeRecord) -> Api
     const OLDER_EXPONENT_MAX_BITS: u64 = 33;
     match record.algorithm {
         None => Ok(()),
-        Some(key) if !record.class.is_resident() => check_feature_level(state, key, key.record_level()),
+        Some(key) if !record.class.is_resident() => check_feature(state, key, key.record_feature()),
         Some(key) if bit_length(record.bytes(AttributeType::PUBLIC_EXPONENT)) > OLDER_EXPONENT_MAX_BITS => {
-            check_feature_level(state, format!("{key} with this exponent"), FeatureLevel::FIFTH)
+            check_feature(state, format!("{key} with this exponent"), Feature::MoreKeyTypes)
         }
-        Some(key) => check_feature_level(state, key, key.feature_level()),
+        Some(key) => check_feature(state, key, key.feature()),
     }
 }
 
-fn check_feature_level(
-    state: &State,
-    algorithm: impl std::fmt::Display,
-    needed: FeatureLevel,
-) -> ApiResult<()> {
-    let level = state.feature_level();
-    if level >= needed {
-        return Ok(());
-    }
-    let text = format!(
-        "keys of type {algorithm} need feature level {needed}, and the group is at level {level}. Nothing was \
-         created. Upgrade all members: 'keyraft status' shows their versions"
-    );
-    Err(ApiError::new(FailureKind::Refused, text))
+fn check_feature(state: &State, algorithm: impl std::fmt::Display, feature: Feature) -> ApiResult<()> {
+    state.require(feature).map_err(|missing| {
+        let text = format!(
+            "keys of type {algorithm} need {missing}. Nothing was created. Upgrade all members: 'keyraft status' shows \
+             their versions"
+        );
+        ApiError::new(FailureKind::Refused, text)
+    })
 }
 
 /// The members whose tokens do not support a key type, or an error if the group's options refuse the key.
@@ -64,7 +58,7 @@ pub(crate) fn excluded_members(
     state: &State,
     algorithm: KeyAlgorithm,
 ) -> ApiResult<BTreeMap<MemberId, Refusal>> {
-    check_feature_level(state, algorithm, algorithm.feature_level())?;
+    check_feature(state, algorithm, algorithm.feature())?;
     if let Some((member, row)) =
         state.members().find(|(_, row)| row.info.profile.has_not_announced(algorithm))
     {
@@ -242,7 +236,7 @@ pub(super) mod tests {
             assert!(reason.map_or(text.is_empty(), explains), "{kind}: {text}");
             assert_eq!(refusal(&token, key(kind, form), PartialKeys::Allow, false), "");
         }
-        let older = TokenCapabilities { mechanisms: Vec::new(), ..token() };
+        let older = TokenCapabilities { mechanisms: Vec::new(), refused_oaep: None, ..token() };
         assert!(refusal(&older, key("ed25519", Rfc5649), PartialKeys::Allow, false).contains("upgrade it"));
     }
 

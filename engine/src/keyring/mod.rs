@@ -93,7 +93,7 @@ impl Keyring {
     /// newer type.
     pub fn check_decodable(&self, content: &EnvelopeContent) -> ApiResult<()> {
         if content.record.attributes.contains_key(&AttributeType::OWNER) {
-            key_owner::check_feature_level(self.cx.feature_level())?;
+            self.cx.state.read(key_owner::check_supported)?;
         }
         self.cx.state.read(|state| check_record_level(state, &content.record))
     }

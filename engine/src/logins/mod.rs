@@ -339,7 +339,7 @@ impl Logins {
     }
 
     fn pin_command(&self, who: &Principal, (partition, role): PinId, change: PinChange) -> Command {
-        Command::of_pin(self.cx.feature_level(), Author { who: who.clone(), partition }, role, change)
+        Command::of_pin(Author { who: who.clone(), partition }, role, change)
     }
 
     /// Counts an attempt, then checks the PIN. A correct one resets the counter. Returns the caller's

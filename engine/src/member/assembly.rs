@@ -1,7 +1,7 @@
 //! Connects the features of a member, and starts their tasks. A feature can only use those that are created before it.
 
 use super::MemberConfig;
-use super::compat::store_feature_level;
+use super::compat::store_upgrades;
 use super::group_size::store_group_size;
 use crate::access::Access;
 use crate::addresses::Addresses;
@@ -209,9 +209,7 @@ pub(super) fn assemble(
     tasks.spawn_graceful(|stop| reconciler.run(stop));
     tasks.spawn_graceful(|stop| watch_token(token.clone(), progress, comparisons, cx.clock, stop));
     tasks.spawn_graceful(|stop| audit.clone().write_audit_log(stop));
-    tasks.spawn_graceful(|stop| {
-        store_feature_level(cx.clone(), config.dir.clone(), identity.feature_level, stop)
-    });
+    tasks.spawn_graceful(|stop| store_upgrades(cx.clone(), config.dir.clone(), identity.level, stop));
     tasks.spawn_graceful(|stop| store_group_size(cx.clone(), config.dir.clone(), stop));
     tasks.spawn(quorum.clone().confirm_loop(discovery.has_checked_own_address.subscribe()));
     tasks.spawn(

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 /// Stores the level in the identity file, so that an older release refuses the data directory before it meets
 /// log entries that it cannot decode.
-pub async fn store_feature_level(
+pub async fn store_upgrades(
     cx: Arc<Context>,
     dir: PathBuf,
     mut stored: FeatureLevel,
@@ -27,7 +27,7 @@ pub async fn store_feature_level(
         let level = cx.feature_level();
         if level > stored {
             let dir = dir.clone();
-            let update = move || data_dir::update(&dir, |identity| identity.feature_level = level);
+            let update = move || data_dir::update(&dir, |identity| identity.level = level);
             match spawn_blocking(update).await.and_then(|saved| saved.map_err(io::Error::other)) {
                 Ok(()) => {
                     info!(code = Event::FeatureLevelRaised.code(), %level, "the group is at a new feature level");

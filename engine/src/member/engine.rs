@@ -414,5 +414,10 @@ pub(super) async fn own_member_info(
     token: &Token,
 ) -> Result<keyraft_core::domain::MemberInfo, StartError> {
     let keys = token.get_or_create_member_keys().await?;
-    Ok(member_info(config, pki::fingerprint(&identity.certificate)?, &keys, token, identity.feature_level))
+    Ok(member_info(
+        config,
+        pki::fingerprint(&identity.certificate)?,
+        &keys,
+        token.profile().at_level(identity.level),
+    ))
 }

@@ -11,8 +11,7 @@ use crate::transport::{Directory, Links, Peers, pki};
 use crate::{envelope, raft};
 use futures::future::join_all;
 use keyraft_core::domain::{
-    CloningKey, ClusterEpoch, FeatureLevel, GroupId, MemberId, MemberInfo, Place, Release, Replication,
-    WrapAlgorithm,
+    CloningKey, ClusterEpoch, GroupId, MemberId, MemberInfo, Place, Release, Replication, WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
@@ -72,7 +71,7 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let surviving_log = raft::read_surviving_log(&mut log, &store).await?;
-        Release::current().check_level(surviving_log.state.feature_level())?;
+        surviving_log.state.check_release(Release::current())?;
         let state = &surviving_log.state;
         let Some(epoch) = state.group().map(|group| group.epoch) else {
             return Err(StartError::NotInGroup);
@@ -231,7 +230,7 @@ async fn lacks_locked_smk(
 /// Connections that only show who answers.
 fn links(identity: &Identity, epoch: ClusterEpoch, directory: Arc<dyn Directory>) -> Arc<dyn Peers> {
     // Members that would refuse this release as too old are alive too.
-    let release = Release { newest_level: FeatureLevel(u16::MAX), ..Release::current() };
+    let release = Release::current().claiming_all_levels();
     let hello = Hello { epoch, release, ..transport_hello(identity) };
     // Only whether someone answers matters, so the token stays closed.
     Arc::new(Links::new(transport_identity(identity, None), hello, directory))

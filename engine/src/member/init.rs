@@ -12,15 +12,15 @@ use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{
-    ClusterEpoch, FeatureLevel, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release,
+    ClusterEpoch, Feature, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release,
     Replication, Role, TokenReport,
 };
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_state::{
-    Authority, Bootstrap, Command, CommandResult, KmipAuthorityChange, LockChange, LockRejection, Smk,
-    TaggedSmk,
+    Author, Authority, Bootstrap, Command, CommandResult, KmipAuthorityChange, LockChange, LockRejection,
+    PinChange, Smk, TaggedSmk,
 };
 use keyraft_token::{NewSmk, Token};
 use openraft::storage::RaftLogStorage;
@@ -90,7 +90,11 @@ fn pin_commands(group: &InitGroup, key: &EnvelopeKey) -> Result<Vec<Command>, St
                 (PartitionId::DEFAULT, role),
                 random()?,
             )?);
-            Ok(Command::SetPin { role, hash, follows: 0, by: None })
+            Ok(Command::of_pin(
+                Author::operator(PartitionId::DEFAULT),
+                role,
+                PinChange::Set { hash, follows: 0, by: None },
+            ))
         })
         .collect()
 }
@@ -209,7 +213,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let mut commands = pin_commands(&group, &envelope_key)?;
     data_dir::prepare(&config.dir)?;
     let id = GroupId(random()?);
-    if Release::current().newest_level >= FeatureLevel::SIXTH {
+    if Release::current().newest_level.supports(Feature::KmipAuthority) {
         commands.extend(kmip_authority_commands(id, &envelope_key)?);
     }
     let token = open_token(config).await?;
@@ -230,7 +234,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
         group: id,
         epoch: ClusterEpoch(1),
         label: group.label,
-        info: member_info(config, tls, &keys, &token, Release::current().newest_level),
+        info: member_info(config, tls, &keys, token.profile().at_level(Release::current().newest_level)),
         smk: smk.clone(),
         authority: Authority { certificate: authority, generation: FIRST_GENERATION, sealed_key },
         options: group.options,
@@ -242,7 +246,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     result?;
     let address = config.advertise.clone();
     let identity = Identity {
-        feature_level: Release::current().newest_level,
+        level: Release::current().newest_level,
         group: id,
         epoch: ClusterEpoch(1),
         member: FIRST_MEMBER,

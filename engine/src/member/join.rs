@@ -14,7 +14,7 @@ use crate::keyring::Dependencies;
 use crate::transport::{Directory, JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use futures::TryFutureExt;
-use keyraft_core::domain::{FeatureLevel, GroupId, MemberId, Release};
+use keyraft_core::domain::{GroupId, MemberId, Release, TokenCapabilities};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -27,7 +27,9 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// A joining member does not know the group's level yet. It announces its newer key types when it starts.
-const JOIN_LEVEL: FeatureLevel = Release::BUILT.oldest_level;
+fn capabilities_for_any_group(token: &Token) -> TokenCapabilities {
+    token.profile().at_level(Release::BUILT.oldest_level)
+}
 
 /// The result of a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +116,7 @@ async fn join_with(
         let open_request = JoinRequest::Open {
             invite: Some(invitation.id),
             proof: invite_proof(&invitation.secret, &hello).to_vec(),
-            info: Box::new(member_info(config, tls, &keys, token, JOIN_LEVEL)),
+            info: Box::new(member_info(config, tls, &keys, capabilities_for_any_group(token))),
             signing_request: signing_request.clone(),
             hello,
         };
@@ -195,7 +197,7 @@ async fn request_secrets(
         let admitted = async {
             let joiner = JoinerIdentity { group: old.group, transport_key: keys.transport_key.clone(), tls };
             let (handshake, hello) = begin_handshake(config, joiner).await?;
-            let info = Box::new(member_info(config, tls, &keys, token, JOIN_LEVEL));
+            let info = Box::new(member_info(config, tls, &keys, capabilities_for_any_group(token)));
             let open_request = JoinRequest::Open {
                 invite: None,
                 proof: Vec::new(),
@@ -210,9 +212,9 @@ async fn request_secrets(
         };
         match admitted.await {
             Ok(admitted) => {
-                let Identity { feature_level, certificate, tls_key, .. } = old.clone();
+                let Identity { level, certificate, tls_key, .. } = old.clone();
                 let (new, report) = install_secrets(token, admitted, tls_key).await?;
-                return Ok((Identity { feature_level, certificate, ..new }, report));
+                return Ok((Identity { level, certificate, ..new }, report));
             }
             // A token that is not accepted must not look like an unreachable group.
             Err(StartError::Group(failure)) if is_locked && failure.kind == FailureKind::Refused => {
@@ -304,7 +306,7 @@ async fn install_secrets(
         }
     }
     let identity = Identity {
-        feature_level: Release::current().oldest_level,
+        level: Release::current().oldest_level,
         group: delivery.group,
         epoch: delivery.epoch,
         member: delivery.member,

@@ -48,7 +48,7 @@ use crate::admission::Domain;
 use crate::admission::DomainStoreError;
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};
-use keyraft_core::domain::{FeatureLevel, Generation, MemberId, MemberInfo, Release, UnsupportedLevel};
+use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
 use keyraft_state::State;
 use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError, TokenErrorCause};
 use std::net::SocketAddr;
@@ -355,15 +355,13 @@ fn check_same_epoch(identity: &Identity, state: &State) -> Result<(), StartError
     }
 }
 
-/// This member's data, as it reports them to a group at this level.
+/// This member's data, with the capabilities that its group can decode.
 fn member_info(
     config: &MemberConfig,
     tls: keyraft_core::domain::Fingerprint,
     keys: &MemberKeys,
-    token: &Token,
-    level: FeatureLevel,
+    mut profile: TokenCapabilities,
 ) -> MemberInfo {
-    let mut profile = token.profile().at_level(level);
     if config.token.pin.as_ref().is_some_and(keyraft_token::Pin::is_sealed) {
         profile.identity.model.push_str(SEALED_PIN_MARK);
     }

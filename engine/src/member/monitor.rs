@@ -7,7 +7,7 @@ use crate::keyring::lock_status;
 use crate::requests::Dispatcher;
 use crate::telemetry::{group_metrics, scrub_metrics};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{FeatureLevel, MemberId};
+use keyraft_core::domain::{Feature, MemberId};
 use keyraft_protocol::FailureKind;
 use std::sync::{Arc, Weak};
 
@@ -71,7 +71,7 @@ impl Monitor {
         let own = own.and_then(|own| Ok(own + &scrub_metrics(&member.scrubber.status())?));
         let state = member.cx.state.read(Clone::clone);
         // Lower levels record no backups, which must not look as if there were none.
-        if state.feature_level() < FeatureLevel::PARTITIONS {
+        if !state.supports(Feature::BackupRecords) {
             return Some(own);
         }
         let expiries = member.diagnostics.known_certificates().expiries;

@@ -57,7 +57,7 @@ impl<L: LogStorage> Restore<L> {
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let surviving_log = raft::read_surviving_log(&mut log, &store).await?;
-        Release::current().check_level(surviving_log.state.feature_level())?;
+        surviving_log.state.check_release(Release::current())?;
         let group = surviving_log.state.group().cloned().ok_or(StartError::NotInGroup)?;
         if surviving_log.state.member(identity.member).is_none() {
             return Err(StartError::NotInGroup);
@@ -163,11 +163,10 @@ impl RestoredMember<'_> {
             config,
             pki::fingerprint(&certificate)?,
             &member_keys,
-            token,
-            self.state.feature_level(),
+            self.state.decodable_capabilities(token.profile()),
         );
         let identity = Identity {
-            feature_level: self.state.feature_level(),
+            level: self.state.feature_level(),
             group: *id,
             epoch: *epoch,
             member,

@@ -54,7 +54,7 @@ impl VerifiedBackup {
         };
         let file_key = EnvelopeKey::from_bytes(file_key.ok_or(BackupError::Altered)?);
         let mut reader = BackupReader::open(file, file_key)?;
-        Release::current().check_level(reader.checkpoint().state.feature_level())?;
+        reader.checkpoint().state.check_release(Release::current())?;
         let mut keys = BTreeMap::new();
         for smk in reader.checkpoint().state.smks() {
             keys.insert(smk.generation, envelope_key(smk, &recovery)?);

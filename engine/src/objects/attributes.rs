@@ -6,7 +6,7 @@ use crate::virtual_slot::policy::{CallerContext, may_touch};
 use crate::virtual_slot::{ObjectFlags, key_lock, key_owner, kmip_change, template, usages, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
-    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, ObjectId, Version,
+    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, Feature, ObjectId, Version,
     WrapAlgorithm,
 };
 use keyraft_core::limits;
@@ -143,11 +143,7 @@ impl Objects {
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
             let content = self.rotation.rewrap_content(content, name.generation, generation).await?;
             let replace = ObjectChange::Replace(self.seal(next, &content, &BTreeMap::new())?);
-            match self
-                .cx
-                .propose(self.cx.object_command(request, &Author::operator(partition), replace))
-                .await?
-            {
+            match self.cx.propose(Command::of_objects(request, Author::operator(partition), replace)).await? {
                 CommandResult::Request(RequestState::Replaced(_)) => {
                     self.primary.wait_until_applied(object).await
                 }
@@ -210,7 +206,7 @@ impl Objects {
                 &old.record,
                 swap.attributes,
                 caller.role,
-                self.cx.feature_level(),
+                self.cx.supports(Feature::KmipAttributes),
                 caller.now,
             )?;
             let grows = !is_state_only && record.value_bytes() > old.record.value_bytes();
@@ -237,7 +233,7 @@ impl Objects {
                 true => ObjectChange::Restrict { object, locks },
                 false => ObjectChange::Replace(object),
             };
-            self.cx.object_command(request, swap.author, change)
+            Command::of_objects(request, swap.author.clone(), change)
         };
         let result = match condition {
             Some(condition) => {

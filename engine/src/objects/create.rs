@@ -292,7 +292,7 @@ impl Objects {
             self.cx.state.read(|state| {
                 let tokens = || state.members().map(|(_, row)| &row.info.profile);
                 let by_value = may_pass_by_value(state, key) || is_readable && !key.is_pair();
-                state.feature_level() >= key.feature_level()
+                state.supports(key.feature())
                     && tokens().any(|token| token.supports(key, by_value).is_ok())
                     && (state.options().fips_mixed == FipsMixed::Exclude
                         || tokens().all(|token| token.check_approved(key).is_ok()))

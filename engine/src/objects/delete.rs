@@ -10,7 +10,9 @@ use futures::{StreamExt, stream};
 use keyraft_core::domain::{AttributeType as A, ClientId, ObjectId, RequestId};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, Change, FailureKind, SlotAnswer};
-use keyraft_state::{Author, CommandResult, DeletionKind, ObjectChange, Rejection, RequestState, State};
+use keyraft_state::{
+    Author, Command, CommandResult, DeletionKind, ObjectChange, Rejection, RequestState, State,
+};
 use std::time::Instant;
 
 impl Objects {
@@ -24,9 +26,9 @@ impl Objects {
     ) -> SlotResult {
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
-        let remove = self.cx.object_command(
+        let remove = Command::of_objects(
             request,
-            author,
+            author.clone(),
             ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
         );
         failpoints::point("delete.checked").await;

@@ -24,7 +24,7 @@ impl Objects {
         template: &Attributes,
         caller: CallerContext,
     ) -> ApiResult<ObjectSource> {
-        key_owner::check_feature_level(self.cx.feature_level())?;
+        self.cx.state.read(key_owner::check_supported)?;
         let owner = self.cx.state.read(|state| {
             let tls = caller.certificate?;
             let (name, _) =
@@ -111,7 +111,7 @@ impl Objects {
         old: EnvelopeContent,
         client: &ApplicationName,
     ) -> ApiResult<EnvelopeContent> {
-        key_owner::check_feature_level(self.cx.feature_level())?;
+        self.cx.state.read(key_owner::check_supported)?;
         let certificate = self.cx.state.read(|state| state.first_key_of(client)).ok_or_else(|| {
             let text = format!("there is no client '{client}': see 'keyraft client list'");
             ApiError::new(FailureKind::Refused, text)

@@ -17,7 +17,9 @@ use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, Condition, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
-use keyraft_state::{Author, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
+use keyraft_state::{
+    Author, Command, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState,
+};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -63,7 +65,7 @@ impl Objects {
                 },
                 _ => ObjectChange::Create { objects, protected: to.protected },
             };
-            let put = self.cx.object_command(context, &to.author, change);
+            let put = Command::of_objects(context, to.author.clone(), change);
             let outcome = match &to.condition {
                 Some(condition) => Box::pin(self.propose_if(condition, &context, put, until)).await?,
                 None => self.cx.propose(put).await?,

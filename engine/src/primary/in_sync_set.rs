@@ -21,9 +21,7 @@ pub fn decide(state: &State, reports: &MemberReports, now: Instant) -> Vec<Comma
         .members()
         .filter_map(|(id, member)| sync_state_change(state, reports, now, id, member))
         .collect();
-    // After a downgrade, this member's own record is outdated until it has announced itself.
-    let level = state.next_feature_level().filter(|level| *level <= Release::current().newest_level);
-    commands.extend(level.map(Command::RaiseFeatureLevel));
+    commands.extend(state.upgrade_due(Release::current()));
     commands.extend(lease::fence_confirmations(state, &reports.grants));
     let finalizations: Vec<Finalization> = state
         .pending()

@@ -1,5 +1,5 @@
 use keyraft_core::codec::CodecError;
-use keyraft_core::domain::{FeatureLevel, MemberId};
+use keyraft_core::domain::{MemberId, MissingFeature};
 use keyraft_core::limits::VOTERS_MAX;
 use keyraft_protocol::RetryAdvice;
 use std::io;
@@ -37,16 +37,8 @@ pub enum ConsensusError {
         limit: usize,
     },
     /// Not executed: some members could not decode the command.
-    #[error(
-        "the change needs feature level {needed}, and the group is at level {level}: upgrade the members that \
-         'keyraft status' shows with an older version"
-    )]
-    FeatureLevel {
-        /// The level of the command.
-        needed: FeatureLevel,
-        /// The level of the group.
-        level: FeatureLevel,
-    },
+    #[error("the change needs {0}: upgrade the members that 'keyraft status' shows with an older version")]
+    MissingFeature(MissingFeature),
     /// Not executed: another change of the voters is in progress.
     #[error("another change of the voters is in progress: wait until it is finished")]
     ChangeInProgress,
@@ -132,7 +124,7 @@ impl ConsensusError {
             | Self::ChangeInProgress
             | Self::Behind { .. } => RetryAdvice::RetrySame,
             Self::TooLarge { .. }
-            | Self::FeatureLevel { .. }
+            | Self::MissingFeature(_)
             | Self::NotAMember(_)
             | Self::NotAVoter(_)
             | Self::TooManyVoters

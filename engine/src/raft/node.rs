@@ -183,13 +183,11 @@ impl Consensus {
         command: Command,
     ) -> Result<(LogIndex, CommandResult), ConsensusError> {
         self.check_not_shut_down()?;
+        let command =
+            self.state().read(|state| state.decodable(command)).map_err(ConsensusError::MissingFeature)?;
         let bytes = codec::encoded_len(&command)?;
         if bytes > APPEND_MAX_BYTES {
             return Err(ConsensusError::TooLarge { bytes, limit: APPEND_MAX_BYTES });
-        }
-        let (needed, level) = (command.feature_level(), self.state().read(|state| state.feature_level()));
-        if needed > level {
-            return Err(ConsensusError::FeatureLevel { needed, level });
         }
         let _announcement = self.state().announce(command.new_objects().iter().map(|object| (object, None)));
         let ((responder, written), (_waiting, answered)) =

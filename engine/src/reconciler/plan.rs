@@ -70,7 +70,7 @@ pub fn held_before_restart<'a>(
 ) -> impl Fn(ContentKey) -> bool + use<'a> {
     let was_in_sync = token.residency == Residency::Session
         && before.member(me).is_some_and(|row| {
-            row.sync_state == SyncState::InSync && row.info.profile == token.at_level(before.feature_level())
+            row.sync_state == SyncState::InSync && row.info.profile == before.decodable_capabilities(token)
         });
     move |name| {
         was_in_sync

@@ -38,7 +38,7 @@ use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
 use authorization::{authorize, kind_of_user};
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ClientCertificate, FeatureLevel, Generation, MemberId, Principal};
+use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId, Principal};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, MemberAnswer, MemberRequest,
@@ -209,7 +209,12 @@ impl Handler for Service {
     }
 
     fn observe(&self, connection: ConnectionId, caller: &Caller, level: FeatureLevel, request: &Request) {
-        self.0.operation_log.record_dependence(connection, caller, level, request);
+        self.0.operation_log.record_dependence(
+            connection,
+            caller,
+            level.supports(Feature::Dependencies),
+            request,
+        );
         self.0.objects.record_stream_connection(connection, request);
     }
 

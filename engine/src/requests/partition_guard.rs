@@ -4,7 +4,7 @@
 use super::Dispatcher;
 use super::answer_view::AnswerView;
 use super::partition_rules::PartitionAccess;
-use keyraft_core::domain::{FeatureLevel, Principal};
+use keyraft_core::domain::{Feature, FeatureLevel, Principal};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, SlotCall, SlotRequest};
 use keyraft_state::State;
@@ -29,7 +29,7 @@ impl Guarded {
         };
         let info = request.info();
         let is_exempt = info.works_during_upgrade || matches!(call, Some(SlotRequest::Partitions));
-        let level = Some(info.level).filter(|level| *level >= FeatureLevel::PARTITIONS && !is_exempt);
+        let level = Some(info.level).filter(|level| level.supports(Feature::Partitions) && !is_exempt);
         Self { access, level }
     }
 

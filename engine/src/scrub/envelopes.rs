@@ -6,7 +6,7 @@ use super::round::{Interruption, Round};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, truncated};
 use crate::envelope;
-use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, FeatureLevel, MemberId};
+use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, Feature, MemberId};
 use keyraft_core::limits;
 use keyraft_protocol::DamagedPart;
 use keyraft_state::State;
@@ -90,7 +90,7 @@ impl Scrubber {
         if members.is_empty() {
             return Err(Obstacle::OnlyMember);
         }
-        if self.cx.feature_level() < FeatureLevel::EIGHTH {
+        if !self.cx.supports(Feature::Scrubs) {
             return Err(Obstacle::UnfinishedUpgrade);
         }
         let (mut answers, mut may_change) = (Vec::new(), false);

@@ -6,11 +6,12 @@ use cryptoki_sys::{
     CKR_KEY_FUNCTION_NOT_PERMITTED,
 };
 use keyraft_core::domain::{
-    ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, FeatureLevel,
+    ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature,
     Fingerprint, ObjectClass, ObjectId, Principal,
 };
 use keyraft_kmip::is_created_by_kmip;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use keyraft_state::State;
 
 /// The value of CKA_KEYRAFT_OWNER.
 pub fn value(client: &ApplicationName, certificate: Fingerprint) -> V {
@@ -34,14 +35,9 @@ pub fn released_to(change: &Attributes) -> Option<ApplicationName> {
 ///
 /// # Errors
 /// ATTRIBUTE_TYPE_INVALID, as from a primary that does not know the attribute.
-pub fn check_feature_level(level: FeatureLevel) -> ApiResult<()> {
-    let needed = FeatureLevel::THIRD;
-    if level >= needed {
-        return Ok(());
-    }
-    let text = format!(
-        "a key with an owner needs feature level {needed}, and the group is at level {level}: upgrade all members"
-    );
+pub fn check_supported(state: &State) -> ApiResult<()> {
+    let Err(missing) = state.require(Feature::KeyOwners) else { return Ok(()) };
+    let text = format!("a key with an owner needs {missing}: upgrade all members");
     Err(ApiError::pkcs11(CKR_ATTRIBUTE_TYPE_INVALID, text))
 }
 

@@ -3,13 +3,12 @@
 
 use super::template;
 use cryptoki_sys::CKR_ATTRIBUTE_READ_ONLY;
-use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyState,
-};
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyState};
 use keyraft_kmip::{Dates, is_created_by_kmip};
 use keyraft_protocol::{ApiError, ApiResult, Role};
 
-/// Like [`template::change`], for a token object. No change turns its life cycle back.
+/// Like [`template::change`], for a token object. No change turns its life cycle back. `may_replace` is
+/// false while members of an older release would not enforce replaced attributes.
 ///
 /// # Errors
 /// An error in the template, or ATTRIBUTE_READ_ONLY if another change came first.
@@ -17,13 +16,13 @@ pub fn apply(
     old: &AttributeRecord,
     change: &Attributes,
     role: Option<Role>,
-    level: FeatureLevel,
+    may_replace: bool,
     now: i64,
 ) -> ApiResult<AttributeRecord> {
     let refuse = |why| Err(ApiError::pkcs11(CKR_ATTRIBUTE_READ_ONLY, why));
     let stored = old.bytes(A::KMIP_ATTRIBUTES);
     let new = match (change.get(&A::KMIP_PREVIOUS), change.get(&A::KMIP_ATTRIBUTES)) {
-        (Some(V::Bytes(previous)), Some(next @ V::Bytes(bytes))) if level >= FeatureLevel::SIXTH => {
+        (Some(V::Bytes(previous)), Some(next @ V::Bytes(bytes))) if may_replace => {
             // No key can be made to look registered, or an operator could release it.
             if previous != stored || is_created_by_kmip(bytes) != is_created_by_kmip(stored) {
                 return refuse("the change is not based on the object's current attributes");

@@ -2,22 +2,22 @@
 
 use cryptoki_sys::{CKF_GENERATE, CKF_HW, CKK_AES, CKK_RSA, CKM_GENERIC_SECRET_KEY_GEN};
 use keyraft_core::domain::{
-    FeatureLevel, KeyAlgorithm, MechanismInfo, SupportedMechanism, TokenCapabilities, WeakKeys, fips,
+    Feature, KeyAlgorithm, MechanismInfo, SupportedMechanism, TokenCapabilities, WeakKeys, fips,
 };
 use keyraft_core::limits::SECRET_MAX_BYTES;
 use keyraft_state::State;
 
 /// What decides which new keys a group accepts.
 pub struct KeyRules<'a> {
-    level: FeatureLevel,
+    state: &'a State,
     weak_keys: WeakKeys,
     by_value: &'a dyn Fn(KeyAlgorithm) -> bool,
 }
 
 impl<'a> KeyRules<'a> {
     /// `by_value` tells whether keys of a type may be replicated by value.
-    pub fn new(state: &State, by_value: &'a dyn Fn(KeyAlgorithm) -> bool) -> Self {
-        Self { level: state.feature_level(), weak_keys: state.options().weak_keys, by_value }
+    pub fn new(state: &'a State, by_value: &'a dyn Fn(KeyAlgorithm) -> bool) -> Self {
+        Self { state, weak_keys: state.options().weak_keys, by_value }
     }
 
     fn allows_new(&self, token: &TokenCapabilities, key: KeyAlgorithm) -> bool {
@@ -65,7 +65,7 @@ pub fn offered(tokens: &[&TokenCapabilities], rules: &KeyRules<'_>) -> Vec<Mecha
         flags: (ours.flags | theirs.flags) & !((ours.flags ^ theirs.flags) & CKF_HW),
     };
     SupportedMechanism::all()
-        .filter(|row| rules.level >= FeatureLevel::POST_QUANTUM || !row.is_post_quantum())
+        .filter(|row| rules.state.supports(Feature::PostQuantum) || !row.is_post_quantum())
         .filter_map(|row| tokens.iter().filter_map(|token| of_member(token, row, rules)).reduce(unite))
         .collect()
 }
@@ -92,16 +92,16 @@ fn of_member(
     rules: &KeyRules<'_>,
 ) -> Option<MechanismInfo> {
     let generates_secrets = row.functions == CKF_GENERATE && row.key_type != CKK_AES;
-    let listed = match rules.level {
+    let listed = match rules.state.supports(Feature::MoreKeyTypes) {
         _ if generates_secrets => token.mechanism(CKM_GENERIC_SECRET_KEY_GEN),
-        level if level < FeatureLevel::FIFTH => token.mechanism(row.number),
-        _ => token.provided(row.number),
+        true => token.provided(row.number),
+        false => token.mechanism(row.number),
     };
     let info = SupportedMechanism::offer(MechanismInfo { number: row.number, ..listed? })?;
     let mut keys = bounding_keys(row);
     // Existing keys work whatever the options say now.
     keys.retain(|(key, _)| {
-        key.feature_level() <= rules.level
+        rules.state.supports(key.feature())
             && if row.is_generator() {
                 rules.allows_new(token, *key)
             } else {
@@ -148,10 +148,13 @@ fn bounding_keys(row: &SupportedMechanism) -> Vec<(KeyAlgorithm, u64)> {
 pub(crate) mod tests {
     use super::*;
     use cryptoki_sys::{CKF_SIGN, CKM_ECDSA, CKM_ECDSA_SHA256, CKM_MD5_HMAC};
-    use keyraft_core::domain::{Residency, TokenIdentity, WrapAlgorithm};
+    use keyraft_core::domain::WrapAlgorithm;
 
-    const FIRST: KeyRules<'_> =
-        KeyRules { level: FeatureLevel::FIRST, weak_keys: WeakKeys::Refuse, by_value: &|_| false };
+    /// The rules of a group at the first level.
+    fn first() -> KeyRules<'static> {
+        static STATE: std::sync::LazyLock<State> = std::sync::LazyLock::new(State::default);
+        KeyRules::new(&STATE, &|_| false)
+    }
 
     fn info(number: u64, min_key: u64, max_key: u64, flags: u64) -> MechanismInfo {
         MechanismInfo { number, min_key, max_key, flags }
@@ -159,15 +162,11 @@ pub(crate) mod tests {
 
     pub(crate) fn token(mechanisms: &[MechanismInfo], fips: bool) -> TokenCapabilities {
         TokenCapabilities {
-            identity: TokenIdentity::default(),
-            wrap_formats: [].into(),
-            supported_key_types: [].into(),
-            supported_in_memory: [].into(),
             exact_lengths: true,
             unwrap_template: true,
-            residency: Residency::Token,
             fips,
             mechanisms: mechanisms.to_vec(),
+            ..TokenCapabilities::default()
         }
     }
 
@@ -176,8 +175,8 @@ pub(crate) mod tests {
         let [md5, ecdsa, hashed] =
             [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
         let members = [token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false)];
-        assert_eq!(offered(&members.each_ref(), &FIRST), [md5, ecdsa, hashed]);
-        assert_eq!(offered(&[&members[0]], &FIRST), [ecdsa]);
+        assert_eq!(offered(&members.each_ref(), &first()), [md5, ecdsa, hashed]);
+        assert_eq!(offered(&[&members[0]], &first()), [ecdsa]);
     }
 
     #[test]
@@ -199,14 +198,14 @@ pub(crate) mod tests {
         ];
         let mut tokens = [token(&one, false), token(&two, false)];
         let [rsa, ecdsa] = [info(1, 512, 8192, CKF_SIGN | 0x100), one[4]];
-        assert_eq!(offered(&tokens.each_ref(), &FIRST), [rsa, ecdsa], "no key can be generated");
-        assert_eq!(offered(&[], &FIRST), []);
+        assert_eq!(offered(&tokens.each_ref(), &first()), [rsa, ecdsa], "no key can be generated");
+        assert_eq!(offered(&[], &first()), []);
 
         tokens[0].wrap_formats.insert(WrapAlgorithm::Rfc5649);
         tokens[0].supported_key_types = [1024, 2048, 4096].map(|bits| KeyAlgorithm::Rsa { bits }).into();
         for (weak_keys, smallest) in [(WeakKeys::Refuse, 2048), (WeakKeys::Allow, 1024)] {
             assert_eq!(
-                offered(&tokens.each_ref(), &KeyRules { weak_keys, ..FIRST }),
+                offered(&tokens.each_ref(), &KeyRules { weak_keys, ..first() }),
                 [info(0, smallest, 4096, 0x1_0000), MechanismInfo { min_key: 1024, ..rsa }, ecdsa]
             );
         }
@@ -218,8 +217,8 @@ pub(crate) mod tests {
             [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
         let (mut weak, mut strong) = (token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false));
         strong.record_parameters(&[], false);
-        assert_eq!(accepted_by_all(&[&weak, &strong], &FIRST), [md5, ecdsa]);
+        assert_eq!(accepted_by_all(&[&weak, &strong], &first()), [md5, ecdsa]);
         weak.record_parameters(&[], false);
-        assert_eq!(accepted_by_all(&[&weak, &strong], &FIRST), [md5, ecdsa, hashed]);
+        assert_eq!(accepted_by_all(&[&weak, &strong], &first()), [md5, ecdsa, hashed]);
     }
 }

@@ -1,11 +1,10 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{
-    Author, Command, CommandResult, DeletionKind, Effects, LeaveReason, ObjectChange, PinChange, Refusal,
+    Author, Authorship, Command, CommandResult, Effects, LeaveReason, ObjectChange, PinChange, Refusal,
     Rejection, State,
 };
-use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, PartitionId};
+use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, PartitionId, Principal};
 use keyraft_core::limits::TEXT_MAX_BYTES;
 
 /// The result of applying a command: its effects, or a rejection that changed nothing.
@@ -36,18 +35,13 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         return Err(Rejection::NotBootstrapped);
     }
     // A repeated request gets its first result.
-    if let Command::CreateObjects { request, .. }
-    | Command::Remove { request, .. }
-    | Command::Replace { request, .. }
-    | Command::CompareFailed { request, .. }
+    if let Command::CompareFailed { request, .. }
     | Command::ChangeObjects { request, .. }
     | Command::Manage { request, .. } = &command
         && let Some(known) = state.requests.check(request, index)?
     {
         return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
     }
-    // The commands of levels without partitions name no author.
-    let in_default = || Author::operator(PartitionId::DEFAULT);
     match command {
         Command::Bootstrap(_) => Err(Rejection::AlreadyBootstrapped),
         Command::Invite { id, secret_hash, expires, at, serving_role } => {
@@ -60,11 +54,8 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::ReachInSync { member, reached } => state.reach_in_sync(index, member, reached),
         Command::LeaveInSync { member, reason } => state.leave_in_sync(index, member, reason),
         Command::ReserveIds { member, count } => state.reserve_ids(member, count),
-        Command::CreateObjects { request, objects } => {
-            state.create_objects(index, &request, &in_default(), objects, false)
-        }
         Command::ChangeObjects { request, author, change } => {
-            state.check_role(&author.who, author.partition, ClientRole::Officer)?;
+            let author = state.author_with_role(author, ClientRole::Officer)?;
             match change {
                 ObjectChange::Create { objects, protected } => {
                     state.create_objects(index, &request, &author, objects, protected)
@@ -82,45 +73,26 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
             }
         }
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
-        Command::Remove { request, objects } => state.delete_objects(
-            index,
-            &request,
-            &in_default(),
-            objects,
-            DeletionKind::Ordinary,
-            UnixMillis(0),
-        ),
         Command::AgeKept { since, elapsed_ms } => Ok(state.age_kept(since, elapsed_ms)),
         Command::SetOption(option) => state.set_option(index, option),
-        Command::SetPin { role, hash, follows, by } => state.change_pin(
-            index,
-            in_default().who,
-            (PartitionId::DEFAULT, role),
-            PinChange::Set { hash, follows, by },
-        ),
+        // A group without partitions has no old PINs, so its entry never means one.
+        Command::ChangePin {
+            author: Authorship::Unchecked(_),
+            role,
+            change: PinChange::Reencrypt(version, hash),
+        } => {
+            state.check_writable(hash.generation)?;
+            state.pins.default.reencrypt(role, version, hash)
+        }
         Command::ChangePin { author, role, change } => {
             let sets = matches!(change, PinChange::Set { .. } | PinChange::SetKeepingOld { .. });
-            state.check_role(
-                &author.who,
-                author.partition,
-                if sets { ClientRole::Officer } else { ClientRole::User },
-            )?;
+            let author =
+                state.author_with_role(author, if sets { ClientRole::Officer } else { ClientRole::User })?;
             state.change_pin(index, author.who, (author.partition, role), change)
         }
-        Command::ReencryptPin { role, version, hash } => {
-            state.check_writable(hash.generation)?;
-            state.pins.reencrypt(role, version, hash)
-        }
-        Command::CountPinAttempt { who, role, attempt, tag } => {
-            state.pins.count_attempt(index, who, role, attempt, tag)
-        }
-        Command::ClearPin { who, role } => Ok(state.pins.clear(who, role)),
-        Command::Replace { request, object } => state.replace_object(index, &request, &in_default(), object),
-        Command::AddClient { name, tls } => state.list_client(name, tls),
+        Command::AddClient { name, tls, host_config } => state.add_client(name, tls, host_config),
         Command::RemoveClient { name } => state.remove_client(name),
-        Command::AddBoundClient { name, tls, host_config } => state.add_bound_client(name, tls, host_config),
-        Command::AddOperator { name, tls } => state.add_operator(name, tls, false),
-        Command::AddReadOnlyOperator { name, tls } => state.add_operator(name, tls, true),
+        Command::AddOperator { name, tls, is_read_only } => state.add_operator(name, tls, is_read_only),
         Command::Manage { request, change } => state.manage(index, &request, *change),
         Command::SetServingRole { member, serving_role } => {
             state.set_serving_role(index, member, serving_role)
@@ -131,7 +103,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::ChangeKmipAuthority(change) => state.change_kmip_authority(change),
         Command::Lock(change) => state.change_lock(*change),
         Command::MarkTerm(_) => Ok(Effects::default()),
-        Command::RaiseFeatureLevel(level) => state.raise_feature_level(level),
+        Command::Upgrade(level) => state.upgrade(level),
         Command::RecordBackup(point) => state.record_backup(point),
         Command::RecordOrigins(origins) => Ok(state.record_origins(origins)),
         Command::CountRetry { member } => state.count_retry(index, member),
@@ -146,6 +118,17 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
 }
 
 impl State {
+    fn author_with_role(&self, author: Authorship, role: ClientRole) -> Result<Author, Rejection> {
+        match author {
+            Authorship::Checked(author) => {
+                self.check_role(&author.who, author.partition, role).map(|()| author)
+            }
+            Authorship::Unchecked(who) => {
+                Ok(Author { who: who.unwrap_or_else(Principal::operator), partition: PartitionId::DEFAULT })
+            }
+        }
+    }
+
     fn set_option(&mut self, index: LogIndex, option: GroupOption) -> Applied {
         option.check().map_err(malformed)?;
         match option {

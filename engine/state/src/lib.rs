@@ -15,7 +15,7 @@ mod members; // members, invitations and the in-sync set
 mod objects; // objects
 mod partitions; // partitions and their objects
 pub mod raft; // openraft's types
-mod shared; // deserializes maps and sets
+mod shared; // deserializes maps
 mod smk; // generations of the SMK, and locked groups
 pub mod store; // what Raft needs of a store
 #[cfg(test)]
@@ -31,8 +31,8 @@ pub use access::pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
 pub use command::rejection::Rejection;
 pub use command::requests::RequestTable;
 pub use command::{
-    Author, Authority, Bootstrap, Command, CommandResult, DeletionKind, Finalization, FinalizationResult,
-    NewObject, ObjectChange, Refusal, RequestContext, RequestState,
+    Author, Authority, Authorship, Bootstrap, Command, CommandResult, DeletionKind, Finalization,
+    FinalizationResult, NewObject, ObjectChange, Refusal, RequestContext, RequestState,
 };
 pub use history::{EntryDigest, Relation};
 pub use members::fencing::Fence;
@@ -175,56 +175,43 @@ pub struct Group {
 }
 
 /// The replicated state. Cloning is cheap, because maps share their structure. So a checkpoint is written
-/// from a clone while further entries are applied.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-// The derived code becomes two functions, which `encoding` calls to implement the traits.
-#[serde(remote = "Self")]
+/// from a clone while further entries are applied. `compat/checkpoint.rs` has its encoding.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    feature_level: FeatureLevel,
-    applied: LogIndex,
     group: Option<Group>,
     options: Options,
-    #[serde(deserialize_with = "shared::map")]
+    feature_level: FeatureLevel,
+    applied: LogIndex,
+    history: history::History,
+    requests: RequestTable,
+
     members: OrdMap<MemberId, Member>,
     next_member: u64,
-    #[serde(deserialize_with = "shared::map")]
     invites: OrdMap<InviteId, Invite>,
-    #[serde(deserialize_with = "shared::map")]
-    smks: OrdMap<Generation, Smk>,
-    rotation: Rotation,
-    #[serde(deserialize_with = "shared::map")]
+    fence: Option<Fence>,
+    vacancies: Arc<Places>,
+
     objects: OrdMap<ObjectId, Object>,
-    #[serde(deserialize_with = "shared::set")]
     pending: OrdSet<RequestId>,
     /// The lowest id that was never reserved.
     next_object: u64,
     /// Reserved ids that are not used yet, by the primary that reserved them.
-    #[serde(deserialize_with = "shared::map_of_sets")]
     reserved: OrdMap<MemberId, OrdSet<ObjectId>>,
-    requests: RequestTable,
-    pins: Pins,
-    quotas: Quotas,
-    applications: Applications,
-    fence: Option<Fence>,
-    access: Access,
-    #[serde(skip)]
-    vacancies: Arc<Places>,
-    #[serde(skip)]
     partitions: partitions::Partitions,
-    #[serde(skip)]
-    backups: objects::backups::Backups,
-    #[serde(skip)]
+    quotas: Quotas,
     deleted: objects::deleted::Deleted,
-    #[serde(skip)]
-    clients: access::clients::Clients,
-    #[serde(skip)]
-    kmip_authorities: access::kmip_authority::KmipAuthorities,
-    #[serde(skip)]
-    lock: Arc<Lock>,
-    #[serde(skip)]
-    history: history::History,
-    #[serde(skip)]
     erasure: Erasure,
+    backups: objects::backups::Backups,
+
+    access: Access,
+    applications: Applications,
+    clients: access::clients::Clients,
+    pins: access::partition_pins::PartitionPins,
+    kmip_authorities: access::kmip_authority::KmipAuthorities,
+
+    smks: OrdMap<Generation, Smk>,
+    rotation: Rotation,
+    lock: Arc<Lock>,
 }
 
 /// The effects of an applied command, for those who process them after the state has changed further.
@@ -274,7 +261,7 @@ impl State {
 
     /// The PINs of the virtual token, and the counters of wrong PINs.
     pub fn pins(&self) -> &Pins {
-        &self.pins
+        &self.pins.default
     }
 
     /// The quotas of clients.

@@ -5,6 +5,7 @@ use keyraft_state::domain::{
     ClientId, ContentKey, Envelope, Generation, LogIndex, ObjectClass, ObjectId, RequestId, Version,
 };
 use keyraft_state::raft::{Entry, LogId, TypeConfig};
+use keyraft_state::{Authorship, ObjectChange};
 use keyraft_state::{Command, NewObject, RequestContext};
 use keyraft_storage::RaftLog;
 use openraft::EntryPayload;
@@ -40,7 +41,11 @@ pub fn entry(term: u64, index: u64, tag: u64, bytes: usize) -> Entry {
     };
     Entry {
         log_id: id(term, index),
-        payload: EntryPayload::Normal(Command::CreateObjects { request, objects: vec![object] }),
+        payload: EntryPayload::Normal(Command::ChangeObjects {
+            request,
+            author: Authorship::Unchecked(None),
+            change: ObjectChange::Create { objects: vec![object], protected: false },
+        }),
     }
 }
 

@@ -168,7 +168,7 @@ fn member_identity_file() {
     };
     let row = RosterRow { member: JOINER, address: "one:7400".into(), tls: Fingerprint([1; 32]) };
     let identity = Identity {
-        feature_level: Default::default(),
+        level: Default::default(),
         group: GROUP,
         epoch: ClusterEpoch(1),
         member: JOINER,

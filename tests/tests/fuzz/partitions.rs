@@ -238,7 +238,9 @@ fn backup_answers() -> [BackupAnswer; 4] {
 pub fn commands() -> Vec<Command> {
     let creation = golden("commands.txt").into_iter().find_map(|bytes| {
         match codec::decode::<Command>(&bytes, bytes.len()) {
-            Ok(Command::CreateObjects { request, objects }) => Some((request, objects)),
+            Ok(Command::ChangeObjects { request, change: ObjectChange::Create { objects, .. }, .. }) => {
+                Some((request, objects))
+            }
             _ => None,
         }
     });
@@ -267,13 +269,13 @@ pub fn commands() -> Vec<Command> {
         Command::RecordBackup(backup_point()),
         Command::RecordOrigins(vec![(ObjectId(2), ObjectId(1))]),
         Command::ChangeKmipAuthority(keyraft_state::KmipAuthorityChange::Activate(vec![7; 40])),
-        Command::AddReadOnlyOperator { name: name(), tls: TLS },
+        Command::AddOperator { name: name(), tls: TLS, is_read_only: true },
         Command::AgeKept { since: LogIndex(0), elapsed_ms: 9 },
     ];
     commands.extend(crate::ceremonies::commands());
     commands.extend(crate::standing::commands());
-    commands.extend(of_objects.map(|change| Command::ChangeObjects { request, author: author(), change }));
-    commands.extend(of_pins.map(|change| Command::ChangePin { author: author(), role: Role::User, change }));
+    commands.extend(of_objects.map(|change| Command::of_objects(request, author(), change)));
+    commands.extend(of_pins.map(|change| Command::of_pin(author(), Role::User, change)));
     commands.extend(management_changes().map(|change| Command::Manage { request, change: Box::new(change) }));
     commands
 }

@@ -89,6 +89,7 @@ pub fn info() -> MemberInfo {
             residency: Residency::Session,
             fips: false,
             mechanisms: vec![MechanismInfo { number: 0x1080, min_key: 16, max_key: 32, flags: 0x8000 }; 3],
+            ..TokenCapabilities::default()
         },
     }
 }

@@ -3,7 +3,7 @@
 use super::OperationLog;
 use crate::context::calls;
 use crate::transport::{Caller, ConnectionId};
-use keyraft_core::domain::{FeatureLevel, Principal};
+use keyraft_core::domain::{Feature, Principal};
 use keyraft_protocol::{Answer, ClientRequest, Dependence, DependentApplication, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ impl DependentConnections {
 }
 
 /// What a request shows about its sender. Only the sender knows whether its single address is a member's own.
-fn dependence(caller: &Caller, level: FeatureLevel, request: &Request) -> Option<(Principal, Dependence)> {
+fn dependence(caller: &Caller, reports_servers: bool, request: &Request) -> Option<(Principal, Dependence)> {
     let Request::Client(request) = request else { return None };
     let has_no_choice =
         matches!(request, ClientRequest::Slot(call) if !call.ranked && !call.is_to_member_slot());
@@ -34,7 +34,7 @@ fn dependence(caller: &Caller, level: FeatureLevel, request: &Request) -> Option
         (Caller::Application(name), ClientRequest::FixedMember) => {
             Some((Principal::of_application(name), Dependence::FixedList))
         }
-        (Caller::Application(name), _) if has_no_choice && level < FeatureLevel::THIRD => {
+        (Caller::Application(name), _) if has_no_choice && !reports_servers => {
             Some((Principal::of_application(name), Dependence::OlderRelease))
         }
         _ => None,
@@ -46,10 +46,10 @@ impl OperationLog {
         &self,
         connection: ConnectionId,
         caller: &Caller,
-        level: FeatureLevel,
+        reports_servers: bool,
         request: &Request,
     ) {
-        if let Some((client, why)) = dependence(caller, level, request) {
+        if let Some((client, why)) = dependence(caller, reports_servers, request) {
             let application = DependentApplication { client, member: self.cx.me, why };
             self.dependent_applications.lock().configured.insert(connection, application);
         } else if let (Caller::Application(name), Request::Client(ClientRequest::Slot(call))) =
@@ -98,7 +98,7 @@ impl OperationLog {
 
     /// A member that does not answer is left out: `status` shows it by its health report.
     pub async fn dependents_of_all_members(&self) -> Answer {
-        if self.cx.feature_level() < FeatureLevel::THIRD {
+        if !self.cx.supports(Feature::Dependencies) {
             return Answer::DependentApplications(self.dependents());
         }
         let answers = self.cx.ask_all(calls::dependents, || self.dependents()).await;
@@ -115,6 +115,7 @@ impl OperationLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::FeatureLevel;
     use keyraft_protocol::{SlotCall, SlotRequest};
 
     #[test]
@@ -122,8 +123,12 @@ mod tests {
         let why = |caller: &Caller, level, ranked, to_member_slot| {
             let slot = if to_member_slot { keyraft_protocol::SlotName::Member } else { Default::default() };
             let call = SlotCall { ranked, slot, ..SlotCall::new(SlotRequest::Info) };
-            dependence(caller, FeatureLevel(level), &Request::Client(ClientRequest::Slot(Box::new(call))))
-                .map(|(_, why)| why)
+            dependence(
+                caller,
+                FeatureLevel(level).supports(Feature::Dependencies),
+                &Request::Client(ClientRequest::Slot(Box::new(call))),
+            )
+            .map(|(_, why)| why)
         };
         let (local, web) =
             (Caller::Local { uid: 33, pid: None }, Caller::Application("web".parse().expect("a name")));

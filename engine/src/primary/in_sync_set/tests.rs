@@ -8,6 +8,7 @@ use keyraft_core::domain::{
 };
 use keyraft_protocol::{ObjectReport, Report};
 use keyraft_state::command::RequestContext;
+use keyraft_state::{Authorship, ObjectChange};
 use keyraft_state::{Bootstrap, CommandResult, NewObject, RequestState};
 use std::time::Duration;
 
@@ -77,7 +78,15 @@ impl TestGroup {
         self.create_object(1, 1);
         (1..=2).for_each(|member| self.report_imported(member, 1));
         self.apply_decisions();
-        self.apply(Command::Remove { request: context(2), objects: vec![ObjectId(1)] });
+        self.apply(Command::ChangeObjects {
+            request: context(2),
+            author: Authorship::Unchecked(None),
+            change: ObjectChange::Remove {
+                objects: vec![ObjectId(1)],
+                at: keyraft_state::clock::UnixMillis(0),
+                kind: keyraft_state::DeletionKind::Ordinary,
+            },
+        });
     }
 
     /// Takes a member through the two steps into the in-sync set.
@@ -106,8 +115,11 @@ impl TestGroup {
             excluded: BTreeMap::new(),
             owner: None,
         };
-        let outcome =
-            self.apply(Command::CreateObjects { request: context(sequence), objects: vec![object] });
+        let outcome = self.apply(Command::ChangeObjects {
+            request: context(sequence),
+            author: Authorship::Unchecked(None),
+            change: ObjectChange::Create { objects: vec![object], protected: false },
+        });
         assert!(matches!(outcome, CommandResult::Request(RequestState::Creating(_))), "{outcome:?}");
         self.reports.update(&self.state, self.now);
     }

@@ -14,6 +14,7 @@ use keyraft_state::{
     Authority, Bootstrap, Command, CommandResult, Finalization, FinalizationResult, NewObject, Refusal,
     RequestContext, Smk, State,
 };
+use keyraft_state::{Authorship, ObjectChange};
 use openraft::EmptyNode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,16 +93,20 @@ fn context(kind: u64, object: u64) -> RequestContext {
 /// Creates an object that exists only as a record, so that no token is needed to finish the creation.
 pub(super) fn put(object: u64, bytes: usize) -> Command {
     let sealed = (0..bytes).map(|i| (i as u64).wrapping_mul(object) as u8).collect();
-    Command::CreateObjects {
+    Command::ChangeObjects {
         request: context(1, object),
-        objects: vec![NewObject {
-            content: content_key(object),
-            class: ObjectClass::Data,
-            not_approved: None,
-            envelope: Envelope { nonce: [object as u8; 12], sealed },
-            excluded: BTreeMap::new(),
-            owner: None,
-        }],
+        author: Authorship::Unchecked(None),
+        change: ObjectChange::Create {
+            objects: vec![NewObject {
+                content: content_key(object),
+                class: ObjectClass::Data,
+                not_approved: None,
+                envelope: Envelope { nonce: [object as u8; 12], sealed },
+                excluded: BTreeMap::new(),
+                owner: None,
+            }],
+            protected: false,
+        },
     }
 }
 
@@ -118,7 +123,11 @@ fn put_wide(object: u64) -> Command {
         excluded,
         owner: None,
     };
-    Command::CreateObjects { request: context(1, object), objects: vec![new] }
+    Command::ChangeObjects {
+        request: context(1, object),
+        author: Authorship::Unchecked(None),
+        change: ObjectChange::Create { objects: vec![new], protected: false },
+    }
 }
 
 fn done(request: RequestId) -> Command {
@@ -132,7 +141,15 @@ pub(super) fn finalize(object: u64) -> Command {
 }
 
 pub(super) fn remove(object: u64) -> Command {
-    Command::Remove { request: context(2, object), objects: vec![ObjectId(object)] }
+    Command::ChangeObjects {
+        request: context(2, object),
+        author: Authorship::Unchecked(None),
+        change: ObjectChange::Remove {
+            objects: vec![ObjectId(object)],
+            at: keyraft_state::clock::UnixMillis(0),
+            kind: keyraft_state::DeletionKind::Ordinary,
+        },
+    }
 }
 
 pub(super) fn finalize_removal(object: u64) -> Command {

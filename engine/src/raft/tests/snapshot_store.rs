@@ -150,7 +150,7 @@ async fn concurrent_collection_loses_no_applied_content() {
     let fixture = Arc::new(Fixture::new());
     let end = Arc::new(AtomicBool::new(false));
     for object in 1..=250 {
-        let Command::CreateObjects { objects, .. } = samples::put(object, 10) else { unreachable!() };
+        let objects = samples::put(object, 10).new_objects().to_vec();
         let contents: Vec<_> = objects.into_iter().map(|new| (new.content, new.envelope)).collect();
         fixture.store.put_contents(&contents).expect("puts");
     }

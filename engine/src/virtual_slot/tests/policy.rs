@@ -150,14 +150,21 @@ fn kmip_attributes_can_only_be_extended() {
 
 #[test]
 fn kmip_attributes_are_replaced_only_by_who_knows_them() {
-    use keyraft_core::domain::FeatureLevel;
+    use keyraft_core::domain::{Feature, FeatureLevel};
     use keyraft_kmip::{Tag, ttlv};
     let stored = |tag: Tag, date| V::Bytes(ttlv::encode(&[tag.date(date)]).to_vec());
     let [old, later] = [10, 20].map(|date| stored(Tag::DEACTIVATION_DATE, date));
     let key = secret(&[(A::KMIP_ATTRIBUTES, old.clone()), (A::DESTROYABLE, V::Bool(true))]);
     let replace = |previous: &V, next: &V, level, now| {
         let change = [(A::KMIP_PREVIOUS, previous.clone()), (A::KMIP_ATTRIBUTES, next.clone())].into();
-        crate::virtual_slot::kmip_change::apply(&key, &change, USER.role, FeatureLevel(level), now).is_ok()
+        crate::virtual_slot::kmip_change::apply(
+            &key,
+            &change,
+            USER.role,
+            FeatureLevel(level).supports(Feature::KmipAttributes),
+            now,
+        )
+        .is_ok()
     };
     assert!(replace(&old, &later, 6, 9));
     assert!(!replace(&old, &later, 6, 10), "the key is deactivated");
@@ -167,7 +174,7 @@ fn kmip_attributes_are_replaced_only_by_who_knows_them() {
         let key = secret(&[(A::KMIP_ATTRIBUTES, stored(tag, 1))]);
         let set = |date| {
             let change = [(A::KMIP_PREVIOUS, stored(tag, 1)), (A::KMIP_ATTRIBUTES, stored(tag, date))].into();
-            crate::virtual_slot::kmip_change::apply(&key, &change, USER.role, FeatureLevel::SIXTH, 9).is_ok()
+            crate::virtual_slot::kmip_change::apply(&key, &change, USER.role, true, 9).is_ok()
         };
         assert_eq!([1, 2].map(set), [true, false], "{tag}");
     }

@@ -2,7 +2,7 @@
 
 use crate::apply::{Applied, malformed};
 use crate::{Authority, Effects, Rejection, State};
-use keyraft_core::domain::{FeatureLevel, Generation};
+use keyraft_core::domain::{Feature, Generation};
 use keyraft_core::limits::CERTIFICATE_MAX_BYTES;
 
 impl State {
@@ -19,8 +19,7 @@ impl State {
     /// The generation for which the primary has to create a CA now, if any.
     pub fn authority_rotation_due(&self) -> Option<Generation> {
         // Only level 6 keeps the old CA for KMIP clients. An older backup gets there a moment after its restore.
-        if self.feature_level < FeatureLevel::SIXTH && self.next_feature_level() >= Some(FeatureLevel::SIXTH)
-        {
+        if self.is_about_to_support(Feature::KmipAuthority) {
             return None;
         }
         let generation = self.writable_generation()?;

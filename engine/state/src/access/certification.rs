@@ -13,12 +13,12 @@ impl State {
     /// True if this TLS key is listed for the client. Its overlap may have ended.
     pub(crate) fn lists_client_key(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
         self.applications.has(name, tls)
-            || self.partitions.old_client_keys.get(name).is_some_and(|old| old.valid.contains(&tls))
+            || self.clients.old_keys.get(name).is_some_and(|old| old.valid.contains(&tls))
     }
 
     /// The TLS key with which a client was added. It tells the client from earlier and later ones of its name.
     pub fn first_key_of(&self, name: &ApplicationName) -> Option<Fingerprint> {
-        let old = self.partitions.old_client_keys.get(name);
+        let old = self.clients.old_keys.get(name);
         old.map(|old| old.first).or_else(|| self.applications.key_of(name))
     }
 
@@ -51,7 +51,7 @@ impl State {
         if !self.applications.contains(&name) {
             return Err(Rejection::NoSuchClient(name));
         }
-        if let Some(old) = self.partitions.old_client_keys.get_mut(&name) {
+        if let Some(old) = self.clients.old_keys.get_mut(&name) {
             old.valid.clear();
         }
         self.forget_unlisted_keys(&name);
@@ -77,10 +77,7 @@ impl State {
         let mut grants = self.grants().clone();
         grants.set(index, client.clone(), PartitionId::DEFAULT, None)?;
         grants.set(index, client, partition, Some(role))?;
-        match host_config {
-            Some(host_config) => self.add_bound_client(name, tls, host_config)?,
-            None => self.list_client(name, tls)?,
-        };
+        self.add_client(name, tls, host_config)?;
         self.partitions.grants = grants;
         Ok(())
     }
@@ -101,8 +98,8 @@ impl State {
         applications.add(name.clone(), tls)?;
         self.applications = applications;
         let old = self
-            .partitions
-            .old_client_keys
+            .clients
+            .old_keys
             .entry(name.clone())
             .or_insert(OldKeys { first: previous, valid: Vec::new() });
         old.valid.push(previous);
@@ -120,7 +117,7 @@ mod tests {
     use crate::tests::fixtures::{apply, bootstrap, invite};
     use crate::{Command, CommandResult, RequestState};
     use keyraft_core::domain::{
-        FeatureLevel, InviteId, LoginMethod, ManagementChange, PartitionChange, PartitionSettings,
+        Feature, InviteId, LoginMethod, ManagementChange, PartitionChange, PartitionSettings,
     };
 
     fn name(text: &str) -> Name {
@@ -148,7 +145,7 @@ mod tests {
     fn group() -> (State, Principal) {
         let mut state = State::default();
         apply(&mut state, bootstrap());
-        state.feature_level = FeatureLevel::PARTITIONS;
+        state.feature_level = Feature::Partitions.level();
         let create = PartitionChange::Create(PartitionSettings::default());
         assert!(manage(&mut state, ManagementChange::Partition(name("ca"), create)));
         (state, Principal::of_application(&name("web")))
@@ -160,7 +157,7 @@ mod tests {
         assert!(!manage(state, add("none", None)) && !manage(state, add("ca", Some("none"))));
         assert_eq!((state.applications().all().count(), state.grants().clients().count()), (0, 0));
         let first = command(state.applied().0, add("ca", None));
-        assert_eq!(first.feature_level(), FeatureLevel::PARTITIONS);
+        assert_eq!(first.feature(), Feature::Certification);
         apply(state, first.clone());
         assert_eq!(state.grants().of(web), [(PartitionId(1), ClientRole::User)]);
         assert!(manage(state, add("ca", None)) && !manage(state, add("default", None)));
@@ -200,7 +197,7 @@ mod tests {
         assert_eq!(state.access().login_method(web), method);
 
         apply(state, Command::RemoveClient { name: name("web") });
-        apply(state, Command::AddClient { name: name("web"), tls: key(50) });
+        apply(state, Command::AddClient { name: name("web"), tls: key(50), host_config: None });
         assert_eq!((accepted(state), state.first_key_of(&name("web"))), (vec![50], Some(key(50))));
     }
 
@@ -208,7 +205,7 @@ mod tests {
     fn new_key_of_an_operator_ends_the_old_one_and_open_invitations() {
         let (state, _) = &mut group();
         assert!(!manage(state, certify(2, Certification::ReplaceOperator)));
-        apply(state, Command::AddReadOnlyOperator { name: name("web"), tls: key(1) });
+        apply(state, Command::AddOperator { name: name("web"), tls: key(1), is_read_only: true });
         apply(state, invite(InviteId([1; 8])));
         assert_eq!(state.invites.len(), 1);
         assert!(manage(state, certify(2, Certification::ReplaceOperator)) && state.invites.is_empty());

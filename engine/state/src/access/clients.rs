@@ -1,23 +1,24 @@
-//! The records that clients have from feature level 6 on: the defaults of their keys, and their certificates.
+//! The records of clients: the defaults of their keys, and their certificates.
 //!
 //! Invariant: a record's certificate and overlaps name only TLS keys that are listed for its client.
 
+use crate::access::applications::OldKeys;
 use crate::apply::{Applied, malformed};
-use crate::{ManagementRejection, Rejection, State, shared};
+use crate::{ManagementRejection, Rejection, State};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ApplicationName, CertificateUse, ClientCertificate, ClientChange, ClientDetails, FeatureLevel,
-    Fingerprint, KeyDefaults, LogIndex, NewClient, PartitionChange, PartitionSettings, Principal,
+    ApplicationName, CertificateUse, ClientCertificate, ClientChange, ClientDetails, Feature, Fingerprint,
+    KeyDefaults, LogIndex, NewClient, PartitionChange, PartitionSettings, Principal,
 };
 use keyraft_core::limits::CLIENT_SUBJECT_MAX_BYTES;
-use serde::{Deserialize, Serialize};
 
-/// Empty below feature level 6.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Clients(
-    #[serde(deserialize_with = "shared::map")] pub OrdMap<ApplicationName, ClientDetails>,
-);
+/// What the group knows about its clients beside their newest TLS keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Clients {
+    pub details: OrdMap<ApplicationName, ClientDetails>,
+    pub old_keys: OrdMap<ApplicationName, OldKeys>,
+}
 
 /// A time at which a certificate of a client ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,12 +46,12 @@ impl State {
     /// The protection of the keys that a client creates by KMIP. None if it was added below feature level 6, and
     /// this was never set.
     pub fn key_defaults(&self, client: &ApplicationName) -> Option<KeyDefaults> {
-        self.clients.0.get(client)?.keys
+        self.clients.details.get(client)?.keys
     }
 
     /// The clients that have a record, by name.
     pub fn client_details(&self) -> impl Iterator<Item = (&ApplicationName, &ClientDetails)> {
-        self.clients.0.iter()
+        self.clients.details.iter()
     }
 
     /// The ends of the certificates that nothing renews by itself, and of overlaps.
@@ -68,14 +69,14 @@ impl State {
 
     /// True if the client may connect with this TLS key now.
     pub fn accepts_client(&self, name: &ApplicationName, tls: Fingerprint, now: UnixMillis) -> bool {
-        let end = self.clients.0.get(name).and_then(|details| details.overlaps.get(&tls));
+        let end = self.clients.details.get(name).and_then(|details| details.overlaps.get(&tls));
         self.lists_client_key(name, tls) && end.is_none_or(|end| now < *end)
     }
 
     /// The client that has this TLS key, or was added with it. The key may have ended.
     pub fn client_with_key(&self, tls: Fingerprint) -> Option<&ApplicationName> {
         let current = self.applications.all().find(|(_, listed)| *listed == tls).map(|(name, _)| name);
-        let mut old = self.partitions.old_client_keys.iter();
+        let mut old = self.clients.old_keys.iter();
         current.or_else(|| {
             old.find(|(_, old)| old.first == tls || old.valid.contains(&tls)).map(|(name, _)| name)
         })
@@ -84,8 +85,8 @@ impl State {
     /// True if a connection to a KMIP port with this key has to be recorded. That happens once for a key, also while
     /// some of a client's machines have the old one and some the new one.
     pub fn is_first_connection(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
-        self.feature_level >= FeatureLevel::SIXTH
-            && match self.clients.0.get(name).and_then(|details| details.connected_with) {
+        self.supports(Feature::ClientRecords)
+            && match self.clients.details.get(name).and_then(|details| details.connected_with) {
                 Some(known) => known != tls && self.applications.has(name, tls),
                 None => self.lists_client_key(name, tls),
             }
@@ -95,7 +96,7 @@ impl State {
     pub(crate) fn list_client(&mut self, name: ApplicationName, tls: Fingerprint) -> Applied {
         let is_new = !self.applications.contains(&name);
         let effects = self.applications.add(name.clone(), tls)?;
-        if is_new && self.feature_level >= FeatureLevel::SIXTH {
+        if is_new && self.supports(Feature::ClientRecords) {
             self.details_mut(&name).keys = Some(KeyDefaults::Protected);
         }
         Ok(effects)
@@ -103,12 +104,12 @@ impl State {
 
     /// Restores the invariant after a client's TLS keys have changed.
     pub(crate) fn forget_unlisted_keys(&mut self, name: &ApplicationName) {
-        let Some(mut details) = self.clients.0.get(name).cloned() else { return };
+        let Some(mut details) = self.clients.details.get(name).cloned() else { return };
         details
             .overlaps
             .retain(|tls, _| self.lists_client_key(name, *tls) && !self.applications.has(name, *tls));
         details.certificate.take_if(|certificate| !self.lists_client_key(name, certificate.tls));
-        self.clients.0.insert(name.clone(), details);
+        self.clients.details.insert(name.clone(), details);
     }
 
     pub(crate) fn change_client(
@@ -198,15 +199,15 @@ impl State {
         end: Option<UnixMillis>,
     ) -> Result<(), Rejection> {
         // A full list loses its first key. Renewals that were never installed must not push out the one in use.
-        let in_use = self.clients.0.get(name).and_then(|details| details.connected_with);
-        if let Some(old) = self.partitions.old_client_keys.get_mut(name) {
+        let in_use = self.clients.details.get(name).and_then(|details| details.connected_with);
+        if let Some(old) = self.clients.old_keys.get_mut(name) {
             old.valid.sort_by_key(|tls| Some(*tls) == in_use);
         }
         self.replace_client_key(name.clone(), certificate.tls, true)?;
-        let details = self.clients.0.entry(name.clone()).or_default();
+        let details = self.clients.details.entry(name.clone()).or_default();
         let newest = details.certificate.insert(certificate).tls;
         let Some(end) = end else { return self.revoke_old_keys(name.clone()) };
-        if let Some(old) = self.partitions.old_client_keys.get_mut(name) {
+        if let Some(old) = self.clients.old_keys.get_mut(name) {
             old.valid.retain(|tls| *tls != newest);
             for tls in &old.valid {
                 // A key that has ended must not come back with the next renewal.
@@ -229,6 +230,6 @@ impl State {
     }
 
     fn details_mut(&mut self, name: &ApplicationName) -> &mut ClientDetails {
-        self.clients.0.entry(name.clone()).or_default()
+        self.clients.details.entry(name.clone()).or_default()
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::apply::{Applied, malformed};
 use crate::{Authority, Effects, State};
-use keyraft_core::domain::{FeatureLevel, Generation};
+use keyraft_core::domain::{Feature, Generation};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -55,13 +55,13 @@ impl State {
 
     /// Keeps the members' former CA for the KMIP clients of an upgraded group, which trust no other.
     pub(crate) fn keep_for_kmip(&mut self, replaced: Authority) {
-        if self.feature_level >= FeatureLevel::SIXTH {
+        if self.supports(Feature::KmipAuthority) {
             self.kmip_authorities.current.get_or_insert_with(|| replaced.into());
         }
     }
 
     pub(crate) fn change_kmip_authority(&mut self, change: KmipAuthorityChange) -> Applied {
-        if self.feature_level < FeatureLevel::SIXTH {
+        if !self.supports(Feature::KmipAuthority) {
             return Err(malformed("the KMIP CA needs feature level 6"));
         }
         if let KmipAuthorityChange::Create(new) | KmipAuthorityChange::Reencrypt(new) = &change {

@@ -28,12 +28,13 @@ impl State {
         Ok(Effects { outcome: CommandResult::Request(state), group_data_changed, ..Effects::default() })
     }
 
-    pub(crate) fn add_bound_client(
+    pub(crate) fn add_client(
         &mut self,
         name: ApplicationName,
         tls: Fingerprint,
-        host_config: Name,
+        host_config: Option<Name>,
     ) -> Applied {
+        let Some(host_config) = host_config else { return self.list_client(name, tls) };
         self.existing_host_config(&host_config)?;
         // A delayed copy of this command must not undo a later `client set`.
         if self.applications.contains(&name) && self.access.binding(&name) != Some(&host_config) {
@@ -51,14 +52,14 @@ impl State {
         self.access.certificate_logins.remove(&client);
         self.quotas.reset(Some(&client));
         self.partitions.grants.forget_client(&client);
-        self.partitions.old_client_keys.remove(&name);
-        self.clients.0.remove(&name);
+        self.clients.old_keys.remove(&name);
+        self.clients.details.remove(&name);
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
     /// True for an operator that was added with `--read-only`.
     pub fn is_read_only_operator(&self, name: &Name) -> bool {
-        self.partitions.read_only_operators.contains(name)
+        self.access.read_only_operators.contains(name)
     }
 
     pub(crate) fn add_operator(&mut self, name: Name, tls: Fingerprint, read_only: bool) -> Applied {
@@ -72,7 +73,7 @@ impl State {
             return Err(ManagementRejection::TooManyOperators.into());
         }
         if read_only {
-            self.partitions.read_only_operators.insert(name.clone());
+            self.access.read_only_operators.insert(name.clone());
         }
         self.access.operators.insert(name, tls);
         Ok(Effects { group_data_changed: true, ..Effects::default() })
@@ -114,7 +115,7 @@ impl State {
             }
             ManagementChange::ForgetMember(member) => Err(Rejection::NoSuchMember(member)),
             ManagementChange::RemoveOperator(name) => {
-                self.partitions.read_only_operators.remove(&name);
+                self.access.read_only_operators.remove(&name);
                 self.access.operators.remove(&name).ok_or(ManagementRejection::NoSuchOperator(name))?;
                 // The operator may have created an invitation, and could use it to return as a member.
                 self.invites = OrdMap::new();

@@ -10,32 +10,27 @@ pub(crate) mod management_rejection; // why such a change is rejected
 pub(crate) mod partition_pins; // the PINs of all partitions, and old PINs
 pub(crate) mod pins; // PINs, and counters of wrong ones
 
-use crate::shared;
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{
     ApplicationName, Fingerprint, HostConfig, LogIndex, LoginMethod, MemberId, Name, Principal,
     VirtualAddress,
 };
-use serde::{Deserialize, Serialize};
 
 /// The part of the replicated state that says how the group is reached.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
     /// The last entry that changed the members, the options or this part.
     pub(crate) changed: LogIndex,
-    #[serde(deserialize_with = "shared::map")]
     pub(crate) host_configs: OrdMap<Name, HostConfig>,
     /// The host configuration of each application that has one.
-    #[serde(deserialize_with = "shared::map")]
     pub(crate) bindings: OrdMap<ApplicationName, Name>,
     /// The applications that log in without a PIN.
-    #[serde(deserialize_with = "shared::set")]
     pub(crate) certificate_logins: OrdSet<Principal>,
     /// The operators on other machines, each with the key of its certificate.
-    #[serde(deserialize_with = "shared::map")]
     pub(crate) operators: OrdMap<Name, Fingerprint>,
+    /// Those of them that only list what the partitions hold. All others are officers of each.
+    pub(crate) read_only_operators: OrdSet<Name>,
     /// The weights that operators have set.
-    #[serde(deserialize_with = "shared::map")]
     pub(crate) weights: OrdMap<MemberId, u32>,
     pub(crate) addresses: Vec<VirtualAddress>,
 }

@@ -3,7 +3,7 @@
 //! Invariant: the version of an old PIN is one below that of the current PIN, and both have a hash.
 
 use crate::apply::Applied;
-use crate::{Effects, Pin, PinChange, Pins, Rejection, State, shared};
+use crate::{Effects, Pin, PinChange, Pins, Rejection, State};
 use imbl::OrdMap;
 use keyraft_core::domain::{Generation, LogIndex, PartitionId, Principal, Role};
 use serde::{Deserialize, Serialize};
@@ -23,27 +23,26 @@ pub struct OldPin {
     pub since: LogIndex,
 }
 
-/// What feature level 4 adds to the PINs of `default`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The PINs of `default` and of the other partitions, and the old ones of all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PartitionPins {
-    #[serde(deserialize_with = "shared::map")]
-    current: OrdMap<PartitionId, Pins>,
-    #[serde(deserialize_with = "shared::map")]
-    old: OrdMap<PinId, OldPin>,
+    pub default: Pins,
+    pub others: OrdMap<PartitionId, Pins>,
+    pub old: OrdMap<PinId, OldPin>,
 }
 
 const ROLES: [Role; 2] = [Role::User, Role::SecurityOfficer];
 
 impl PartitionPins {
     pub(crate) fn forget_partition(&mut self, partition: PartitionId) {
-        self.current.remove(&partition);
+        self.others.remove(&partition);
         for role in ROLES {
             self.old.remove(&(partition, role));
         }
     }
 
     pub(crate) fn uses_generation(&self, generation: Generation) -> bool {
-        self.current.values().any(|pins| pins.uses_generation(generation))
+        self.others.values().chain([&self.default]).any(|pins| pins.uses_generation(generation))
             || self
                 .old
                 .values()
@@ -57,9 +56,9 @@ impl State {
     pub fn pins_in(&self, partition: PartitionId) -> &Pins {
         static UNSET: LazyLock<Pins> = LazyLock::new(Pins::default);
         if partition.is_default() {
-            &self.pins
+            &self.pins.default
         } else {
-            self.partitions.pins.current.get(&partition).unwrap_or(&UNSET)
+            self.pins.others.get(&partition).unwrap_or(&UNSET)
         }
     }
 
@@ -70,12 +69,12 @@ impl State {
 
     /// The PIN that it has replaced, while that is valid.
     pub fn old_pin(&self, id: PinId) -> Option<&Pin> {
-        self.partitions.pins.old.get(&id).map(|old| &old.pin)
+        self.pins.old.get(&id).map(|old| &old.pin)
     }
 
     /// All replaced PINs that are valid.
     pub fn old_pins(&self) -> impl Iterator<Item = (PinId, &OldPin)> {
-        self.partitions.pins.old.iter().map(|(id, old)| (*id, old))
+        self.pins.old.iter().map(|(id, old)| (*id, old))
     }
 
     /// All current and old PINs.
@@ -101,7 +100,7 @@ impl State {
         }
         let (partition, role) = id;
         let (mut pins, mut effects) = (self.pins_in(partition).clone(), Effects::default());
-        let mut old = self.partitions.pins.old.get(&id).cloned();
+        let mut old = self.pins.old.get(&id).cloned();
         match change {
             PinChange::Set { hash, follows, by } => {
                 pins.set(role, hash, follows, by)?;
@@ -138,13 +137,13 @@ impl State {
             PinChange::ForgetAttempt(attempt) => pins.forget_attempt(who, role, attempt),
         }
         match old.filter(|old| old.seconds_left > 0) {
-            Some(old) => self.partitions.pins.old.insert(id, old),
-            None => self.partitions.pins.old.remove(&id),
+            Some(old) => self.pins.old.insert(id, old),
+            None => self.pins.old.remove(&id),
         };
         if partition.is_default() {
-            self.pins = pins;
+            self.pins.default = pins;
         } else {
-            self.partitions.pins.current.insert(partition, pins);
+            self.pins.others.insert(partition, pins);
         }
         Ok(effects)
     }

@@ -1,21 +1,21 @@
-//! The commands in the log, and their results. The order of the variants is the log format: add new ones at
-//! the end, never behind a cfg. tests/scripts/format shows the bytes.
+//! The commands in the log, and their results. `compat/log.rs` has the number and the feature of each command. In the
+//! other enums, the order of the variants is the log format: add new ones at the end, never behind a cfg.
 
 pub(crate) mod rejection; // why a command is rejected
 pub(crate) mod requests;
 pub(crate) mod summary; // one line for each command // the results of earlier requests
 
-use crate::access::pins::{AttemptTag, PinChange, PinHash};
+use crate::access::pins::PinChange;
 use crate::command::rejection::Rejection;
 use crate::smk::rotation_change::{RotationChange, Smk};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::ServingRole;
 use keyraft_core::domain::{
     AddressChange, ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
     InviteId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, PartitionId,
     Principal, RequestId, Role, Version,
 };
-use keyraft_core::domain::{FeatureLevel, GroupOption, ManagementChange, Name, Options};
+use keyraft_core::domain::{FeatureLevel, ServingRole};
+use keyraft_core::domain::{GroupOption, ManagementChange, Name, Options};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -35,10 +35,17 @@ pub struct RequestContext {
 }
 
 /// A command in the log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Command {
     /// The first entry of a group: its id, its first member (in sync), its first SMK generation.
     Bootstrap(Box<Bootstrap>),
+    /// Sets an option of the group.
+    SetOption(GroupOption),
+    /// Lets members use the commands and requests of this level. Refused unless all of them support it.
+    Upgrade(FeatureLevel),
+    /// Random bytes, with which a primary begins its term. They change only the digest of the history.
+    MarkTerm([u8; 16]),
+
     /// Creates an invitation.
     Invite {
         /// Its public id.
@@ -74,6 +81,39 @@ pub enum Command {
         /// The member.
         member: MemberId,
     },
+    /// Makes a member active or a standby member. Refused for the last active member. Repeating this changes
+    /// nothing.
+    SetServingRole {
+        /// The member.
+        member: MemberId,
+        /// The new role.
+        serving_role: ServingRole,
+    },
+    /// Sets a member's priority for the selection of the primary.
+    SetPriority {
+        /// The member.
+        member: MemberId,
+        /// The lowest value is preferred.
+        priority: u8,
+    },
+    /// Sets a member's share of the sources in service mode `distributed`.
+    SetWeight {
+        /// The member.
+        member: MemberId,
+        /// Its weight. With 0, it gets calls only while no other member is healthy.
+        weight: u32,
+    },
+    /// Adds, replaces or removes a virtual address.
+    ChangeAddress(AddressChange),
+    /// A member has stored on disk that fencing is enabled since this entry. From now on it never serves
+    /// without a lease, whatever happens to it.
+    ConfirmFence {
+        /// The member.
+        member: MemberId,
+        /// The entry that enabled fencing.
+        since: LogIndex,
+    },
+
     /// From this entry on, changes wait for this member too. It is in sync once it has reached this entry.
     EnterInSync {
         /// The member.
@@ -93,93 +133,6 @@ pub enum Command {
         /// The reason.
         reason: LeaveReason,
     },
-    /// Reserves the next block of object ids for one primary.
-    ReserveIds {
-        /// The primary.
-        member: MemberId,
-        /// The number of ids.
-        count: u64,
-    },
-    /// Creates objects. They are invisible until they are finalized.
-    CreateObjects {
-        /// The request.
-        request: RequestContext,
-        /// One object, or a key pair.
-        objects: Vec<NewObject>,
-    },
-    /// Finalizes creations and deletions.
-    Finalize {
-        /// One per request.
-        finalizations: Vec<Finalization>,
-    },
-    /// Deletes objects. They are invisible immediately. The deletion is complete when all in-sync members
-    /// have deleted their copies.
-    Remove {
-        /// The request.
-        request: RequestContext,
-        /// The objects (two for a key pair).
-        objects: Vec<ObjectId>,
-    },
-    /// Sets an option of the group.
-    SetOption(GroupOption),
-    /// Sets or removes a role's PIN, and resets all counters of wrong PINs for it.
-    SetPin {
-        /// The role.
-        role: Role,
-        /// The hash of the new PIN. None means that nobody can log in with this role.
-        hash: Option<PinHash>,
-        /// The version that it replaces. Refused if the PIN was changed in the meantime.
-        follows: u32,
-        /// The application's request, if there is one.
-        by: Option<RequestId>,
-    },
-    /// Counts an attempt to log in as wrong before the PIN is checked. Repeating the same attempt counts
-    /// once.
-    CountPinAttempt {
-        /// The client.
-        who: Principal,
-        /// The role.
-        role: Role,
-        /// The attempt.
-        attempt: RequestId,
-        /// Distinguishes this attempt's PIN from another PIN that is tried under the same attempt.
-        tag: AttemptTag,
-    },
-    /// The PIN was correct: resets this client's counter.
-    ClearPin {
-        /// The client.
-        who: Principal,
-        /// The role.
-        role: Role,
-    },
-    /// Replaces a finalized object by its next version. The change is visible immediately, and members import
-    /// the object again.
-    Replace {
-        /// The request.
-        request: RequestContext,
-        /// The next version of the object. Its class and exclusions do not change.
-        object: NewObject,
-    },
-    /// Allows an application to authenticate with a certificate. Repeating this changes nothing.
-    AddClient {
-        /// Its name.
-        name: ApplicationName,
-        /// The key of its certificate.
-        tls: Fingerprint,
-    },
-    /// Revokes an application's access.
-    RemoveClient {
-        /// Its name.
-        name: ApplicationName,
-    },
-    /// Makes a member active or a standby member. Refused for the last active member. Repeating this changes
-    /// nothing.
-    SetServingRole {
-        /// The member.
-        member: MemberId,
-        /// The new role.
-        serving_role: ServingRole,
-    },
     /// Counts a failed attempt to readmit a member to the in-sync set, because it could not be reached.
     CountRetry {
         /// The member.
@@ -190,20 +143,22 @@ pub enum Command {
         /// The member.
         member: MemberId,
     },
-    /// Sets a member's priority for the selection of the primary.
-    SetPriority {
-        /// The member.
+
+    /// Reserves the next block of object ids for one primary.
+    ReserveIds {
+        /// The primary.
         member: MemberId,
-        /// The lowest value is preferred.
-        priority: u8,
+        /// The number of ids.
+        count: u64,
     },
-    /// A member has stored on disk that fencing is enabled since this entry. From now on it never serves
-    /// without a lease, whatever happens to it.
-    ConfirmFence {
-        /// The member.
-        member: MemberId,
-        /// The entry that enabled fencing.
-        since: LogIndex,
+    /// Creates, replaces or deletes objects of a partition.
+    ChangeObjects {
+        /// The request.
+        request: RequestContext,
+        /// Who makes the change, and where.
+        author: Authorship,
+        /// The change.
+        change: ObjectChange,
     },
     /// The comparison of a compare-and-set failed: its request ends, and the object does not change.
     CompareFailed {
@@ -214,72 +169,10 @@ pub enum Command {
         /// The compared version. Refused if the object was changed in the meantime.
         version: Version,
     },
-    /// Changes a host configuration, a binding or the list of operators, once for each request.
-    Manage {
-        /// The request.
-        request: RequestContext,
-        /// The change.
-        change: Box<ManagementChange>,
-    },
-    /// Like AddClient, for an application that is bound to a host configuration.
-    AddBoundClient {
-        /// Its name.
-        name: ApplicationName,
-        /// The key of its certificate.
-        tls: Fingerprint,
-        /// Its host configuration.
-        host_config: Name,
-    },
-    /// Allows an operator to authenticate with a certificate. Repeating this changes nothing.
-    AddOperator {
-        /// Its name.
-        name: Name,
-        /// The key of its certificate.
-        tls: Fingerprint,
-    },
-    /// Sets a member's share of the sources in service mode `distributed`.
-    SetWeight {
-        /// The member.
-        member: MemberId,
-        /// Its weight. With 0, it gets calls only while no other member is healthy.
-        weight: u32,
-    },
-    /// Adds, replaces or removes a virtual address.
-    ChangeAddress(AddressChange),
-    /// A step of the rotation of the SMK.
-    Rotation(RotationChange),
-    /// Replaces the CA by one of the current SMK generation.
-    ReplaceAuthority(Authority),
-    /// Stores the hash of a PIN under a newer envelope key. Logins and counters do not change.
-    ReencryptPin {
-        /// The role.
-        role: Role,
-        /// The version of the PIN. Refused if the PIN was changed in the meantime.
-        version: u32,
-        /// The same hash, encrypted again.
-        hash: PinHash,
-    },
-    /// Lets members use the commands and requests of this level. Refused unless all of them support it.
-    RaiseFeatureLevel(FeatureLevel),
-    /// CreateObjects, Replace or Remove in a partition. From feature level 4, it takes their place.
-    ChangeObjects {
-        /// The request.
-        request: RequestContext,
-        /// Who makes the change, and where.
-        author: Author,
-        /// The change.
-        change: ObjectChange,
-    },
-    /// Records a backup whose file is complete.
-    RecordBackup(keyraft_core::domain::BackupPoint),
-    /// Records objects that were restored from a backup, each with the id that it first had.
-    RecordOrigins(Vec<(ObjectId, ObjectId)>),
-    /// Like AddOperator, for one that changes nothing and uses no key.
-    AddReadOnlyOperator {
-        /// Its name.
-        name: Name,
-        /// The key of its certificate.
-        tls: Fingerprint,
+    /// Finalizes creations and deletions.
+    Finalize {
+        /// One per request.
+        finalizations: Vec<Finalization>,
     },
     /// Advances the timer of the deleted objects that are kept, and drops the expired ones.
     AgeKept {
@@ -288,24 +181,71 @@ pub enum Command {
         /// The time since then, by a monotonic clock.
         elapsed_ms: u64,
     },
-    /// From feature level 4, it takes the place of SetPin, ReencryptPin, CountPinAttempt and ClearPin.
+    /// Records a backup whose file is complete.
+    RecordBackup(keyraft_core::domain::BackupPoint),
+    /// Records objects that were restored from a backup, each with the id that it first had.
+    RecordOrigins(Vec<(ObjectId, ObjectId)>),
+
+    /// Allows an application to authenticate with a certificate. Repeating this changes nothing.
+    AddClient {
+        /// Its name.
+        name: ApplicationName,
+        /// The key of its certificate.
+        tls: Fingerprint,
+        /// The host configuration that it is bound to.
+        host_config: Option<Name>,
+    },
+    /// Revokes an application's access.
+    RemoveClient {
+        /// Its name.
+        name: ApplicationName,
+    },
+    /// Allows an operator to authenticate with a certificate. Repeating this changes nothing.
+    AddOperator {
+        /// Its name.
+        name: Name,
+        /// The key of its certificate.
+        tls: Fingerprint,
+        /// True if it changes nothing, and uses no key.
+        is_read_only: bool,
+    },
+    /// Changes a host configuration, a binding or the list of operators, once for each request.
+    Manage {
+        /// The request.
+        request: RequestContext,
+        /// The change.
+        change: Box<ManagementChange>,
+    },
+    /// Changes a PIN, or the counters of wrong ones.
     ChangePin {
         /// Who makes the change or the attempt, and where.
-        author: Author,
+        author: Authorship,
         /// Whose PIN it is.
         role: Role,
         /// The change.
         change: PinChange,
     },
+    /// Replaces the CA by one of the current SMK generation.
+    ReplaceAuthority(Authority),
     /// Changes the CA of the KMIP ports.
     ChangeKmipAuthority(crate::KmipAuthorityChange),
+
+    /// A step of the rotation of the SMK.
+    Rotation(RotationChange),
     /// A change to a locked group.
     Lock(Box<crate::LockChange>),
-    /// Random bytes, with which a primary begins its term. They change only the digest of the history.
-    MarkTerm([u8; 16]),
 }
 
-/// Who changes objects or PINs, and in which partition. Its role is checked when the change is applied.
+/// What an entry says about who makes a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Authorship {
+    /// Its role is checked when the change is applied.
+    Checked(Author),
+    /// A group without partitions has no roles. It names only the client whose wrong PINs are counted.
+    Unchecked(Option<Principal>),
+}
+
+/// Who changes objects or PINs, and in which partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
     /// The client, or an operator.
@@ -329,16 +269,18 @@ impl Author {
 /// A change to the objects of a partition. The order of the variants is the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectChange {
-    /// See [`Command::CreateObjects`].
+    /// Creates objects. They are invisible until they are finalized.
     Create {
-        /// One object, or a key pair. From feature level 5, also a batch.
+        /// One object, a key pair, or a batch.
         objects: Vec<NewObject>,
         /// True if they are protected.
         protected: bool,
     },
-    /// See [`Command::Replace`].
+    /// Replaces a finalized object by its next version, with the same class and exclusions. The change is visible
+    /// immediately, and members import the object again.
     Replace(NewObject),
-    /// See [`Command::Remove`].
+    /// Deletes objects. They are invisible immediately. The deletion is complete when all in-sync members have deleted
+    /// their copies.
     Remove {
         /// The objects.
         objects: Vec<ObjectId>,
@@ -354,7 +296,7 @@ pub enum ObjectChange {
         /// The new ones, in the same order.
         objects: Vec<NewObject>,
     },
-    /// Like Replace, by a version that permits less. Members erase the earlier ones. From feature level 8.
+    /// Like Replace, by a version that permits less. Members erase the earlier ones.
     Restrict {
         /// The new version.
         object: NewObject,
@@ -375,6 +317,16 @@ pub enum DeletionKind {
 }
 
 impl Command {
+    /// A change to the objects of a partition.
+    pub fn of_objects(request: RequestContext, author: Author, change: ObjectChange) -> Self {
+        Self::ChangeObjects { request, author: Authorship::Checked(author), change }
+    }
+
+    /// A change to a PIN of a partition.
+    pub fn of_pin(author: Author, role: Role, change: PinChange) -> Self {
+        Self::ChangePin { author: Authorship::Checked(author), role, change }
+    }
+
     /// True for the frequent commands that only create objects or finalize changes. Nothing but their own requests waits
     /// for them, so members can save work.
     pub fn is_routine(&self) -> bool {
@@ -384,8 +336,7 @@ impl Command {
     /// The objects that this command creates.
     pub fn new_objects(&self) -> &[NewObject] {
         match self {
-            Self::CreateObjects { objects, .. }
-            | Self::ChangeObjects { change: ObjectChange::Create { objects, .. }, .. } => objects,
+            Self::ChangeObjects { change: ObjectChange::Create { objects, .. }, .. } => objects,
             _ => &[],
         }
     }
@@ -493,13 +444,13 @@ pub enum CommandResult {
         /// The number of ids.
         count: u64,
     },
-    /// The state of the request after this command: for CreateObjects and Remove.
+    /// The state of the request after this command: for the commands that have one.
     Request(RequestState),
     /// For each finished request, in order, whether it was applied now.
     Finalized(Vec<bool>),
     /// The command changed nothing.
     Rejected(Rejection),
-    /// The client's number of wrong PINs including this one: for CountPinAttempt.
+    /// The client's number of wrong PINs including this one: for [`PinChange::CountAttempt`].
     PinAttempts(u32),
 }
 

@@ -126,7 +126,7 @@ pub enum Rejection {
     Quota(QuotaExceeded),
     /// A member's release does not support the feature level.
     #[error(transparent)]
-    UnsupportedLevel(UnsupportedLevel),
+    UnsupportedLevel(#[from] UnsupportedLevel),
     /// A partition, a grant or a protected object.
     #[error(transparent)]
     Partition(#[from] PartitionRejection),

@@ -1,11 +1,12 @@
 //! One line for each command.
 
-use crate::command::{Command, ObjectChange};
+use crate::{Authorship, Command, ObjectChange};
 use std::fmt;
 
 /// openraft requires Display and prints it, so it contains kinds and ids, never contents.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entry = self.entry_name();
         match self {
             Self::Bootstrap(b) => write!(f, "Bootstrap {}", b.group),
             Self::Invite { id, .. } => write!(f, "Invite {id}"),
@@ -16,14 +17,12 @@ impl fmt::Display for Command {
             Self::ReachInSync { member, reached } => write!(f, "ReachInSync {member} {reached}"),
             Self::LeaveInSync { member, reason } => write!(f, "LeaveInSync {member} ({reason})"),
             Self::ReserveIds { member, count } => write!(f, "ReserveIds {count} for {member}"),
-            Self::CreateObjects { request, objects }
-            | Self::ChangeObjects { request, change: ObjectChange::Create { objects, .. }, .. } => {
+            Self::ChangeObjects { request, change: ObjectChange::Create { objects, .. }, .. } => {
                 write!(f, "CreateObjects {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {}", o.content.object))
             }
             Self::Finalize { finalizations } => write!(f, "Finalize {}", finalizations.len()),
-            Self::Remove { request, objects }
-            | Self::ChangeObjects { request, change: ObjectChange::Remove { objects, .. }, .. } => {
+            Self::ChangeObjects { request, change: ObjectChange::Remove { objects, .. }, .. } => {
                 write!(f, "Remove {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {o}"))
             }
@@ -32,29 +31,18 @@ impl fmt::Display for Command {
             }
             Self::AgeKept { elapsed_ms, .. } => write!(f, "AgeKept {elapsed_ms} ms"),
             Self::SetOption(option) => write!(f, "SetOption {option:?}"),
-            Self::SetPin { role, follows, .. } => write!(f, "SetPin {role} after {follows}"),
-            Self::CountPinAttempt { who, role, attempt, .. } => {
-                write!(f, "CountPinAttempt {who} {role} {attempt}")
-            }
-            Self::ReencryptPin { role, hash, .. } => write!(f, "ReencryptPin {role} {}", hash.generation),
-            Self::ChangePin { author, role, .. } => {
+            Self::ChangePin { author: Authorship::Checked(author), role, .. } => {
                 write!(f, "ChangePin {role} in {} by {}", author.partition, author.who)
             }
-            Self::ClearPin { who, role } => write!(f, "ClearPin {who} {role}"),
-            Self::Replace { request, object }
-            | Self::ChangeObjects {
+            Self::ChangePin { role, .. } => write!(f, "{entry} {role}"),
+            Self::ChangeObjects {
                 request,
                 change: ObjectChange::Replace(object) | ObjectChange::Restrict { object, .. },
                 ..
             } => {
                 write!(f, "Replace {} {}", request.id, object.content)
             }
-            Self::AddClient { name, .. } => write!(f, "AddClient {name}"),
-            Self::AddBoundClient { name, host_config, .. } => {
-                write!(f, "AddBoundClient {name} {host_config}")
-            }
-            Self::AddReadOnlyOperator { name, .. } => write!(f, "AddReadOnlyOperator {name}"),
-            Self::AddOperator { name, .. } => write!(f, "AddOperator {name}"),
+            Self::AddClient { name, .. } | Self::AddOperator { name, .. } => write!(f, "{entry} {name}"),
             Self::Manage { request, change } => write!(f, "Manage {} {}", request.id, change.label()),
             Self::RemoveClient { name } => write!(f, "RemoveClient {name}"),
             Self::SetServingRole { member, serving_role } => {
@@ -62,7 +50,7 @@ impl fmt::Display for Command {
             }
             Self::ChangeAddress(change) => write!(f, "ChangeAddress {change:?}"),
             Self::Rotation(change) => write!(f, "Rotation {change}"),
-            Self::RaiseFeatureLevel(level) => write!(f, "RaiseFeatureLevel {level}"),
+            Self::Upgrade(level) => write!(f, "{entry} {level}"),
             Self::RecordBackup(point) => write!(f, "RecordBackup {}", point.index),
             Self::RecordOrigins(origins) => write!(f, "RecordOrigins {}", origins.len()),
             Self::CountRetry { member } => write!(f, "CountRetry {member}"),

@@ -1,51 +1,137 @@
-//! How the state is encoded in checkpoints, snapshots and backups. Its feature level selects the format: from level 3
-//! on, the vacant places follow the fields of the earlier levels, from level 4 on the partitions, from level 6 on what
-//! KMIP clients need, from level 7 on the lock, and from level 8 on the digest of the history and the
-//! erasure of earlier versions.
+//! How the state is encoded in checkpoints, snapshots and backups. It begins with the feature level, which says how many
+//! of the released parts follow. From level 8 on, numbered fields follow those.
 
-use crate::State;
-use keyraft_core::domain::FeatureLevel;
-use serde::de::{Error, SeqAccess, Visitor};
+use crate::access::clients::Clients;
+use crate::access::partition_pins::PartitionPins;
+use crate::history::History;
+use crate::partitions::Partitions;
+use crate::{Access, Erasure, State, shared};
+use imbl::{OrdMap, OrdSet};
+use keyraft_core::codec::numbered::Numbered;
+use keyraft_core::domain::{Feature, FeatureLevel, MemberId, ObjectId, PartitionId};
+use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
+use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 
-/// The fields of all levels, which the derived functions of [`State`] write.
-#[derive(Serialize)]
-struct Writing<'a>(#[serde(serialize_with = "write_fields")] &'a State);
-
-#[derive(Deserialize)]
-struct Reading(#[serde(deserialize_with = "State::deserialize")] State);
-
-fn write_fields<S: Serializer>(state: &&State, serializer: S) -> Result<S::Ok, S::Error> {
-    State::serialize(state, serializer)
+/// What the state has gained since level 7. A new field stays empty until the group has its feature.
+struct NewerParts {
+    history: History,
+    erasure: Erasure,
 }
+
+keyraft_core::numbered_fields!(stored NewerParts {} optional { 1 => history, 2 => erasure });
+
+impl NewerParts {
+    fn of(state: &State) -> Self {
+        Self { history: state.history.clone(), erasure: state.erasure.clone() }
+    }
+
+    fn move_into(self, state: &mut State) {
+        Self { history: state.history, erasure: state.erasure } = self;
+    }
+}
+
+/// The pattern names every field, so a new one does not compile until it is stored somewhere. Each row has the parts that
+/// a level has added, in their order, with the function that reads each.
+macro_rules! released_parts {
+    ($fields:pat, $($feature:ident: $($read:ident($part:ident)),+;)+) => {
+        fn write_released<S: SerializeTuple>(state: &State, level: FeatureLevel, parts: &mut S) -> Result<(), S::Error> {
+            let $fields = state;
+            $(if level.supports(Feature::$feature) {
+                $(parts.serialize_element($part)?;)+
+            })+
+            Ok(())
+        }
+
+        fn read_released<'de, A: SeqAccess<'de>>(state: &mut State, level: FeatureLevel, parts: &mut A) -> Result<(), A::Error> {
+            let $fields = state;
+            $(if level.supports(Feature::$feature) {
+                $(*$part = $read(parts)?;)+
+            })+
+            Ok(())
+        }
+    };
+}
+
+released_parts! {
+    State {
+        feature_level: _, history: _, erasure: _,
+        applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
+        reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
+        access: Access {
+            changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
+        },
+        clients: Clients { details, old_keys },
+        partitions: Partitions { all: partitions, last: last_partition, placements, grants },
+        pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
+    },
+    Base: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),
+        value(rotation), map(objects), set(pending), value(next_object), reserved_ids(reserved), value(requests),
+        value(default_pins), value(quotas), value(applications), value(fence), value(changed), map(host_configs),
+        map(bindings), set(certificate_logins), map(operators), map(weights), value(addresses);
+    Places: value(vacancies);
+    Partitions: map(partitions), map(other_pins), map(old_pins), value(last_partition), map(placements),
+        value(grants), set(read_only_operators), map(old_keys), value(backups), value(deleted);
+    ClientRecords: map(details), value(kmip_authorities);
+    LockedGroups: value(lock);
+}
+
+fn value<'de, A: SeqAccess<'de>, T: DeserializeOwned>(parts: &mut A) -> Result<T, A::Error> {
+    parts.next_element()?.ok_or_else(|| Error::custom("a part of the state is missing"))
+}
+
+fn map<'de, A: SeqAccess<'de>, K, V>(parts: &mut A) -> Result<OrdMap<K, V>, A::Error>
+where
+    K: DeserializeOwned + Ord + Clone,
+    V: DeserializeOwned + Clone,
+{
+    #[derive(Deserialize)]
+    #[serde(bound = "K: Deserialize<'de> + Ord + Clone, V: Deserialize<'de> + Clone")]
+    struct Map<K, V>(#[serde(deserialize_with = "shared::map")] OrdMap<K, V>);
+    value(parts).map(|Map(map)| map)
+}
+
+/// imbl itself would allocate memory for the claimed number of entries.
+fn set<'de, A: SeqAccess<'de>, T: DeserializeOwned + Ord + Clone>(
+    parts: &mut A,
+) -> Result<OrdSet<T>, A::Error> {
+    Ok(value::<A, BTreeSet<T>>(parts)?.into_iter().collect())
+}
+
+fn reserved_ids<'de, A: SeqAccess<'de>>(
+    parts: &mut A,
+) -> Result<OrdMap<MemberId, OrdSet<ObjectId>>, A::Error> {
+    let sets: OrdMap<MemberId, BTreeSet<ObjectId>> = map(parts)?;
+    Ok(sets
+        .into_iter()
+        .map(|(member, ids)| (member, ids.into_iter().collect::<OrdSet<ObjectId>>()))
+        .collect())
+}
+
+/// A tuple has no length in the encoding, so it can end wherever the level says.
+const ANY_LENGTH: usize = usize::MAX;
 
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let fourth = (&self.partitions, &self.backups, &self.deleted);
-        let sixth = (&self.clients, &self.kmip_authorities);
-        if self.feature_level >= FeatureLevel::EIGHTH {
-            (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock, (&self.history, &self.erasure))
-                .serialize(serializer)
-        } else if self.feature_level >= FeatureLevel::LOCKED_GROUPS {
-            (Writing(self), &*self.vacancies, fourth, sixth, &*self.lock).serialize(serializer)
-        } else if self.feature_level >= FeatureLevel::SIXTH {
-            (Writing(self), &*self.vacancies, fourth, sixth).serialize(serializer)
-        } else if self.feature_level >= FeatureLevel::PARTITIONS {
-            (Writing(self), &*self.vacancies, fourth).serialize(serializer)
-        } else if self.feature_level >= FeatureLevel::THIRD {
-            (Writing(self), &*self.vacancies).serialize(serializer)
-        } else {
-            Writing(self).serialize(serializer)
+        let mut parts = serializer.serialize_tuple(ANY_LENGTH)?;
+        parts.serialize_element(&self.feature_level)?;
+        write_released(self, self.feature_level, &mut parts)?;
+        if self.supports(Feature::LockedGroups) {
+            let refusing = self.partitions().filter(|(_, partition)| partition.refuses_unlocked_keys);
+            parts.serialize_element(&Vec::from_iter(refusing.map(|(id, _)| id)))?;
         }
+        if self.supports(Feature::NumberedFields) {
+            parts.serialize_element(&Numbered(&NewerParts::of(self)))?;
+        }
+        parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for State {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // A tuple has no length in the encoding, so its later parts can be absent.
-        deserializer.deserialize_tuple(6, Parts)
+        deserializer.deserialize_tuple(ANY_LENGTH, Parts)
     }
 }
 
@@ -59,24 +145,17 @@ impl<'de> Visitor<'de> for Parts {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<State, A::Error> {
-        let Reading(mut state) = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
-        if state.feature_level >= FeatureLevel::THIRD {
-            state.vacancies = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?);
+        let feature_level = value(&mut parts)?;
+        let mut state = State { feature_level, ..State::default() };
+        read_released(&mut state, feature_level, &mut parts)?;
+        if state.supports(Feature::LockedGroups) {
+            for id in value::<A, BTreeSet<PartitionId>>(&mut parts)? {
+                let missing = || A::Error::custom("a partition that refuses unlocked keys does not exist");
+                state.partitions.all.get_mut(&id).ok_or_else(missing)?.refuses_unlocked_keys = true;
+            }
         }
-        if state.feature_level >= FeatureLevel::PARTITIONS {
-            (state.partitions, state.backups, state.deleted) =
-                parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
-        }
-        if state.feature_level >= FeatureLevel::SIXTH {
-            (state.clients, state.kmip_authorities) =
-                parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?;
-        }
-        if state.feature_level >= FeatureLevel::LOCKED_GROUPS {
-            state.lock = Arc::new(parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?);
-        }
-        if state.feature_level >= FeatureLevel::EIGHTH {
-            (state.history, state.erasure) =
-                parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
+        if state.supports(Feature::NumberedFields) {
+            value::<A, Numbered<NewerParts>>(&mut parts)?.0.move_into(&mut state);
         }
         Ok(state)
     }

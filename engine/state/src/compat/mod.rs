@@ -1,4 +1,6 @@
-//! The released formats of the log and of checkpoints, and the feature level that selects among them.
+//! The released formats of the log and of checkpoints, and the feature level that selects among them. The rest of the
+//! crate sees only the current types. Decision 30 explains the design.
 
-pub(crate) mod checkpoint; // the formats of checkpoints
-pub(crate) mod level; // which commands the members may use
+mod checkpoint; // the state in checkpoints, snapshots and backups
+mod level; // the group's feature level
+mod log; // commands in the log

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
     use crate::Command;
     use crate::history::tests::{commit, group};
-    use crate::tests::fixtures::{object, request_context};
+    use crate::tests::fixtures::{create_objects, object, remove_objects, request_context};
     use keyraft_core::domain::{ContentKey, Fingerprint, Generation, ObjectClass, Version};
     use keyraft_core::domain::{Name, PartitionId};
 
@@ -105,7 +105,7 @@ mod tests {
         let (request, objects) =
             (request_context(1, id, 1, 0), vec![object(content, ObjectClass::SecretKey)]);
         commit(state, term, Command::ReserveIds { member: MemberId(1), count: 1 });
-        commit(state, term, Command::CreateObjects { request, objects: objects.clone() });
+        commit(state, term, create_objects(request, objects.clone()));
         let result =
             crate::FinalizationResult::Done { holders: state.required(), excluded: Default::default() };
         let finalizations = vec![crate::Finalization { request: request.id, result }];
@@ -117,14 +117,14 @@ mod tests {
     fn keys_deletions_and_revocations_of_the_lost_history_are_listed() {
         let (mut shared, web) = (group(), "web".parse::<Name>().expect("a name"));
         (1..=2).for_each(|id| create(&mut shared, 1, id));
-        commit(&mut shared, 1, Command::AddClient { name: web.clone(), tls: Fingerprint([1; 32]) });
+        commit(
+            &mut shared,
+            1,
+            Command::AddClient { name: web.clone(), tls: Fingerprint([1; 32]), host_config: None },
+        );
         let (mut lost, mut current) = (shared.clone(), shared);
         create(&mut lost, 1, 3);
-        commit(
-            &mut lost,
-            1,
-            Command::Remove { request: request_context(1, 9, 1, 0), objects: vec![ObjectId(1)] },
-        );
+        commit(&mut lost, 1, remove_objects(request_context(1, 9, 1, 0), vec![ObjectId(1)]));
         commit(&mut lost, 1, Command::RemoveClient { name: web.clone() });
         commit(&mut current, 2, Command::MarkTerm([2; 16]));
         (3..=4).for_each(|id| create(&mut current, 2, id));

@@ -13,7 +13,7 @@ use crate::raft::{Entry, LogId, command_of};
 use crate::{Command, State, shared};
 use imbl::OrdMap;
 use keyraft_core::codec::{self, CodecError};
-use keyraft_core::domain::{FeatureLevel, HistoryDigest, LogIndex, ObjectId, Position};
+use keyraft_core::domain::{Feature, HistoryDigest, LogIndex, ObjectId, Position};
 use keyraft_core::limits::{HISTORY_DIGESTS_MAX, HISTORY_MARKS_MAX};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -100,7 +100,7 @@ impl State {
     /// The state cannot be encoded.
     pub fn extend_history(&mut self, entry: EntryDigest) -> Result<(), CodecError> {
         let (index, term) = (LogIndex(entry.id.index), entry.id.leader_id.term);
-        if self.feature_level < FeatureLevel::EIGHTH {
+        if !self.supports(Feature::Histories) {
             return Ok(());
         }
         let previous = match self.history.digests.get_max().copied() {
@@ -240,7 +240,7 @@ pub(crate) mod tests {
     }
 
     pub fn group() -> State {
-        let mut state = State { feature_level: FeatureLevel::EIGHTH, ..group_of_three() };
+        let mut state = State { feature_level: Feature::Histories.level(), ..group_of_three() };
         commit(&mut state, 1, Command::MarkTerm([1; 16]));
         state
     }
@@ -293,9 +293,9 @@ pub(crate) mod tests {
         let upgraded = |client: &str| {
             let mut state = group_of_three();
             let (name, tls) = (client.parse().expect("a name"), keyraft_core::domain::Fingerprint([1; 32]));
-            commit(&mut state, 1, Command::AddClient { name, tls });
+            commit(&mut state, 1, Command::AddClient { name, tls, host_config: None });
             let before = state.position();
-            state.feature_level = FeatureLevel::EIGHTH;
+            state.feature_level = Feature::Histories.level();
             commit(&mut state, 1, weight(2));
             assert_eq!(state.relation_of(before), Relation::Contained);
             state

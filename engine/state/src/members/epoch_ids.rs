@@ -2,7 +2,7 @@
 //! may be wrong, so only chance keeps their ids apart.
 
 use crate::State;
-use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::Feature;
 use keyraft_core::limits::{
     NARROW_GAP_MIN, NARROW_HANDLES_END, PARTITION_GAP_DIVISOR, PARTITION_ID_MAX, WIDE_GAP_MAX,
 };
@@ -17,7 +17,7 @@ impl State {
         }
         self.next_object = first_object_id(self.next_object, for_objects);
         // The checkpoints of lower levels have no partitions.
-        if self.feature_level >= FeatureLevel::PARTITIONS {
+        if self.supports(Feature::Partitions) {
             let last = &mut self.partitions.last.0;
             *last += for_partitions % (PARTITION_ID_MAX.saturating_sub(*last) / PARTITION_GAP_DIVISOR + 1);
         }
@@ -58,8 +58,8 @@ mod tests {
             state.skip_random_ids(random.into(), random);
             (state.next_object, state.partitions.last.0)
         };
-        let [one, other] = [1000, u32::MAX].map(|random| after(FeatureLevel::PARTITIONS, random));
+        let [one, other] = [1000, u32::MAX].map(|random| after(Feature::Partitions.level(), random));
         assert!(one.0 != other.0 && one.1 != other.1 && other.1 < PARTITION_ID_MAX / 2);
-        assert_eq!(after(FeatureLevel::THIRD, 1000), (one.0, 0));
+        assert_eq!(after(Feature::Places.level(), 1000), (one.0, 0));
     }
 }

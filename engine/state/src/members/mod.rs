@@ -15,7 +15,7 @@ use crate::{
 };
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{FeatureLevel, InviteId, LogIndex, MemberId, MemberInfo};
+use keyraft_core::domain::{Feature, InviteId, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::{
     DOMAINS_MAX, INVITES_MAX, MEMBER_KEY_TYPES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES,
     TOKEN_MECHANISMS_MAX,
@@ -39,7 +39,7 @@ impl State {
             return Err(malformed("the label is empty or too long"));
         }
         check_smk(&smk)?;
-        self.feature_level = info.release.newest_level;
+        self.upgrade_alone(info.release.newest_level);
         self.group = Some(Group { id: group, epoch, label, authority });
         self.options = options;
         self.set_isolated_service(index, options.isolated_service);
@@ -255,7 +255,7 @@ impl State {
                 return Err(Rejection::MemberExists(info.name.clone()));
             }
             // Members can exchange their addresses, and announce that one after the other.
-            let may_share = except.is_some() && self.feature_level >= FeatureLevel::THIRD;
+            let may_share = except.is_some() && self.supports(Feature::MemberProcesses);
             if other.info.address == info.address && !may_share {
                 return Err(Rejection::MemberExists(info.address.clone()));
             }
@@ -281,7 +281,7 @@ fn check_member_info(info: &MemberInfo) -> Result<(), Rejection> {
     if info.transport_key.len() > PUBLIC_KEY_MAX_BYTES
         || info.profile.supported_key_types.len() > MEMBER_KEY_TYPES_MAX
         || info.profile.supported_in_memory.len() > MEMBER_KEY_TYPES_MAX
-        || info.profile.mechanisms.len() > TOKEN_MECHANISMS_MAX
+        || info.profile.released_mechanisms().count() > TOKEN_MECHANISMS_MAX
     {
         return Err(malformed("the member's transport key or its list of key types is too long"));
     }

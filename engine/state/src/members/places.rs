@@ -1,10 +1,10 @@
 //! Keeps the places of removed members, and gives them to the members that replace them.
 //!
 //! `State::access` names only current members. `State::vacancies` has a complete copy of each host configuration and
-//! order with a vacant place, and is empty below [`FeatureLevel::THIRD`]. Only [`State::set_places`] writes them.
+//! order with a vacant place, and is empty without [`Feature::Places`]. Only [`State::set_places`] writes them.
 
 use crate::{State, SyncState};
-use keyraft_core::domain::{FeatureLevel, MemberId, MemberInfo, Places};
+use keyraft_core::domain::{Feature, MemberId, MemberInfo, Places};
 use std::sync::Arc;
 
 impl State {
@@ -49,7 +49,7 @@ impl State {
     /// Takes a member that has left the member list out of its places.
     pub(crate) fn vacate_places(&mut self, member: MemberId, name: &str) {
         let mut places = self.places();
-        if self.feature_level >= FeatureLevel::THIRD {
+        if self.supports(Feature::Places) {
             places.vacate(member, name);
         }
         self.set_places(places);
@@ -71,7 +71,7 @@ impl State {
     /// so the survivor's release decides, and a state of an older level is raised if it has places to keep.
     pub(crate) fn vacate_places_of_lost(&mut self, before: &Self, survivor: MemberId, info: &MemberInfo) {
         let mut places = before.places();
-        if info.release.newest_level.max(before.feature_level) >= FeatureLevel::THIRD {
+        if info.release.newest_level.supports(Feature::Places) || before.supports(Feature::Places) {
             for (member, row) in before.members().filter(|(member, _)| *member != survivor) {
                 places.vacate(member, &row.info.name);
             }
@@ -88,7 +88,7 @@ impl State {
         self.set_places(places);
         self.fill_vacant_places();
         if !self.vacancies.former.is_empty() {
-            self.feature_level = self.feature_level.max(FeatureLevel::THIRD);
+            self.upgrade_alone(Feature::Places.level());
         }
     }
 }

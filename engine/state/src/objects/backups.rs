@@ -4,7 +4,7 @@ use crate::apply::{Applied, malformed};
 use crate::{Effects, Phase, State, shared};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ApplicationName, BackupPoint, FeatureLevel, ObjectId};
+use keyraft_core::domain::{ApplicationName, BackupPoint, Feature, ObjectId};
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl State {
 
     /// Records the backup from which this state was read.
     pub fn count_as_backed_up(&mut self, created: UnixMillis) {
-        if self.feature_level >= FeatureLevel::PARTITIONS {
+        if self.supports(Feature::BackupRecords) {
             self.backups.last = Some(Arc::new(self.backup_point(created)));
             self.backups.newer_keys = 0;
         }
@@ -114,7 +114,7 @@ impl State {
     }
 
     fn is_newer_key(&self, id: ObjectId) -> bool {
-        self.feature_level >= FeatureLevel::PARTITIONS
+        self.supports(Feature::BackupRecords)
             && self
                 .backups
                 .last
@@ -127,19 +127,19 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fixtures::{apply, group_of_three, object, request_context};
+    use crate::tests::fixtures::{apply, create_objects, group_of_three, object, request_context};
     use crate::{Command, CommandResult};
     use keyraft_core::domain::{ContentKey, Generation, LogIndex, MemberId, ObjectClass, Version};
 
     fn create(state: &mut State, id: u64, class: ObjectClass) {
         let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };
         let (request, objects) = (request_context(1, id, 1, 0), vec![object(content, class)]);
-        apply(state, Command::CreateObjects { request, objects });
+        apply(state, create_objects(request, objects));
     }
 
     #[test]
     fn keys_that_are_created_during_a_backup_are_newer_whatever_their_ids_are() {
-        let mut state = State { feature_level: FeatureLevel::PARTITIONS, ..group_of_three() };
+        let mut state = State { feature_level: Feature::Partitions.level(), ..group_of_three() };
         let reserve = Command::ReserveIds { member: MemberId(1), count: 4 };
         let slow = state.backup_point(UnixMillis(9));
         apply(&mut state, reserve.clone());

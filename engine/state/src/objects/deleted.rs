@@ -10,9 +10,7 @@ use crate::{
     Rejection, RequestContext, State,
 };
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{
-    ContentKey, FeatureLevel, LogIndex, ObjectId, PartitionId, QuotaUsage, RequestId,
-};
+use keyraft_core::domain::{ContentKey, Feature, LogIndex, ObjectId, PartitionId, QuotaUsage, RequestId};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -174,7 +172,7 @@ impl State {
                 Ok(row) if row.restoring.is_some() => return Err(PartitionRejection::KeptBusy(*old).into()),
                 // From level 8 on, the primary compares the keys themselves.
                 Ok(row)
-                    if self.feature_level < FeatureLevel::EIGHTH
+                    if !self.supports(Feature::Fingerprints)
                         && self.objects_with_origin(row.origin).next().is_some() =>
                 {
                     return Err(malformed(

@@ -15,7 +15,7 @@ use crate::{
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    Envelope, FeatureLevel, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version,
+    Envelope, Feature, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version,
 };
 use keyraft_core::limits::{
     ENVELOPE_MAX_BYTES, FINALIZATIONS_PER_ENTRY_MAX, ID_BLOCK_COUNT, MEMBERS_MAX, OBJECTS_PER_BATCH_MAX,
@@ -89,7 +89,7 @@ impl State {
     }
 
     fn check_new_objects(&self, request: &RequestContext, objects: &[NewObject]) -> Result<(), Rejection> {
-        let has_batches = self.feature_level >= FeatureLevel::FIFTH;
+        let has_batches = self.supports(Feature::Batches);
         let max = if has_batches { OBJECTS_PER_BATCH_MAX } else { OBJECTS_PER_REQUEST_MAX };
         check_ids(request, objects.iter().map(|object| object.content.object), max)?;
         for NewObject { content, envelope, excluded, .. } in objects {

@@ -6,20 +6,17 @@
 pub(crate) mod grants; // the roles of clients in partitions
 pub(crate) mod partition_rejection; // why a change in a partition is rejected
 
-use crate::access::applications::OldKeys;
-use crate::access::partition_pins::PartitionPins;
 use crate::apply::malformed;
-use crate::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State, shared};
+use crate::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State};
 use imbl::OrdMap;
 use keyraft_core::domain::{
-    ClientRole, ContentKey, FeatureLevel, LogIndex, Name, ObjectId, PartitionChange, PartitionId,
+    ClientRole, ContentKey, Feature, LogIndex, Name, ObjectId, PartitionChange, PartitionId,
     PartitionSettings, Principal, QuotaUsage, Resource, UNLIMITED,
 };
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// A partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,11 +28,20 @@ pub struct Partition {
     /// The quotas that were set.
     pub quotas: BTreeMap<Resource, u64>,
     placed: QuotaUsage,
+    /// True if it takes no further keys that are not locked.
+    #[serde(skip)] // Checkpoints have it in a later part.
+    pub(crate) refuses_unlocked_keys: bool,
 }
 
 impl Partition {
     fn new(name: Name) -> Self {
-        Self { name, keep_deleted_seconds: 0, quotas: BTreeMap::new(), placed: QuotaUsage::default() }
+        Self {
+            name,
+            keep_deleted_seconds: 0,
+            quotas: BTreeMap::new(),
+            placed: QuotaUsage::default(),
+            refuses_unlocked_keys: false,
+        }
     }
 
     fn with(mut self, settings: PartitionSettings) -> Result<Self, Rejection> {
@@ -66,20 +72,12 @@ pub struct Placement {
 }
 
 /// The partitions with their objects and clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Partitions {
-    #[serde(deserialize_with = "shared::map")]
     pub(crate) all: OrdMap<PartitionId, Partition>,
-    pub(crate) pins: PartitionPins,
     pub(crate) last: PartitionId,
-    #[serde(deserialize_with = "shared::map")]
-    placements: OrdMap<ObjectId, Placement>,
+    pub(crate) placements: OrdMap<ObjectId, Placement>,
     pub(crate) grants: Grants,
-    /// The operators that only list what the partitions hold. All others are officers of each.
-    #[serde(deserialize_with = "shared::set")]
-    pub(crate) read_only_operators: imbl::OrdSet<Name>,
-    #[serde(deserialize_with = "shared::map")]
-    pub(crate) old_client_keys: OrdMap<Name, OldKeys>,
 }
 
 impl Default for Partitions {
@@ -87,12 +85,9 @@ impl Default for Partitions {
         let default = Partition::new(PartitionId::DEFAULT_NAME.parse().expect("is a valid name"));
         Self {
             all: OrdMap::unit(PartitionId::DEFAULT, default),
-            pins: PartitionPins::default(),
             last: PartitionId::DEFAULT,
             placements: OrdMap::new(),
             grants: Grants::default(),
-            read_only_operators: imbl::OrdSet::new(),
-            old_client_keys: OrdMap::new(),
         }
     }
 }
@@ -139,7 +134,7 @@ impl State {
 
     /// True if a partition takes no further keys that are not locked.
     pub fn refuses_unlocked_keys(&self, id: PartitionId) -> bool {
-        self.lock.refusing_unlocked.contains(&id)
+        self.partition(id).is_some_and(|partition| partition.refuses_unlocked_keys)
     }
 
     /// The grants of clients.
@@ -158,7 +153,7 @@ impl State {
 
     /// True for an application that is not listed. Below feature level 4, only connections are checked for that.
     pub fn is_removed_client(&self, who: &Principal) -> bool {
-        self.feature_level >= FeatureLevel::PARTITIONS
+        self.supports(Feature::Partitions)
             && who.application().is_some_and(|name| !self.applications.contains(&name))
     }
 
@@ -271,7 +266,7 @@ impl State {
     ) {
         self.quotas.count_object(object, owner, bytes);
         // Checkpoints of lower levels have no placements.
-        if self.feature_level >= FeatureLevel::PARTITIONS {
+        if self.supports(Feature::Partitions) {
             self.place(object, Placement { bytes: u32::try_from(bytes).unwrap_or(u32::MAX), ..at });
         }
     }
@@ -335,7 +330,7 @@ impl State {
                     return self.change_placements(id, objects, |at| at);
                 }
                 // Members of earlier releases apply such a move, so there only its proposer refuses it.
-                if self.feature_level >= keyraft_core::domain::FeatureLevel::EIGHTH {
+                if self.supports(Feature::ProtectedMoves) {
                     objects.iter().try_for_each(|object| self.check_unprotected(id, *object))?;
                 }
                 let bytes = objects.iter().map(|object| u64::from(self.placement(*object).bytes)).sum();
@@ -358,20 +353,15 @@ impl State {
                 self.change_placements(id, objects, |at| Placement { protected: false, ..at })
             }
             PartitionChange::Purge(objects) => self.purge_objects(id, &objects),
-            PartitionChange::RefuseUnlocked(refuses) => self.refuse_unlocked_keys(id, refuses),
-        }
-    }
-
-    fn refuse_unlocked_keys(&mut self, id: PartitionId, refuses: bool) -> Result<(), Rejection> {
-        if refuses && !self.is_locked() {
-            return Err(malformed(
+            PartitionChange::RefuseUnlocked(true) if !self.is_locked() => Err(malformed(
                 "the group is not locked, so all keys would be refused: see 'keyraft lock --help'",
-            ));
+            )),
+            PartitionChange::RefuseUnlocked(refuses_unlocked_keys) => {
+                let changed = Partition { refuses_unlocked_keys, ..partition.clone() };
+                self.partitions.all.insert(id, changed);
+                Ok(())
+            }
         }
-        let refusing = &mut Arc::make_mut(&mut self.lock).refusing_unlocked;
-        refusing.remove(&id);
-        refusing.extend(refuses.then_some(id));
-        Ok(())
     }
 
     fn create_partition(&mut self, name: Name, settings: PartitionSettings) -> Result<(), Rejection> {
@@ -407,9 +397,9 @@ impl State {
             return Err(PartitionRejection::KeepsDeleted(name, kept).into());
         }
         self.partitions.all.remove(&id);
-        self.partitions.pins.forget_partition(id);
+        self.pins.forget_partition(id);
         self.partitions.grants.forget_partition(id);
-        self.refuse_unlocked_keys(id, false)
+        Ok(())
     }
 
     fn change_placements(

@@ -35,8 +35,10 @@ fn manage(state: &mut State, partition: &str, change: PartitionChange) -> Result
 }
 
 fn by_web(state: &mut State, partition: PartitionId, change: ObjectChange) -> Result<(), Rejection> {
-    let level = state.feature_level();
-    request(state, |request| Command::of_objects(level, request, Author { who: web(), partition }, change))
+    let (group, author) = (state.clone(), Author { who: web(), partition });
+    request(state, |request| {
+        group.decodable(Command::of_objects(request, author, change)).expect("is supported")
+    })
 }
 
 fn version(id: u64, version: u32) -> NewObject {
@@ -58,9 +60,9 @@ fn upgraded_group() -> State {
     let mut state = State::default();
     apply(&mut state, bootstrap());
     apply(&mut state, Command::ReserveIds { member: MemberId(1), count: 9 });
-    apply(&mut state, Command::AddClient { name: name("web"), tls: Fingerprint([7; 32]) });
+    apply(&mut state, Command::AddClient { name: name("web"), tls: Fingerprint([7; 32]), host_config: None });
     by_web(&mut state, DEFAULT, create(1)).expect("is created");
-    state.feature_level = FeatureLevel::PARTITIONS;
+    state.feature_level = Feature::Partitions.level();
     manage(&mut state, "ca", Create(PartitionSettings::default())).expect("is created");
     state
 }
@@ -95,7 +97,7 @@ fn locked_key_awaits_its_erasure_and_a_protected_one_stays_from_level_8_on() {
     by_web(state, DEFAULT, lock(2)).expect("is an ordinary change");
     assert!(!state.awaits_erasure(key));
 
-    state.feature_level = FeatureLevel::EIGHTH;
+    state.feature_level = Feature::Histories.level();
     by_web(state, DEFAULT, lock(3)).expect("is locked");
     let locked = state.erasure().locked.0;
     for (up_to, awaits) in [(locked - 1, true), (locked + 99, true), (locked, false), (locked - 1, false)] {
@@ -121,7 +123,7 @@ fn nobody_falls_back_to_default_or_inherits_a_grant() {
     }
     apply(state, Command::RemoveClient { name: name("web") });
     assert_eq!([DEFAULT, CA].map(|id| state.role_in(&web(), id)), [None; 2]);
-    apply(state, Command::AddClient { name: name("web"), tls: Fingerprint([8; 32]) });
+    apply(state, Command::AddClient { name: name("web"), tls: Fingerprint([8; 32]), host_config: None });
     assert_eq!(state.grants().of(&web()), [(DEFAULT, Officer)]);
 
     manage(state, "ca", Delete).expect("is deleted");

@@ -13,8 +13,8 @@ use crate::{
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    CeremonyId, CeremonyPurpose, Generation, LeaveReason, LockedSmk, LockedSmkId, MemberId, PartitionId,
-    Replication, TokenReport, WayOut,
+    CeremonyId, CeremonyPurpose, Generation, LeaveReason, LockedSmk, LockedSmkId, MemberId, Replication,
+    TokenReport, WayOut,
 };
 use keyraft_core::limits::{FORMER_MEMBERS_MAX, LOCKED_SMKS_MAX, MEMBERS_MAX, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
@@ -52,8 +52,6 @@ pub struct Lock {
     pub old_transport_keys: BTreeMap<MemberId, Vec<u8>>,
     /// The members that are replacing theirs.
     pub replacing: BTreeSet<MemberId>,
-    /// The partitions that refuse keys which cannot be locked.
-    pub(crate) refusing_unlocked: BTreeSet<PartitionId>,
 }
 
 /// A member's token.

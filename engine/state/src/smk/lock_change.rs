@@ -50,7 +50,7 @@ pub enum LockChange {
     /// These members have no keys of these ceremonies any more.
     #[display("Closed")]
     Closed(BTreeMap<MemberId, CeremonyId>),
-    /// A member stores no version that an entry up to this one has replaced. From feature level 8.
+    /// A member stores no version that an entry up to this one has replaced.
     #[display("Erased by {_0} up to {_1}")]
     Erased(MemberId, keyraft_core::domain::LogIndex),
 }

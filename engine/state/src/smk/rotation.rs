@@ -96,7 +96,6 @@ impl State {
     pub fn uses_generation(&self, generation: Generation) -> bool {
         self.authority().is_some_and(|authority| authority.generation == generation)
             || self.kmip_authorities.stored().any(|authority| authority.generation == generation)
-            || self.partitions.pins.uses_generation(generation)
             || self.pins.uses_generation(generation)
             || self.contents().any(|content| content.generation == generation)
     }

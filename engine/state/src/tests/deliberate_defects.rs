@@ -1,6 +1,6 @@
 //! Tests that the deliberate defects of this module are detected.
 
-use crate::tests::fixtures::{apply, bootstrap, object, request_context};
+use crate::tests::fixtures::{apply, bootstrap, create_objects, object, request_context};
 use crate::*;
 use keyraft_core::domain::Version;
 use keyraft_core::mutant::{Mutant, MutantGuard};
@@ -19,7 +19,7 @@ fn reserve(state: &mut State) -> CommandResult {
 fn create_object(state: &mut State, sequence: u64, id: u64) -> CommandResult {
     let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };
     let objects = vec![object(content, ObjectClass::SecretKey)];
-    apply(state, Command::CreateObjects { request: request_context(0, 7, sequence, 0), objects })
+    apply(state, create_objects(request_context(0, 7, sequence, 0), objects))
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The values and groups that the tests of this crate start from.
 
 use crate::*;
-use keyraft_core::domain::{ClientId, Fingerprint, Release, Residency, TokenCapabilities, TokenIdentity};
+use keyraft_core::domain::{ClientId, Fingerprint, Principal, Release, Residency, Role, TokenCapabilities};
 
 /// Fixed, so that the golden scripts do not change with the package's version.
 pub(crate) const RELEASE: Release =
@@ -16,15 +16,10 @@ pub(crate) fn info(name: &str) -> MemberInfo {
         tls: Fingerprint([1; 32]),
         transport_key: vec![2; 4],
         profile: TokenCapabilities {
-            identity: TokenIdentity::default(),
-            wrap_formats: BTreeSet::new(),
-            supported_key_types: BTreeSet::new(),
-            supported_in_memory: BTreeSet::new(),
             exact_lengths: true,
             unwrap_template: true,
             residency: Residency::Session,
-            fips: false,
-            mechanisms: Vec::new(),
+            ..TokenCapabilities::default()
         },
     }
 }
@@ -57,6 +52,23 @@ pub(crate) fn object(content: ContentKey, class: ObjectClass) -> NewObject {
 pub(crate) fn request_context(born: u64, nonce: u64, sequence: u64, watermark: u64) -> RequestContext {
     let id = RequestId { client: ClientId { born: LogIndex(born), nonce }, sequence };
     RequestContext { id, watermark, parameters: [0; 16], generation: Generation(1) }
+}
+
+/// These are the entries of a group without partitions.
+pub(crate) fn create_objects(request: RequestContext, objects: Vec<NewObject>) -> Command {
+    change_objects(request, ObjectChange::Create { objects, protected: false })
+}
+
+pub(crate) fn remove_objects(request: RequestContext, objects: Vec<ObjectId>) -> Command {
+    change_objects(request, ObjectChange::Remove { objects, at: UnixMillis(0), kind: DeletionKind::Ordinary })
+}
+
+pub(crate) fn change_objects(request: RequestContext, change: ObjectChange) -> Command {
+    Command::ChangeObjects { request, author: Authorship::Unchecked(None), change }
+}
+
+pub(crate) fn change_pin(who: Option<Principal>, role: Role, change: PinChange) -> Command {
+    Command::ChangePin { author: Authorship::Unchecked(who), role, change }
 }
 
 pub(crate) fn apply(state: &mut State, command: Command) -> CommandResult {

@@ -1,6 +1,9 @@
 //! Properties that hold for every sequence of commands.
 
-use crate::tests::fixtures::{apply, group_of_three, info, object, pin_hash, request_context};
+use crate::tests::fixtures::{
+    apply, change_pin, create_objects, group_of_three, info, object, pin_hash, remove_objects,
+    request_context,
+};
 use crate::*;
 use keyraft_core::codec;
 use keyraft_core::domain::{GroupOption, InviteId, PartialKeys, Principal, Role, Version};
@@ -168,10 +171,10 @@ fn command(state: &State, step: &Step) -> Command {
                     ..object(content, class)
                 }
             };
-            Command::CreateObjects {
-                request: context(client, sequence, watermark, parameters),
-                objects: ids.into_iter().map(object).collect(),
-            }
+            create_objects(
+                context(client, sequence, watermark, parameters),
+                ids.into_iter().map(object).collect(),
+            )
         }
         Step::Finalize { pending, holders, aborted, excluded } => {
             let pending_requests: Vec<RequestId> = state.pending().collect();
@@ -186,25 +189,26 @@ fn command(state: &State, step: &Step) -> Command {
         Step::Remove { client, sequence, watermark, ids } => {
             let existing_ids: Vec<ObjectId> = state.objects().map(|(id, _)| id).collect();
             let pick = |n: u8| existing_ids.get(usize::from(n) % 8).copied().unwrap_or(ObjectId(n.into()));
-            Command::Remove {
-                request: context(client, sequence, watermark, 9),
-                objects: ids.into_iter().map(pick).collect(),
-            }
+            remove_objects(context(client, sequence, watermark, 9), ids.into_iter().map(pick).collect())
         }
-        Step::SetPin(so, set, follows) => Command::SetPin {
-            role: role(so),
-            hash: set
-                .then(|| PinHash { generation: state.generation().unwrap_or_default(), ..pin_hash("hash") }),
-            follows: follows.max(state.pins.pin(role(so)).version.saturating_sub(1)),
-            by: None,
-        },
-        Step::CountPinAttempt(who, so, n) => Command::CountPinAttempt {
-            who: client_name(who),
-            role: role(so),
-            attempt: context(who, n, 0, 0).id,
-            tag: [u8::from(n % 7 == 0); 16],
-        },
-        Step::ClearPin(who, so) => Command::ClearPin { who: client_name(who), role: role(so) },
+        Step::SetPin(so, set, follows) => change_pin(
+            None,
+            role(so),
+            PinChange::Set {
+                hash: set.then(|| PinHash {
+                    generation: state.generation().unwrap_or_default(),
+                    ..pin_hash("hash")
+                }),
+                follows: follows.max(state.pins().pin(role(so)).version.saturating_sub(1)),
+                by: None,
+            },
+        ),
+        Step::CountPinAttempt(who, so, n) => change_pin(
+            Some(client_name(who)),
+            role(so),
+            PinChange::CountAttempt(context(who, n, 0, 0).id, [u8::from(n % 7 == 0); 16]),
+        ),
+        Step::ClearPin(who, so) => change_pin(Some(client_name(who)), role(so), PinChange::ClearAttempts),
         Step::Duty(m, standby) => {
             Command::SetServingRole { member: MemberId(m), serving_role: serving_role(standby) }
         }
@@ -247,7 +251,7 @@ fn check_step(before: &State, after: &State, command: &Command, effects: &Effect
 fn check_rows(before: &State, after: &State, command: &Command, effects: &Effects) {
     for (id, object) in before.objects() {
         let current = after.object(id);
-        let removed = matches!(command, Command::Remove { objects, .. } if objects.contains(&id));
+        let removed = matches!(command, Command::ChangeObjects { change: ObjectChange::Remove { objects, .. }, .. } if objects.contains(&id));
         match object.phase {
             Phase::Active if removed => assert!(current.is_some()),
             Phase::Active => assert_eq!(current, Some(object), "a finished object changed"),
@@ -287,16 +291,26 @@ fn check_serving_roles(before: &State, after: &State, command: &Command) {
 fn check_pins(before: &State, after: &State, command: &Command, effects: &Effects) {
     for (who, so) in (0..3).flat_map(|who| [(who, false), (who, true)]) {
         let (who, role) = (client_name(who), role(so));
-        let (old, new) = (before.pins.tries(&who, role), after.pins.tries(&who, role));
+        let (old, new) = (before.pins().tries(&who, role), after.pins().tries(&who, role));
         assert!(new <= keyraft_core::limits::PIN_TRIES_MAX);
         match command {
-            Command::CountPinAttempt { who: tried, role: of, .. } if (tried, *of) == (&who, role) => {
+            Command::ChangePin {
+                author: Authorship::Unchecked(Some(tried)),
+                role: of,
+                change: PinChange::CountAttempt(..),
+            } if (tried, *of) == (&who, role) => {
                 assert!(new == old || new == old + 1);
                 let outcome = matches!(effects.outcome, CommandResult::PinAttempts(count) if count == new);
                 assert!(outcome || new == old);
             }
-            Command::ClearPin { who: tried, role: of } if (tried, *of) == (&who, role) => assert_eq!(new, 0),
-            Command::SetPin { role: of, .. } if *of == role => assert!(new == old || new == 0),
+            Command::ChangePin {
+                author: Authorship::Unchecked(Some(tried)),
+                role: of,
+                change: PinChange::ClearAttempts,
+            } if (tried, *of) == (&who, role) => assert_eq!(new, 0),
+            Command::ChangePin { role: of, change: PinChange::Set { .. }, .. } if *of == role => {
+                assert!(new == old || new == 0)
+            }
             _ => assert_eq!(new, old, "{command} changed the counter of {who}"),
         }
     }
@@ -330,7 +344,7 @@ fn check_requests(
     for (request, state) in &history.finished {
         assert!(after.request(*request).is_none_or(|current| current == *state), "a result changed");
     }
-    let (Command::CreateObjects { request, .. } | Command::Remove { request, .. }) = command else { return };
+    let Command::ChangeObjects { request, .. } = command else { return };
     let CommandResult::Request(result) = &effects.outcome else { return };
     // Repeating the request returns the same result and changes nothing.
     let mut repeated = after.clone();

@@ -3,7 +3,9 @@
 //! them. Check the difference before you commit it. Once a version is released, the files in `format` must
 //! not change.
 
-use crate::tests::fixtures::{RELEASE, bootstrap, info, object, pin_hash};
+use crate::tests::fixtures::{
+    RELEASE, bootstrap, change_objects, change_pin, create_objects, info, object, pin_hash, remove_objects,
+};
 use crate::*;
 use data_encoding::HEXLOWER;
 use keyraft_core::codec;
@@ -238,15 +240,13 @@ fn command(words: &[&str]) -> Command {
             },
         },
         "reserve" => Command::ReserveIds { member: member(words[1]), count: number(positional[0]) },
-        "create" => Command::CreateObjects {
-            request: context(words),
-            objects: positional.iter().map(|word| new_object(word, words)).collect(),
-        },
-        "remove" => Command::Remove {
-            request: context(words),
-            objects: positional.iter().map(|word| ObjectId(number(word))).collect(),
-        },
-        "replace" => Command::Replace { request: context(words), object: new_object(positional[0], words) },
+        "create" => {
+            create_objects(context(words), positional.iter().map(|word| new_object(word, words)).collect())
+        }
+        "remove" => {
+            remove_objects(context(words), positional.iter().map(|word| ObjectId(number(word))).collect())
+        }
+        "replace" => change_objects(context(words), ObjectChange::Replace(new_object(positional[0], words))),
         "compare-failed" => Command::CompareFailed {
             request: context(words),
             object: ObjectId(number(positional[0])),
@@ -264,23 +264,31 @@ fn command(words: &[&str]) -> Command {
             "allow" => PartialKeys::Allow,
             _ => PartialKeys::Refuse,
         })),
-        "set-pin" => Command::SetPin {
-            role: role(words[1]),
-            hash: positional.first().map(|hash| pin_hash(hash)),
-            follows: option(words, "follows").map_or(0, number) as u32,
-            by: option(words, "by").map(request),
-        },
-        "count-pin-attempt" => Command::CountPinAttempt {
-            who: Principal(words[1].into()),
-            role: role(positional[0]),
-            attempt: request(positional[1]),
-            tag: [option(words, "tag").map_or(0, number) as u8; 16],
-        },
-        "reencrypt-pin" => Command::ReencryptPin { role: role(words[1]), version: 1, hash: pin_hash("hash") },
-        "clear-pin" => Command::ClearPin { who: Principal(words[1].into()), role: role(positional[0]) },
+        "set-pin" => change_pin(
+            None,
+            role(words[1]),
+            PinChange::Set {
+                hash: positional.first().map(|hash| pin_hash(hash)),
+                follows: option(words, "follows").map_or(0, number) as u32,
+                by: option(words, "by").map(request),
+            },
+        ),
+        "count-pin-attempt" => change_pin(
+            Some(Principal(words[1].into())),
+            role(positional[0]),
+            PinChange::CountAttempt(
+                request(positional[1]),
+                [option(words, "tag").map_or(0, number) as u8; 16],
+            ),
+        ),
+        "reencrypt-pin" => change_pin(None, role(words[1]), PinChange::Reencrypt(1, pin_hash("hash"))),
+        "clear-pin" => {
+            change_pin(Some(Principal(words[1].into())), role(positional[0]), PinChange::ClearAttempts)
+        }
         "add-client" => Command::AddClient {
             name: words[1].parse().expect("a name"),
             tls: Fingerprint([number(positional[0]) as u8; 32]),
+            host_config: None,
         },
         "serving-role" => Command::SetServingRole {
             member: member(words[1]),
@@ -411,7 +419,7 @@ fn every_command() -> Vec<Command> {
         .extend([AddressChange::Remove(address.ip), AddressChange::Add(address)].map(Command::ChangeAddress));
     commands.extend(crate::smk::rotation::tests::samples().map(Command::Rotation));
     commands.push(crate::access::authority::tests::replace(2, 1));
-    commands.push(Command::RaiseFeatureLevel(FeatureLevel(2)));
+    commands.push(Command::Upgrade(FeatureLevel(2)));
     commands.push(access::management::tests::command(
         17,
         keyraft_core::domain::ManagementChange::ForgetMember(MemberId(2)),

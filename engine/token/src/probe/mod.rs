@@ -58,13 +58,10 @@ pub(super) fn probe(
     let profile = TokenCapabilities {
         identity,
         wrap_formats: BTreeSet::from([WrapAlgorithm::Rfc5649]),
-        supported_key_types: BTreeSet::new(),
-        supported_in_memory: BTreeSet::new(),
-        exact_lengths: false,
-        unwrap_template: false,
         residency,
         fips: is_fips,
         mechanisms: device.module.mechanisms(device.slot)?,
+        ..TokenCapabilities::default()
     };
     let hash = if session.oaep_hash() == OaepHash::Sha1 { "SHA-1" } else { "SHA-256" };
     let findings = vec![Finding::ok("RSA-OAEP", format!("with {hash}"))];

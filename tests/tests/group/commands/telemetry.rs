@@ -48,6 +48,7 @@ pub(crate) fn unauthenticated_join(invite: InviteId) -> JoinRequest {
         residency: Residency::Session,
         fips: false,
         mechanisms: Vec::new(),
+        ..TokenCapabilities::default()
     };
     let info = MemberInfo {
         name: "unauthenticated".into(),

@@ -341,7 +341,7 @@ async fn release_that_is_too_old_starts_no_new_epoch() {
     let data = group.members[0].data();
     let identity: Identity =
         atomic_file::read(&data.join("identity"), 1 << 20).expect("reads").expect("exists");
-    let identity = Identity { feature_level: Release::BUILT.newest_level, ..identity };
+    let identity = Identity { level: Release::BUILT.newest_level, ..identity };
     data_dir::save(&data, &identity).expect("is written");
     check_refused(&group, &["force-quorum", "--discard-other-members"]).await;
     check_refused(&group, &["recover", "--recovery-key", &private]).await;

@@ -4,7 +4,9 @@ use super::*;
 use crate::tests::fixtures::{bootstrap, info, invite, request_context};
 use crate::{Command, QuotaExceeded};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{Cluster, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, Resource};
+use keyraft_core::domain::{
+    Cluster, Feature, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, Resource,
+};
 use std::time::Duration;
 
 const M1: Server = Server::Member(MemberId(1));
@@ -35,7 +37,7 @@ fn bind(host_config: Option<&str>) -> ManagementChange {
 }
 
 fn add_client(host_config: &str) -> Command {
-    Command::AddBoundClient { name: name("shop"), tls: TLS, host_config: name(host_config) }
+    Command::AddClient { name: name("shop"), tls: TLS, host_config: Some(name(host_config)) }
 }
 
 fn apply(state: &mut State, command: Command) -> Result<(), Rejection> {
@@ -139,9 +141,9 @@ fn bindings_connect_existing_clients_with_existing_configurations() {
 #[test]
 fn operator_is_read_only_until_it_is_removed() {
     let mut state = group();
-    state.feature_level = keyraft_core::domain::FeatureLevel::PARTITIONS;
-    let read_only = || Command::AddReadOnlyOperator { name: name("ann"), tls: TLS };
-    let full = || Command::AddOperator { name: name("ann"), tls: TLS };
+    state.feature_level = Feature::Partitions.level();
+    let read_only = || Command::AddOperator { name: name("ann"), tls: TLS, is_read_only: true };
+    let full = || Command::AddOperator { name: name("ann"), tls: TLS, is_read_only: false };
     let exists = Err(ManagementRejection::OperatorExists(name("ann")).into());
     for _ in 0..2 {
         assert_eq!(apply(&mut state, read_only()), Ok(()));
@@ -157,7 +159,7 @@ fn operator_is_read_only_until_it_is_removed() {
 #[test]
 fn removing_an_operator_revokes_open_invitations() {
     let mut state = group();
-    let add = |tls| Command::AddOperator { name: name("ann"), tls };
+    let add = |tls| Command::AddOperator { name: name("ann"), tls, is_read_only: false };
     for _ in 0..2 {
         assert_eq!(apply(&mut state, add(TLS)), Ok(()));
     }
@@ -219,7 +221,9 @@ pub(crate) fn every_command() -> Vec<Command> {
         ManagementChange::ResetQuotas(Principal::parse_client("uid:33")),
     ];
     let changes = (1..).zip(changes).map(|(sequence, change)| command(sequence, change));
-    changes.chain([add_client("web"), Command::AddOperator { name: name("ann"), tls: TLS }]).collect()
+    changes
+        .chain([add_client("web"), Command::AddOperator { name: name("ann"), tls: TLS, is_read_only: false }])
+        .collect()
 }
 
 pub(crate) fn every_outcome() -> Vec<CommandResult> {

@@ -5,7 +5,8 @@ use crate::tests::fixtures::{apply, bootstrap, info};
 use crate::{Command, CommandResult, Rejection, RequestState};
 use keyraft_core::codec;
 use keyraft_core::domain::{
-    AddressChange, Cluster, HostConfig, HostConfigEdit, LogIndex, ManagementChange, Name, Release, Server,
+    AddressChange, Cluster, FeatureLevel, HostConfig, HostConfigEdit, LogIndex, ManagementChange, Name,
+    Release, Server,
 };
 use keyraft_core::limits::{FORMER_MEMBERS_MAX, HOST_SERVERS_MAX};
 
@@ -77,7 +78,7 @@ fn group(level: FeatureLevel) -> State {
     let mut state = State::default();
     apply(&mut state, bootstrap());
     apply(&mut state, Command::Announce { member: MemberId(1), info: Box::new(upgraded("a")) });
-    assert_eq!(apply(&mut state, Command::RaiseFeatureLevel(level)), CommandResult::Applied);
+    assert_eq!(apply(&mut state, Command::Upgrade(level)), CommandResult::Applied);
     for name in ["b", "c", "d"] {
         join(&mut state, name);
     }
@@ -121,7 +122,7 @@ fn shown(state: &State) -> String {
 #[test]
 fn replacements_take_the_same_places_in_any_order() {
     for names in [["b", "c", "d"], ["d", "c", "b"], ["c", "d", "b"]] {
-        let mut removed = group(FeatureLevel::THIRD);
+        let mut removed = group(Feature::Places.level());
         let forced = removed.survived_by(MemberId(1), upgraded("a"), LogIndex(500)).expect("is a member");
         [3, 2, 4].into_iter().for_each(|member| remove(&mut removed, member));
         for mut state in [removed, forced] {
@@ -139,7 +140,7 @@ fn replacements_take_the_same_places_in_any_order() {
 
 #[test]
 fn places_wait_for_a_replacement_that_gets_in_sync() {
-    let mut state = group(FeatureLevel::THIRD);
+    let mut state = group(Feature::Places.level());
     remove(&mut state, 3);
     let vacant = shown(&state);
     let failed = admit(&mut state, "c");
@@ -152,7 +153,7 @@ fn places_wait_for_a_replacement_that_gets_in_sync() {
 
 #[test]
 fn replacement_keeps_the_places_that_an_operator_has_given_it() {
-    let mut state = group(FeatureLevel::THIRD);
+    let mut state = group(Feature::Places.level());
     remove(&mut state, 3);
     let member = admit(&mut state, "c");
     let add = HostConfigEdit::AddServer { cluster: Some(name("two")), server: Server::Member(member) };
@@ -213,7 +214,7 @@ fn vacant_places_follow_changes() {
         ),
     ];
     for (change, expected) in cases {
-        let mut state = group(FeatureLevel::THIRD);
+        let mut state = group(Feature::Places.level());
         remove(&mut state, 3);
         change(&mut state);
         join(&mut state, "c");
@@ -223,18 +224,18 @@ fn vacant_places_follow_changes() {
 
 #[test]
 fn former_member_cannot_be_added_and_current_one_cannot_be_forgotten() {
-    let mut state = group(FeatureLevel::THIRD);
+    let mut state = group(Feature::Places.level());
     remove(&mut state, 4);
     let add = HostConfigEdit::AddServer { cluster: None, server: Server::Member(MemberId(4)) };
     assert_eq!(edit(&mut state, add), Err(Rejection::NoSuchMember(MemberId(4))));
     let forget = ManagementChange::ForgetMember(MemberId(1));
-    assert_eq!(command(1, forget.clone()).feature_level(), FeatureLevel::THIRD);
+    assert_eq!(command(1, forget.clone()).feature(), Feature::Places);
     assert_eq!(manage(&mut state, forget), Err(Rejection::NoSuchMember(MemberId(1))));
 }
 
 #[test]
 fn restored_member_takes_the_places_of_its_name_also_from_an_older_level() {
-    for level in [SECOND, FeatureLevel::THIRD] {
+    for level in [SECOND, Feature::Places.level()] {
         let mut state =
             group(level).survived_by(MemberId(1), upgraded("c"), LogIndex(500)).expect("is a member");
         assert_eq!(shown(&state), "one: c, two:, plain: c, order: c, weights: c=40");
@@ -259,7 +260,7 @@ fn older_level_keeps_no_places_and_its_format() {
         codec::encode(&state).expect("encodes").ends_with(&access[1..]),
         "nothing follows the last field"
     );
-    apply(&mut state, Command::RaiseFeatureLevel(FeatureLevel::THIRD));
+    apply(&mut state, Command::Upgrade(Feature::Places.level()));
     let bytes = codec::encode(&state).expect("encodes");
     assert!(bytes.ends_with(&[0; 4]), "four empty lists follow");
     assert!(codec::decode::<State>(&bytes[..bytes.len() - 4], bytes.len()).is_err());
@@ -267,7 +268,7 @@ fn older_level_keeps_no_places_and_its_format() {
 
 #[test]
 fn oldest_vacant_places_are_dropped_at_the_limits() {
-    let mut state = group(FeatureLevel::THIRD);
+    let mut state = group(Feature::Places.level());
     remove(&mut state, 3);
     for port in 1..HOST_SERVERS_MAX {
         let server = Server::parse_address(&format!("lb:{port}")).expect("an address");

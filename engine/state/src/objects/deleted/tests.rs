@@ -43,7 +43,7 @@ fn manage(state: &mut State, change: PartitionChange) -> Outcome {
 }
 
 fn change(state: &mut State, user: u32, change: ObjectChange) -> Outcome {
-    request(state, |request| Command::ChangeObjects { request, author: author(user), change })
+    request(state, |request| Command::of_objects(request, author(user), change))
 }
 
 fn finalize(state: &mut State, is_done: bool) {
@@ -102,7 +102,7 @@ fn age(state: &mut State, elapsed_ms: u64) {
 fn group() -> State {
     let mut state = State::default();
     apply(&mut state, bootstrap());
-    state.feature_level = FeatureLevel::PARTITIONS;
+    state.feature_level = Feature::Partitions.level();
     let settings = PartitionSettings { keep_deleted_seconds: Some(KEEP_MS / 1000), ..Default::default() };
     manage(&mut state, Create(settings)).expect("is created");
     for user in 1..=12 {
@@ -206,7 +206,9 @@ fn busy_clients_leave_room_for_the_deletions_of_others() {
 
 #[test]
 fn equal_origin_prevents_a_restore_only_below_level_8() {
-    for (level, is_restored) in [(FeatureLevel::LOCKED_GROUPS, false), (FeatureLevel::EIGHTH, true)] {
+    for (level, is_restored) in
+        [(Feature::LockedGroups.level(), false), (Feature::Fingerprints.level(), true)]
+    {
         let state = &mut group();
         state.feature_level = level;
         let (kept, other) = (churn(state, 1, 3), create(state, 1, 3));

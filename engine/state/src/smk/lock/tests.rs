@@ -1,9 +1,11 @@
 use super::*;
-use crate::tests::fixtures::{apply, envelope, group_of_three, info, object, request_context};
+use crate::tests::fixtures::{
+    apply, create_objects, envelope, group_of_three, info, object, request_context,
+};
 use crate::{Command, CommandResult, MemberCopy, RotationChange, Smk, codec};
 use CeremonyPurpose::{Deliver, Rotate};
 use keyraft_core::domain::{
-    ContentKey, FeatureLevel, Fingerprint, LogIndex, ObjectClass, ObjectId, Recipient, RecoveryCopy,
+    ContentKey, Feature, Fingerprint, LogIndex, ObjectClass, ObjectId, Recipient, RecoveryCopy,
     RotationReason, Version,
 };
 
@@ -80,7 +82,7 @@ fn install(state: &mut State, number: u8, answer: Option<AnswerId>) -> Outcome {
 
 /// Generation 2 has the locked SMK 1. The third member lacks it.
 fn locked() -> Result<State, Rejection> {
-    let mut state = State { feature_level: FeatureLevel::LOCKED_GROUPS, ..group_of_three() };
+    let mut state = State { feature_level: Feature::LockedGroups.level(), ..group_of_three() };
     assert_eq!(state.check_purpose(CeremonyPurpose::Lock), Err(LockRejection::NoRecoveryKey.into()));
     state.smks[&Generation(1)].recovery =
         Some(RecoveryCopy { recipient: vec![1], smk: vec![1], envelope_key: vec![1], tag: [0; 32] });
@@ -149,7 +151,7 @@ fn interrupted_rewrap_keeps_its_last_holder_and_finishes_beyond_the_ordinary_lim
     let content = ContentKey { object: ObjectId(1), version: Version(1), generation: Generation(2) };
     run(&mut state, Command::ReserveIds { member: M1, count: 1 })?;
     let objects = vec![object(content, ObjectClass::SecretKey)];
-    run(&mut state, Command::CreateObjects { request: request_context(1, 1, 1, 0), objects })?;
+    run(&mut state, create_objects(request_context(1, 1, 1, 0), objects))?;
     begin(&mut state, Rotate, &[M1, M2], &[M3])?;
     hold(&mut state, &[M1], &[1, 2])?;
     hold(&mut state, &[M2], &[2])?;

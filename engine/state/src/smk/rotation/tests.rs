@@ -1,5 +1,7 @@
 use super::*;
-use crate::tests::fixtures::{apply, envelope, group_of_three, info, object, request_context};
+use crate::tests::fixtures::{
+    apply, change_objects, create_objects, envelope, group_of_three, info, object, request_context,
+};
 use crate::{Command, CommandResult, Finalization, FinalizationResult, RequestContext, RequestState, Smk};
 use keyraft_core::domain::{
     GroupOption, LogIndex, MemberInfo, ObjectClass, ObjectId, RotationInterval, Version,
@@ -85,9 +87,9 @@ fn write(state: &mut State, version: u32, generation: u32) -> CommandResult {
     let (request, content) = (request(version, generation), name(version, generation));
     let object = object(content, ObjectClass::Data);
     if version > 1 {
-        return apply(state, Command::Replace { request, object });
+        return apply(state, change_objects(request, crate::ObjectChange::Replace(object)));
     }
-    let outcome = apply(state, Command::CreateObjects { request, objects: vec![object] });
+    let outcome = apply(state, create_objects(request, vec![object]));
     let result = FinalizationResult::Done { holders: state.required(), excluded: BTreeMap::new() };
     apply(state, Command::Finalize { finalizations: vec![Finalization { request: request.id, result }] });
     outcome
