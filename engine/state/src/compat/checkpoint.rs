@@ -160,3 +160,49 @@ impl<'de> Visitor<'de> for Parts {
         Ok(state)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixtures::group_of_three;
+    use keyraft_core::codec::{decode, encode};
+    use keyraft_core::domain::LogIndex;
+
+    fn bytes(state: &State) -> Vec<u8> {
+        encode(state).expect("encodes")
+    }
+
+    #[test]
+    fn level_7_ends_in_the_partitions_that_refuse_unlocked_keys() {
+        let mut state = State { feature_level: FeatureLevel(7), ..group_of_three() };
+        let before = bytes(&state);
+        state.partitions.all[&PartitionId::DEFAULT].refuses_unlocked_keys = true;
+        assert_eq!(bytes(&state), [&before[..before.len() - 1], &[1, 0]].concat());
+        assert_eq!(decode(&bytes(&state), 999), Ok(state));
+    }
+
+    #[test]
+    fn level_8_ends_in_numbered_fields_and_refuses_an_unknown_one() {
+        let mut state = State { feature_level: FeatureLevel(8), ..group_of_three() };
+        let mut released = bytes(&state);
+        assert_eq!(released.pop(), Some(0));
+        state.erasure = Erasure::of_everything(LogIndex(9));
+        assert_eq!(bytes(&state), [&released[..], &[1, 2, 9, 9, 0, 0]].concat());
+        assert_eq!(decode(&bytes(&state), 999), Ok(state));
+        let error = decode::<State>(&[&released[..], &[1, 250, 0]].concat(), 999).expect_err("is refused");
+        assert!(error.to_string().contains("field 250 of NewerParts is from a newer release"), "{error}");
+    }
+
+    #[test]
+    fn forged_length_of_any_part_is_refused() {
+        let mut state = State { feature_level: FeatureLevel(8), ..State::default() };
+        state.reserved.insert(MemberId(1), OrdSet::new());
+        let valid = bytes(&state);
+        for at in 1..valid.len() {
+            let forged = [&valid[..at], &[253, 0, 0, 0, 0, 0, 0, 0, 1], &valid[at + 1..]].concat();
+            // Where the byte was a number, it is merely a large one.
+            let decoded = decode::<State>(&forged, 999);
+            assert!(decoded.is_err() || decoded.is_ok_and(|state| bytes(&state) == forged), "byte {at}");
+        }
+    }
+}
