@@ -50,7 +50,7 @@ use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};
 use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
 use keyraft_state::State;
-use keyraft_token::{MemberKeys, Token, TokenConfig, TokenError, TokenErrorCause};
+use keyraft_token::{MemberKeys, TokenConfig, TokenError, TokenErrorCause};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;

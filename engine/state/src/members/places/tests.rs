@@ -255,7 +255,7 @@ fn older_level_keeps_no_places_and_its_format() {
     remove(&mut state, 3);
     join(&mut state, "c");
     assert_eq!(shown(&state), "one: a b, two: d, plain: b, order: b a, weights:");
-    let access = codec::encode(&state.access).expect("encodes");
+    let access = codec::encode(&(&state.access.weights, &state.access.addresses)).expect("encodes");
     assert!(
         codec::encode(&state).expect("encodes").ends_with(&access[1..]),
         "nothing follows the last field"
