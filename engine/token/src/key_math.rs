@@ -1,8 +1,8 @@
 //! Computations with classical key pairs outside of a token. They use the embedded token's OpenSSL, because aws-lc
 //! lacks the brainpool curves, Ed448, X448 and large RSA exponents.
 
-use super::TokenError;
-use super::error::Fault;
+use crate::TokenError;
+use crate::error::Fault;
 use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, bit_length, trim};
@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 /// before any use of the `openssl` crate.
 pub fn init() {
     // If it fails, so does every later call.
-    crate::ffi::init_openssl();
+    crate::device::ffi::init_openssl();
 }
 
 /// A number that is wiped when dropped.
@@ -270,7 +270,7 @@ pub(super) fn is_signature(public: &PublicKey, data: &[u8], signature: &[u8]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::known_answers::{RSA, fixed_value};
+    use crate::checks::known_answers::{RSA, fixed_value};
 
     #[test]
     fn rsa_key_is_refused_if_any_number_is_changed() {

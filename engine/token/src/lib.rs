@@ -5,114 +5,57 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
-mod attribute; // reads attributes, and tells errors of the device from missing ones
-mod cloning; // wraps and unwraps keys without an SMK
-mod cloning_key; // the key with which the token agrees on keys
-mod concurrent_import; // stores new keys with many sessions at once
-mod copy_check; // compares the copies of a key with its envelope
-mod creation; // creates tokens, and sets their PINs
-mod crypto_ops; // operations with keys
-mod delivery; // transport keys that are used once, or replaced
-mod derivation; // C_DeriveKey for applications
-mod dialect; // the form in which a token wants its calls
-#[cfg(feature = "embedded")]
-mod embedded; // kryoptic's slots
-mod embedded_dir; // creates the directory of an embedded token atomically
-mod encapsulation; // secrets that applications encapsulate or decapsulate
+mod checks; // what a token is tried for, with test keys
+mod device; // the calls to a PKCS#11 library
+mod embedded; // the embedded token
 mod error; // errors, and who caused them
-mod fair_share; // shares the threads among clients
-mod ffi; // the interface to C
-mod finding; // the result of testing one thing that a token has to do
-mod fips; // FIPS mode
-mod foreign; // objects that keyraft did not create
-mod found_keys; // whether a stored key is the one that its tag names
-mod key_check; // verifies keys by using them
-mod key_fingerprint; // the fingerprints of keys
-mod key_import; // keys that applications unwrap or derive
-mod key_list; // the list of the group's keys
 pub mod key_math; // computations with key pairs outside of a token
-mod key_release; // reads the value of a key that an operator releases
-mod key_transport; // C_WrapKey and C_UnwrapKey for applications
-mod key_uri; // PKCS#11 URIs
-mod key_wrap; // creates and wraps keys
-mod keys; // the group's keys in the token
-mod keys_in_use; // finds or imports the keys of an operation
-mod known_answers; // keys in the standard encoding
-mod known_key; // a wrapping key that this process knows
-mod library; // loads and reconnects the libraries of vendors
-mod locked_smk; // what a locked SMK is, and demands of keys
-mod locked_store; // the locked SMKs in this token
 #[cfg(feature = "test-hooks")]
 mod model; // a simulated token
-mod parameters; // tests the parameters of mechanisms
-mod pin_key; // seals secrets with the key of another device
-mod pin_stretching; // makes guesses of the embedded token's PINs expensive
+mod objects; // the group's keys in the token
+mod operations; // what applications do with keys
 mod probe; // tests the capabilities of a token
-mod proofs; // what `init` tries before a group depends on it
-mod public_key; // reads and creates public keys
-mod raw; // templates and mechanisms as C structures
-mod recovery_key; // RSA operations outside of the token
-mod recovery_session; // the work with the private recovery key
 pub mod rehearsal; // a member's life with throw-away keys
-mod rotation; // replaces the SMK
-mod session; // creates keys in the token's dialect, and checks their protection
-mod session_object_cache; // keys that are in the token only while applications use them
-mod session_pool; // sessions, and the queue of tasks
 mod settings; // what only some devices need configured
-mod slot; // finds and opens tokens
-mod slow_calls; // calls that run without the lock
-mod smk; // the SMK, and the member's RSA keys
-mod spare_sessions; // sessions of the embedded token during a slow call
-#[cfg(feature = "embedded")]
-mod sqlite_sync; // makes the writes of the embedded token durable
-mod stream; // operations whose data arrives in parts
-mod stream_state; // what is kept between their steps
-mod tag; // identifies keyraft's objects in a token
 mod task; // passes tasks to the threads
-mod temp_objects; // temporary session objects
-mod template; // attribute templates
 #[cfg(test)]
 mod tests;
-mod throwaway; // the objects of a rehearsal
-mod token_info; // what a token says about itself
-mod token_state; // the state of an open token
-mod watchdog; // detects calls that hang
-mod ways_out; // tries to get a locked key out of the token
-mod worker_pool; // the threads that call the token
-mod wrong_data; // tells wrong data from a failing device
+mod token_state;
+mod workers; // the threads and sessions that call the token
+mod wrapping_keys; // the keys that protect other keys // the state of an open token
 
 #[cfg(not(feature = "test-hooks"))]
-use ffi as backend;
+use device::ffi as backend;
 #[cfg(feature = "test-hooks")]
 use model::backend;
 #[cfg(feature = "test-hooks")]
 pub use model::{ModelToken, TokenFault};
 
-pub use copy_check::CopyVerdict;
-pub use creation::{finish_initialize, initialize, refuse_existing, unlock};
-pub use delivery::Delivery;
-pub use dialect::{Adaptation, DialectOverrides, OaepHash};
-pub use error::{TokenError, TokenErrorCause};
-pub use fair_share::Pace;
-pub use finding::{Finding, RefusedCall, Verdict};
-pub use foreign::ForeignRecord;
-pub use key_fingerprint::{clear_secret, fingerprint_without_token};
-pub use key_uri::KeyUri;
-pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
-pub use library::reconnect;
-pub use pin_key::{PinKeyDevice, PinKeyError, SealedSecret, replace_pins};
-pub use pin_stretching::is_pin_stretched;
-pub use recovery_key::RecoveryKey;
-pub use recovery_session::{RecoverySession, StoredSmk};
-pub use rotation::GeneratedSmk;
-pub use session_object_cache::{KeySource, UsedKey};
-pub use settings::{TokenSettings, TokenTimeouts};
-pub use slot::{identify, try_operations};
-pub use smk::check_recovery_key;
-pub use stream::TokenStream;
+pub use checks::finding::{Finding, RefusedCall, Verdict};
+pub use device::creation::{finish_initialize, initialize, refuse_existing, unlock};
+pub use device::dialect::{Adaptation, DialectOverrides, OaepHash};
+pub use device::key_uri::KeyUri;
+pub use device::library::reconnect;
+pub use device::slot::{identify, try_operations};
 #[cfg(feature = "test-hooks")]
-pub use tag::Tag;
+pub use device::tag::Tag;
+pub use embedded::pin_stretching::is_pin_stretched;
+pub use error::{TokenError, TokenErrorCause};
+pub use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
+pub use objects::copy_check::CopyVerdict;
+pub use objects::foreign::ForeignRecord;
+pub use objects::key_fingerprint::{clear_secret, fingerprint_without_token};
+pub use objects::session_object_cache::{KeySource, UsedKey};
+pub use operations::stream::TokenStream;
+pub use settings::{TokenSettings, TokenTimeouts};
 pub use task::Token;
+pub use workers::fair_share::Pace;
+pub use wrapping_keys::delivery::Delivery;
+pub use wrapping_keys::pin_key::{PinKeyDevice, PinKeyError, SealedSecret, replace_pins};
+pub use wrapping_keys::recovery_key::RecoveryKey;
+pub use wrapping_keys::recovery_session::{RecoverySession, StoredSmk};
+pub use wrapping_keys::rotation::GeneratedSmk;
+pub use wrapping_keys::smk::check_recovery_key;
 
 use error::Result;
 use keyraft_core::domain::{

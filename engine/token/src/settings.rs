@@ -1,6 +1,6 @@
 //! What only some devices need configured.
 
-use super::dialect::DialectOverrides;
+use crate::device::dialect::DialectOverrides;
 use keyraft_core::limits;
 use std::fmt;
 use std::ops::RangeInclusive;

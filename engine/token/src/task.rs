@@ -1,15 +1,15 @@
 //! The handle of an open token: passes tasks to its threads and awaits the results.
 
-use super::fair_share::{Pace, Share};
-use super::recovery_key::encrypt;
-use super::session::Session;
-use super::session_pool::{WorkerSession, keep_owner_alive};
-use super::smk::Purpose;
-use super::throwaway::Throwaway;
-use super::token_state::TokenInner;
-use super::watchdog::Work;
-use super::worker_pool::{Task, WorkerPool};
-use super::{
+use crate::device::session::Session;
+use crate::device::throwaway::Throwaway;
+use crate::token_state::TokenInner;
+use crate::workers::fair_share::{Pace, Share};
+use crate::workers::session_pool::{WorkerSession, keep_owner_alive};
+use crate::workers::watchdog::Work;
+use crate::workers::worker_pool::{Task, WorkerPool};
+use crate::wrapping_keys::recovery_key::encrypt;
+use crate::wrapping_keys::smk::Purpose;
+use crate::{
     Inventory, MemberKeys, NewSmk, Result, SmkPresence, TokenConfig, TokenError, TokenErrorCause,
     TokenTimeouts, TransferMode, UsedKey, WrappedNewKey,
 };
@@ -346,7 +346,7 @@ impl Token {
     /// Executes one operation with a key. The result of a verification is empty.
     ///
     /// # Errors
-    /// The key is not in the token ([`TokenErrorCause::Missing`](super::TokenErrorCause::Missing)), the mechanism,
+    /// The key is not in the token ([`TokenErrorCause::Missing`](crate::TokenErrorCause::Missing)), the mechanism,
     /// the data or the signature is invalid (with the CKR_ constant for the caller), or the token fails.
     pub async fn operate(
         &self,

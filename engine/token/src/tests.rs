@@ -1,13 +1,16 @@
 //! Tests that need access to all objects of an embedded token, through a separate session.
 
-use super::backend::Operation;
-use super::known_key::KnownKey;
-use super::smk::Purpose;
-use super::temp_objects::TempObjects;
-use super::template::{self, Template};
-use super::{
+use crate::backend::Operation;
+use crate::checks::known_answers;
+use crate::device::slot;
+use crate::device::temp_objects::TempObjects;
+use crate::device::template::{self, Template};
+use crate::objects::key_wrap;
+use crate::wrapping_keys::known_key::KnownKey;
+use crate::wrapping_keys::smk::Purpose;
+use crate::{
     ModuleSource, OaepHash, Pin, PrivateKey, SlotChoice, TokenConfig, TokenError, TokenErrorCause,
-    TransferMode, UsedKey, initialize, key_wrap, known_answers, slot, task,
+    TransferMode, UsedKey, initialize, task,
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, CloneRecipients, ContentKey,
@@ -30,21 +33,21 @@ fn config(dir: &std::path::Path) -> TokenConfig {
     }
 }
 
-fn open(residency: Option<Residency>) -> (tempfile::TempDir, super::token_state::TokenInner) {
+fn open(residency: Option<Residency>) -> (tempfile::TempDir, crate::token_state::TokenInner) {
     let dir = tempfile::tempdir().unwrap();
     let inner = slot::open(&TokenConfig { residency, ..config(dir.path()) }, None).unwrap();
     inner.state.index.lock().set_group(GroupId([1; 8]));
     (dir, inner)
 }
 
-impl super::token_state::TokenInner {
+impl crate::token_state::TokenInner {
     fn generate_and_wrap(
         &self,
-        session: &super::session::Session,
+        session: &crate::device::session::Session,
         transfer: &TransferMode,
         kind: KeyAlgorithm,
         requested: &Attributes,
-    ) -> Result<super::WrappedNewKey, TokenError> {
+    ) -> Result<crate::WrappedNewKey, TokenError> {
         let mut delivered = None;
         self.generate_key(session, transfer, kind, requested, |key| delivered = Some(key))?;
         Ok(delivered.unwrap())
@@ -143,8 +146,13 @@ fn key_of_a_request_is_compared_with_the_record_that_is_shown() {
     }
     for (shown, (record, _)) in keys.iter().enumerate() {
         for (sent, (_, wrapped)) in keys.iter().enumerate() {
-            let checked =
-                super::recovery_session::check_against_record(&session, smk, record, &wrapped.bytes, true);
+            let checked = crate::wrapping_keys::recovery_session::check_against_record(
+                &session,
+                smk,
+                record,
+                &wrapped.bytes,
+                true,
+            );
             assert_eq!(checked.is_ok(), shown == sent, "{shown} {sent}: {checked:?}");
         }
     }

@@ -1,15 +1,16 @@
 //! The state of an open token: the session that owns session objects, the index of its objects, and the lock
 //! that orders its calls.
 
-use super::backend::{Handle, Module};
-use super::error::{Fault, retry};
-use super::finding::Finding;
-use super::session::{Device, Role, Session};
-use super::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
-use super::stream_state::OpenStreams;
-use super::tag::Tag;
-use super::watchdog::RunningCalls;
-use super::{Result, TokenError, TokenErrorCause, key_check};
+use crate::backend::{Handle, Module};
+use crate::checks::finding::Finding;
+use crate::device::session::{Device, Role, Session};
+use crate::device::tag::Tag;
+use crate::error::{Fault, retry};
+use crate::objects::key_check;
+use crate::objects::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
+use crate::operations::stream_state::OpenStreams;
+use crate::workers::watchdog::RunningCalls;
+use crate::{Result, TokenError, TokenErrorCause};
 use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::{
     AttributeType as A, CloningKey, ContentKey, Generation, GroupId, LockedSmkId, ObjectId,
@@ -114,7 +115,7 @@ impl Index {
         self.found.retain(|tag, _| !matches!(tag, Tag::Key(g, _) if *g == group));
     }
 
-    /// See [`Token::list_key`](super::Token::list_key).
+    /// See [`Token::list_key`](crate::Token::list_key).
     pub fn list_key(&mut self, name: ContentKey) -> bool {
         let is_new = !self.keys.contains_key(&name.object);
         if is_new {

@@ -1,10 +1,10 @@
 //! A common interface for PKCS#11 libraries and simulated tokens. In builds without simulations, `ffi` is
 //! used directly under the same names.
 
-use super::super::ffi;
-use super::super::raw::RawMechanism;
-use super::super::template::Template;
 use super::session::{ModelModule, ModelSession};
+use crate::device::ffi;
+use crate::device::raw::RawMechanism;
+use crate::device::template::Template;
 use keyraft_core::domain::{AttributeType, Mechanism, MechanismInfo, UseKind};
 use std::path::Path;
 use zeroize::Zeroizing;

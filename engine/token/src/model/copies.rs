@@ -3,7 +3,7 @@
 
 use super::ModelToken;
 use super::objects::Objects;
-use crate::tag::Tag;
+use crate::device::tag::Tag;
 use keyraft_core::domain::ObjectId;
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! The objects of a simulated token, and the operations on them. Errors are CKR_ constants.
 
 use super::super::backend::{Handle, Operation};
-use super::super::template::Template;
 use super::{cipher, edwards, oaep};
+use crate::device::template::Template;
 use cryptoki_sys::{
     CK_RV, CKK_AES, CKK_EC_EDWARDS, CKK_GENERIC_SECRET, CKK_RSA, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP,
     CKM_GENERIC_SECRET_KEY_GEN, CKM_RSA_PKCS_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP, CKM_SHA_1,

@@ -1,9 +1,9 @@
 //! The PKCS#11 functions of a simulated token.
 
 use super::super::backend::{CallResult, Fault, Handle, Operation, TokenInfo, User};
-use super::super::template::Template;
 use super::objects::{Objects, random};
 use super::{ModelToken, State, TokenFault};
+use crate::device::template::Template;
 use cryptoki_sys::{
     CK_RV, CKF_DECRYPT, CKF_ENCRYPT, CKF_GENERATE, CKF_GENERATE_KEY_PAIR, CKF_LOGIN_REQUIRED, CKF_SIGN,
     CKF_TOKEN_INITIALIZED, CKF_UNWRAP, CKF_USER_PIN_INITIALIZED, CKF_VERIFY, CKF_WRAP, CKM_AES_CBC,

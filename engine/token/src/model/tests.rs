@@ -1,12 +1,12 @@
 //! Tests of the token module with simulated tokens, and the effect of each fault.
 
 use super::super::backend::User;
-use super::super::tag::Tag;
-use super::super::template::{self, Template};
 use super::super::{
     ModelToken, ModuleSource, Pin, SlotChoice, SmkPresence, Token, TokenConfig, TokenError, TokenErrorCause,
     TokenFault, initialize,
 };
+use crate::device::tag::Tag;
+use crate::device::template::{self, Template};
 use cryptoki_sys::{CKK_AES, CKM_AES_ECB};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,

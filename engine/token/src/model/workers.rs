@@ -3,9 +3,9 @@
 //! counts as being in progress, and then completes immediately.
 
 use super::super::ModuleSource;
-use super::super::session_pool::{Queue, WorkerSession};
 use super::super::token_state::TokenInner;
 use super::ModelToken;
+use crate::workers::session_pool::{Queue, WorkerSession};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use parking_lot::Mutex;

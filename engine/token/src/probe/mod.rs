@@ -3,17 +3,17 @@
 mod optional_curves; // the curves that many tokens lack
 mod steps; // the tests
 
-use super::dialect::{Adaptation, DialectOverrides, OaepHash, wrap_mechanisms};
-use super::error::retry;
-use super::finding::Finding;
-use super::known_key::{KnownKey, generate_object_key};
-use super::session::{Device, Role, Session};
-use super::smk::SMK;
-use super::temp_objects::TempObjects;
-use super::token_state::broken;
-use super::{
-    RecoveryKey, Result, TokenError, TokenErrorCause, key_check, key_wrap, known_answers, parameters,
-};
+use crate::checks::finding::Finding;
+use crate::checks::{known_answers, parameters};
+use crate::device::dialect::{Adaptation, DialectOverrides, OaepHash, wrap_mechanisms};
+use crate::device::session::{Device, Role, Session};
+use crate::device::temp_objects::TempObjects;
+use crate::error::retry;
+use crate::objects::{key_check, key_wrap};
+use crate::token_state::broken;
+use crate::wrapping_keys::known_key::{KnownKey, generate_object_key};
+use crate::wrapping_keys::smk::SMK;
+use crate::{RecoveryKey, Result, TokenError, TokenErrorCause};
 use cryptoki_sys::{
     CKF_GENERATE, CKF_GENERATE_KEY_PAIR, CKF_SIGN, CKM_AES_KEY_WRAP_PAD, CKM_RSA_PKCS_KEY_PAIR_GEN,
     CKR_DEVICE_ERROR, CKR_MECHANISM_INVALID,

@@ -2,8 +2,8 @@
 
 use super::Probe;
 use super::steps::{P256, Step};
-use crate::dialect::Adaptation;
-use crate::session::Role;
+use crate::device::dialect::Adaptation;
+use crate::device::session::Role;
 use crate::{Finding, Result};
 use cryptoki_sys::{CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_MONTGOMERY_KEY_PAIR_GEN};
 use keyraft_core::domain::{KeyAlgorithm, MechanismInfo};

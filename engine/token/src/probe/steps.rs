@@ -2,18 +2,20 @@
 //! results with those of another implementation.
 
 use crate::backend::Handle;
-use crate::cloning_key::{agree, ecdh, generate_agreement_pair};
-use crate::dialect::{Adaptation, Dialect};
+use crate::checks::known_answers;
+use crate::checks::known_answers::{SECRET, fixed_value};
+use crate::device::dialect::{Adaptation, Dialect};
+use crate::device::session::Session;
+use crate::device::temp_objects::TempObjects;
+use crate::device::template::{self, Template};
 use crate::error::retry;
-use crate::key_wrap::{self, GeneratedKey};
-use crate::known_answers::{SECRET, fixed_value};
-use crate::known_key::KnownKey;
-use crate::public_key::{create_public, read_public};
-use crate::session::Session;
-use crate::smk::{self, Purpose, SMK, smk_template};
-use crate::temp_objects::TempObjects;
-use crate::template::{self, Template};
-use crate::{RecoveryKey, Result, TokenError, key_check, known_answers};
+use crate::objects::key_check;
+use crate::objects::key_wrap::{self, GeneratedKey};
+use crate::objects::public_key::{create_public, read_public};
+use crate::wrapping_keys::cloning_key::{agree, ecdh, generate_agreement_pair};
+use crate::wrapping_keys::known_key::KnownKey;
+use crate::wrapping_keys::smk::{self, Purpose, SMK, smk_template};
+use crate::{RecoveryKey, Result, TokenError};
 use keyraft_core::domain::{
     AttributeType as A, Attributes, CloningKey, Curve, KeyAlgorithm, Mechanism, ObjectClass,
 };
@@ -268,7 +270,7 @@ impl Step<'_> {
         // Applications unwrap other secrets in this way too.
         let algorithm = KeyAlgorithm::GenericSecret { bytes: 32 };
         let hash = self.session.oaep_hash();
-        let wrapped = crate::recovery_key::encrypt(recovery.public(), hash, SECRET)?;
+        let wrapped = crate::wrapping_keys::recovery_key::encrypt(recovery.public(), hash, SECRET)?;
         let template = template::key(algorithm, false, true, false)
             .usages(ObjectClass::SecretKey, |usage| usage == A::SIGN);
         if let Ok(secret) = self.session.unwrap(&hash.mechanism(), key, &wrapped, &template) {

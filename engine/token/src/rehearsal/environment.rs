@@ -2,7 +2,8 @@
 
 use super::steps::limitation;
 use crate::backend::TokenInfo;
-use crate::{Finding, Result, TokenConfig, TokenError, library, slot};
+use crate::device::{library, slot};
+use crate::{Finding, Result, TokenConfig, TokenError};
 use cryptoki_sys::{CK_UNAVAILABLE_INFORMATION, CKF_DECRYPT, CKM_RSA_PKCS_OAEP};
 use keyraft_core::domain::TokenIdentity;
 

@@ -1,10 +1,11 @@
 //! The life of a key of each type: created, imported, used, rewrapped and deleted.
 
 use super::steps::Steps;
-use crate::watchdog::Work;
-use crate::{
-    Result, TokenError, TransferMode, UsedKey, WrappedNewKey, key_check, key_wrap, known_answers, known_key,
-};
+use crate::checks::known_answers;
+use crate::objects::{key_check, key_wrap};
+use crate::workers::watchdog::Work;
+use crate::wrapping_keys::known_key;
+use crate::{Result, TokenError, TransferMode, UsedKey, WrappedNewKey};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, Generation,
     KeyAlgorithm, ObjectId, SlhDsa, Version, WrapAlgorithm, WrappedKey,
@@ -36,7 +37,7 @@ pub(super) async fn rehearse_key_types(steps: &Steps<'_>, smk: &[u8]) -> Result<
             result => (format!("create, use, rotate and delete {algorithm}"), result),
         };
         let remedy = "Allow such keys to be generated, wrapped, unwrapped and stored in the token's policy";
-        if algorithm == crate::smk::SMK {
+        if algorithm == crate::wrapping_keys::smk::SMK {
             steps.require(&step, remedy, result)?;
         } else {
             steps.attempt(&step, remedy, result)?;

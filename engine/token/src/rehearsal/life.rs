@@ -3,8 +3,8 @@
 use super::keys::{self, NEW, OLD};
 use super::protection::check_protection;
 use super::steps::{Steps, limitation};
-use crate::proofs::{CLONING, MEMBER_KEYS, RESTORE, TAKE_SMK};
-use crate::watchdog::Work;
+use crate::checks::proofs::{CLONING, MEMBER_KEYS, RESTORE, TAKE_SMK};
+use crate::workers::watchdog::Work;
 use crate::{Finding, RecoveryKey, Result, SmkPresence, TokenError, TokenSettings};
 use keyraft_core::domain::GroupId;
 use std::sync::Arc;

@@ -54,7 +54,7 @@ pub struct Suitability {
 /// # Errors
 /// The token is absent, fails or hangs.
 pub async fn identify(config: &TokenConfig) -> Result<TokenIdentity> {
-    blocking(config, |config| crate::slot::identify(&config)).await
+    blocking(config, |config| crate::device::slot::identify(&config)).await
 }
 
 /// Logs in once, rehearses, and closes the token. Creates token objects only if `write` is true.

@@ -2,14 +2,15 @@
 
 use super::steps::{Steps, limitation};
 use crate::backend::Operation;
-use crate::public_key::wrap_for;
-use crate::session::Session;
-use crate::smk::{Purpose, SMK};
-use crate::temp_objects::TempObjects;
+use crate::device::session::Session;
+use crate::device::temp_objects::TempObjects;
+use crate::device::template;
+use crate::objects::public_key::wrap_for;
 use crate::token_state::TokenInner;
-use crate::watchdog::Work;
-use crate::ways_out::ATTEMPTS;
-use crate::{Finding, RecoveryKey, Result, TokenErrorCause, template};
+use crate::workers::watchdog::Work;
+use crate::wrapping_keys::smk::{Purpose, SMK};
+use crate::wrapping_keys::ways_out::ATTEMPTS;
+use crate::{Finding, RecoveryKey, Result, TokenErrorCause};
 use keyraft_core::domain::{AttributeType as A, Generation, ObjectClass, WayOut};
 use zeroize::Zeroizing;
 

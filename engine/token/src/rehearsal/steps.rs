@@ -1,6 +1,6 @@
 //! Runs the steps of a rehearsal, measures their calls, and reports them.
 
-use crate::watchdog::Work;
+use crate::workers::watchdog::Work;
 use crate::{Finding, Result, Token, TokenConfig, TokenError, TokenErrorCause, TokenTimeouts, Verdict};
 use keyraft_core::clock::Clock;
 use parking_lot::Mutex;

@@ -1,0 +1,66 @@
+//! The vendors' libraries in this process. Each is loaded once, and never unloaded.
+
+use crate::backend::Module;
+use crate::error::Fault;
+use crate::token_state::SlotLock;
+use crate::{ModuleSource, Result, TokenError};
+use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+struct Library {
+    module: &'static Module,
+    /// False if another part of the program has initialised it, and so decides when it is finalised.
+    is_ours: bool,
+    initialize_args: Option<String>,
+}
+
+static LIBRARIES: Mutex<BTreeMap<PathBuf, Library>> = Mutex::new(BTreeMap::new());
+static CALLS_WITHOUT_SLOT: RwLock<()> = RwLock::new(());
+
+/// Keeps [`reconnect`] away while a library is called without a [`SlotLock`].
+pub(crate) fn hold() -> RwLockReadGuard<'static, ()> {
+    CALLS_WITHOUT_SLOT.read_recursive()
+}
+
+/// Loads and initialises a library, unless this process has done that.
+pub(crate) fn load(path: &Path, initialize_args: Option<&str>) -> Result<&'static Module> {
+    let module_error = |reason: String| TokenError::Module { path: path.to_path_buf(), reason };
+    let canonical = std::fs::canonicalize(path).map_err(|error| module_error(error.to_string()))?;
+    let mut libraries = LIBRARIES.lock();
+    if let Some(library) = libraries.get(&canonical) {
+        if library.is_ours && library.initialize_args.as_deref() != initialize_args {
+            return Err(module_error("this process has initialised it with other initialize_args".into()));
+        }
+        return Ok(library.module);
+    }
+    let module = Module::load(&canonical).map_err(module_error)?;
+    let is_ours = match module.initialize(initialize_args) {
+        Ok(()) => true,
+        Err(Fault { code: CKR_CRYPTOKI_ALREADY_INITIALIZED, .. }) => false,
+        Err(Fault { code, .. }) => return Err(TokenError::NotInitialized { path: path.to_path_buf(), code }),
+    };
+    let module: &'static Module = Box::leak(Box::new(module));
+    libraries
+        .insert(canonical, Library { module, is_ours, initialize_args: initialize_args.map(String::from) });
+    Ok(module)
+}
+
+/// Finalises and initialises a library, because many connect to their device only then. For programs that cannot
+/// start a new process instead. Does nothing while one of its tokens is open, or if the program itself has
+/// initialised it. Blocks.
+pub fn reconnect(source: &ModuleSource) {
+    let ModuleSource::Library { path } = source else { return };
+    let (Ok(path), Some(_alone)) = (std::fs::canonicalize(path), CALLS_WITHOUT_SLOT.try_write()) else {
+        return;
+    };
+    let libraries = LIBRARIES.lock();
+    if let Some(Library { module, is_ours: true, initialize_args }) = libraries.get(&path)
+        && !SlotLock::is_any_taken(module)
+    {
+        // If these fail, so does the next call, and its caller reconnects again.
+        let _ = module.finalize();
+        let _ = module.initialize(initialize_args.as_deref());
+    }
+}
