@@ -1,11 +1,11 @@
 //! Answers the request of a ceremony with the private recovery key. The request may come from a stolen host, which knows
 //! the envelope key. So the caller must have had the operator confirm every receiver.
 
-use crate::admission::key_copy::{CopiedObjects, LockedExport, describe_contents};
-use crate::envelope::{EnvelopeError, EnvelopeKey, tags};
 use crate::transport::random_bytes;
 use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{Fingerprint, Receiver, RecoveryCopy, Unlocked};
+use keyraft_custody::envelope::{EnvelopeError, EnvelopeKey, tags};
+use keyraft_custody::key_copy::{CopiedObjects, LockedExport, describe_contents};
 use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, CopyAnswer, CopyRequest};
 use keyraft_token::{OaepHash, RecoveryKey, Token, TokenError};
 use std::sync::Arc;

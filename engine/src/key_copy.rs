@@ -1,11 +1,10 @@
 //! `key copy`: clones objects for another group, and creates those that another group has cloned. Runs at the
 //! primary, which asks other members for what its token cannot wrap.
-//! [`crate::admission::key_copy`] authenticates the groups.
+//! [`keyraft_custody::key_copy`] authenticates the groups.
 
 mod locked; // the ceremony for a locked key
 
-use crate::admission::key_copy::CopiedObjects;
-use crate::admission::{Admission, key_copy};
+use crate::admission::Admission;
 use crate::ceremony::Ceremonies;
 use crate::context::{Context, calls, internal, token_failure, unexpected_answer};
 use crate::keyring::{Keyring, may_pass_by_value};
@@ -21,6 +20,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
+use keyraft_custody::key_copy;
+use keyraft_custody::key_copy::CopiedObjects;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, ClientRequest, CopyTarget, FailureKind, KeyCopyAnswer,
     KeyCopyRequest, RotationAnswer, RotationRequest,

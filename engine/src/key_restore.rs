@@ -2,7 +2,6 @@
 //! current generation.
 
 use crate::context::Context;
-use crate::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
 use crate::keyring::{Keyring, may_pass_by_value};
 use crate::objects::{Destination, ObjectSource, Objects};
 use crate::quorum::Quorum;
@@ -12,6 +11,7 @@ use keyraft_core::domain::{
     PartitionId, Unlocked, WrapAlgorithm,
 };
 use keyraft_core::{codec, limits};
+use keyraft_custody::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, BackupAnswer, Change, FailureKind, KeyRestoreRequest, RestoreTarget,
 };

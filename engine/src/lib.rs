@@ -8,7 +8,7 @@ pub mod access; // certificates, applications and operators
 pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK
 pub mod audit; // the audit log
-pub mod backup; // the backup file
+mod backup; // sends backups to operators
 pub mod blocking; // blocking work
 mod ceremony; // hands on the locked SMK
 pub mod ceremony_answer; // answers a ceremony with the recovery key
@@ -17,7 +17,7 @@ pub mod data_dir; // a member's identity on disk
 mod diagnostics; // status, checks and recent operations
 pub mod discovery; // which process runs each member, and where
 pub mod distribution; // which member serves which process
-pub mod envelope; // how a wrapped key is transported and stored
+pub mod envelope; // the envelope keys of a running member
 #[cfg(feature = "test-hooks")]
 pub mod fuzz_api; // decoders, for fuzz targets only
 mod key_copy; // copies between groups

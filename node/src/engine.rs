@@ -21,7 +21,7 @@ use keyraft_core::events::Event;
 use keyraft_core::group_size;
 use keyraft_core::limits;
 use keyraft_core::text;
-use keyraft_engine::admission::Domain;
+use keyraft_custody::admission::Domain;
 use keyraft_engine::member::{
     DataDirError, Engine, MemberConfig, RecoveryPlan, Restore, SetupAttempt, StartError, data_dir,
     setup_attempt,
@@ -38,7 +38,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 pub use crate::socket_client::SocketClient;
-pub use keyraft_engine::admission::Invitation;
+pub use keyraft_custody::admission::Invitation;
 pub use keyraft_engine::member::{
     FatalError, Findings, Health, InitGroup, Monitor, RecoveryCheck, short_pin_note,
 };

@@ -10,7 +10,8 @@ use keyraft_core::domain::{
     Principal, UseKind,
 };
 use keyraft_core::limits::{ATTEMPT, MEMBER_HEARTBEAT};
-use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys};
+use keyraft_custody::envelope::EnvelopeKey;
+use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::transport::LinkError;
 use keyraft_protocol::{
     Answer, ClientRequest, FailureKind, MemberRequest, OperatorCall, RaftCall, Response, SlotCall,

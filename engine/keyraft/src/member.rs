@@ -10,7 +10,7 @@ use crate::{Error, Group, blocking, recovery_key};
 use keyraft_client::domain::MemberId;
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::protocol::{Answer, ClientRequest, FailureKind};
-use keyraft_engine::admission::{Domain, Invitation};
+use keyraft_custody::admission::{Domain, Invitation};
 use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, StartError, data_dir};
 use keyraft_engine::raft::Timings;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenSettings};

@@ -20,7 +20,7 @@
 //! Types that this crate does not export, such as the reports and the causes within [`SetupError`], belong to keyraft's
 //! inner crates. They can get further fields and variants.
 
-pub use keyraft_engine::admission::{Domain, Invitation};
+pub use keyraft_custody::admission::{Domain, Invitation};
 pub use keyraft_engine::member::{InitGroup, MemberConfig};
 pub use keyraft_engine::raft::Timings;
 pub use keyraft_engine::transport::KmipConfig;

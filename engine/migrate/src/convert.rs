@@ -7,7 +7,8 @@ use keyraft_core::domain::{
     ClientId, ClusterEpoch, ContentKey, EnvelopeContent, Generation, LogIndex, MemberInfo, PartitionId,
     RecoveryCopy, Release, RequestId, Role, fips,
 };
-use keyraft_engine::envelope::{self, EnvelopeKey, EnvelopeKeys, tags};
+use keyraft_custody::envelope::{self, EnvelopeKey, tags};
+use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::local_changes::{ListFull, LocalChangeList, LocalChanges, MemberObject};
 use keyraft_engine::member::{self, Identity, MemberConfig, StartError, data_dir};
 use keyraft_engine::raft::SurvivingLog;

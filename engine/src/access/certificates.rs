@@ -3,7 +3,6 @@
 
 use super::Access;
 use crate::context::internal;
-use crate::envelope::open_bytes;
 use crate::telemetry::LogThrottle;
 use crate::timer::next_tick;
 use crate::transport::pki;
@@ -11,6 +10,7 @@ use crate::transport::pki::CertSubject;
 use keyraft_core::domain::{Generation, GroupId, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::envelope::open_bytes;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Authority, Command, State};
 use std::sync::Arc;

@@ -2,11 +2,11 @@
 
 use super::{Access, authority_context};
 use crate::context::internal;
-use crate::envelope::seal_bytes;
 use crate::timer::next_tick;
 use crate::transport::{KmipCertificate, pki, random_bytes};
 use keyraft_core::domain::Generation;
 use keyraft_core::limits;
+use keyraft_custody::envelope::seal_bytes;
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, KmipAuthorityRequest};
 use keyraft_state::{Authority, Command, KmipAuthorityChange, State};
 use std::sync::Arc;

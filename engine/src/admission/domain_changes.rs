@@ -1,11 +1,12 @@
 //! Changes this member's cloning domains.
 
-use super::{Admission, Domain, DomainKey, DomainListError};
+use super::Admission;
 use crate::blocking;
 use crate::context::{internal, member_domains};
 use keyraft_core::domain::{DomainId, GroupId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::admission::{Domain, DomainKey, DomainListError};
 use keyraft_protocol::{Answer, ApiError, ApiResult, DomainChange, FailureKind};
 use keyraft_state::State;
 use tracing::info;

@@ -1,9 +1,7 @@
 //! Keeps a member's added cloning domains in the file `domains`. It is encrypted to the token, because a domain's
 //! secret and a copy of the data directory together would be enough to request the SMK.
 
-use super::{Domain, DomainList, DomainListError, HandshakeError};
 use crate::blocking;
-use crate::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
 use crate::transport::random_bytes;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::codec::CodecError;
@@ -11,6 +9,8 @@ use keyraft_core::domain::Envelope;
 use keyraft_core::events::Event;
 use keyraft_core::limits::DOMAINS_FILE_MAX_BYTES;
 use keyraft_core::{atomic_file, codec};
+use keyraft_custody::admission::{Domain, DomainList, DomainListError, HandshakeError};
+use keyraft_custody::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
 use keyraft_token::{Token, TokenError};
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -2,11 +2,8 @@
 //! lets the primary commit the new member, and sends it the SMK. That member is the primary itself if possible.
 //! [`crate::admission`] implements the handshake. Here its steps are combined with the log, the token and the CA.
 
+use super::Admission;
 use super::domain_changes::derive;
-use super::{
-    Admission, DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, Invitation,
-    JoinerIdentity, MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
-};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
 use crate::keyring::{Dependencies, check_joining_token, passes_by_value_implicitly};
@@ -15,6 +12,10 @@ use crate::transport::{ConnectionId, pki, random_bytes};
 use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::admission::{
+    DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, Invitation, JoinerIdentity,
+    MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
+};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
 };

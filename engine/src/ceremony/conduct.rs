@@ -2,13 +2,13 @@
 
 use super::{Ceremonies, altered_answer, identify, refused};
 use crate::context::{failpoints, internal, rejection_failure};
-use crate::envelope::tags;
 use crate::transport::random_bytes;
 use futures::future::join_all;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{CeremonyId, CeremonyPurpose, LockedSmk, MemberId, Receiver};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::envelope::tags;
 use keyraft_protocol::{
     ApiError, ApiResult, BeginCeremony, CeremonyAnswer, CeremonyReply, CeremonyRequest, CeremonyStep,
     FailureKind, LockAnswer,

@@ -2,9 +2,9 @@
 
 use super::{Ceremonies, altered_answer, identify, refused};
 use crate::context::{failpoints, internal, rejection_failure};
-use crate::envelope::{EnvelopeKey, tags};
 use keyraft_core::domain::{CeremonyId, CeremonyPurpose, Fingerprint, LockedSmk};
 use keyraft_core::events::Event;
+use keyraft_custody::envelope::{EnvelopeKey, tags};
 use keyraft_protocol::{ApiResult, CeremonyAnswer, CeremonyReply};
 use keyraft_state::{AnswerId, Ceremony, State};
 use keyraft_token::{Delivery, OaepHash};

@@ -2,13 +2,13 @@
 //! transport key in the target group.
 
 use super::{KeyCopies, no_common_domain, refuse_copy};
-use crate::admission::key_copy::{self, LockedExport};
 use crate::context::{internal, rejection_failure, token_failure, unexpected_answer};
 use crate::objects::Destination;
 use crate::transport::random_bytes;
 use keyraft_core::domain::{EnvelopeContent, Generation, Name, ObjectId, WrapAlgorithm, WrappedKey};
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
+use keyraft_custody::key_copy::{self, LockedExport};
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary,
     FailureKind, KeyCopyAnswer, KeyCopyRequest,

@@ -3,9 +3,9 @@
 use super::Keyring;
 use super::exclusions::may_pass_by_value;
 use crate::context::rejection_failure;
-use crate::envelope::{EnvelopeKey, tags};
 use keyraft_core::domain::{CloneRecipients, Generation, LockedSmkId, MemberId, Replication};
 use keyraft_core::limits;
+use keyraft_custody::envelope::{EnvelopeKey, tags};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, GenerationStatus, SmkStatus};
 use keyraft_state::{Rejection, Smk, State};
 use keyraft_token::TransferMode;

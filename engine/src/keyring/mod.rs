@@ -12,7 +12,6 @@ pub(crate) use generations::smk_status;
 pub(crate) use lock_status::lock_status;
 
 use crate::context::{Context, internal};
-use crate::envelope;
 use crate::envelope::EnvelopeKeys;
 use crate::telemetry::LogThrottle;
 use crate::transport::random_bytes;
@@ -24,6 +23,7 @@ use keyraft_core::domain::{
     SessionObjectId,
 };
 use keyraft_core::events::Event;
+use keyraft_custody::envelope;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Sealed};
 use keyraft_state::KeptObject;
 use keyraft_state::command::RequestContext;

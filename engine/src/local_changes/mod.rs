@@ -7,13 +7,14 @@ mod list; // the content of the file (pure)
 
 pub use list::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
 
-use crate::envelope;
-use crate::envelope::{EnvelopeError, EnvelopeKeys};
+use crate::envelope::EnvelopeKeys;
 use crate::virtual_slot::index::{Index, Page};
 use crate::virtual_slot::sealed::Opened;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::{Attributes, ContentKey, GroupId, MemberId, ObjectId};
 use keyraft_core::{atomic_file, limits};
+use keyraft_custody::envelope;
+use keyraft_custody::envelope::EnvelopeError;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -164,11 +165,11 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::envelope::EnvelopeKey;
     use keyraft_core::domain::{
         AttributeRecord, AttributeType as A, AttributeValue as V, ClientId, EnvelopeContent, Generation,
         LogIndex, ObjectClass, RequestId, Version,
     };
+    use keyraft_custody::envelope::EnvelopeKey;
 
     const GROUP: GroupId = GroupId([7; 8]);
 

@@ -2,7 +2,7 @@
 
 use super::engine::unlock;
 use super::{MemberConfig, StartError, check_member_name, check_same_epoch, data_dir, open_token};
-use crate::envelope::{self, EnvelopeKeys};
+use crate::envelope::EnvelopeKeys;
 use crate::local_changes::LocalChanges;
 use crate::raft;
 use crate::transport::find_inaccessible_directory;
@@ -10,6 +10,7 @@ use crate::virtual_slot::certificate;
 use keyraft_core::domain::{
     ContentKey, Envelope, GroupId, KeyAlgorithm, TokenCapabilities, UnsupportedReason,
 };
+use keyraft_custody::envelope;
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
 use keyraft_token::Token;

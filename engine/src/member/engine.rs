@@ -11,7 +11,7 @@ use crate::admission::DomainStore;
 use crate::context::{Context, Tasks, unexpected_answer};
 use crate::data_dir::{DataDirError, Identity};
 use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
-use crate::envelope::{EnvelopeKey, EnvelopeKeys};
+use crate::envelope::EnvelopeKeys;
 use crate::local_changes::LocalChanges;
 use crate::raft::{Consensus, LinkFailure, RaftTransport};
 use crate::reconciler::Progress;
@@ -26,6 +26,7 @@ use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{
     Answer, ApiResult, Channel, ClientRequest, Hello, MemberAnswer, MemberRequest, RaftCall, Request,
     Response,

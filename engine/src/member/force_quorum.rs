@@ -6,14 +6,15 @@ use super::engine::{transport_hello, transport_identity, unlock};
 use super::{MemberConfig, StartError, open_token};
 use crate::context::roster_of;
 use crate::discovery::SeedAddresses;
+use crate::raft;
 use crate::raft::SurvivingLog;
 use crate::transport::{Directory, Links, Peers, pki};
-use crate::{envelope, raft};
 use futures::future::join_all;
 use keyraft_core::domain::{
     CloningKey, ClusterEpoch, GroupId, MemberId, MemberInfo, Place, Release, Replication, WrapAlgorithm,
 };
 use keyraft_core::limits;
+use keyraft_custody::envelope;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;

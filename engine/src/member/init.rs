@@ -5,7 +5,6 @@ use super::{FIRST_MEMBER, MemberConfig, StartError, member_info, open_token, ran
 use crate::access::authority_context;
 use crate::ceremony::examine_token;
 use crate::context::rejection_failure;
-use crate::envelope::{EnvelopeKey, seal_bytes, tags};
 use crate::raft::{Consensus, LinkFailure, RaftTransport};
 use crate::transport::pki;
 use crate::virtual_slot::pin::PinVerifier;
@@ -15,6 +14,7 @@ use keyraft_core::domain::{
     ClusterEpoch, Feature, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release,
     Replication, Role, TokenReport,
 };
+use keyraft_custody::envelope::{EnvelopeKey, seal_bytes, tags};
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;

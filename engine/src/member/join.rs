@@ -4,9 +4,6 @@ use super::data_dir::{self, Identity, LockedGeneration};
 use super::engine::{transport_hello, transport_identity};
 use super::join_attempts::{JoinAttempts, is_temporary};
 use super::{MemberConfig, StartError, member_info, open_token, random, setup_attempt};
-use crate::admission::{
-    ExpectChallenge, ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
-};
 use crate::ceremony::examine_token;
 use crate::context::{roster_of, unexpected_answer};
 use crate::discovery::SeedAddresses;
@@ -17,6 +14,9 @@ use futures::TryFutureExt;
 use keyraft_core::domain::{GroupId, MemberId, Release, TokenCapabilities};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::admission::{
+    ExpectChallenge, ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
+};
 use keyraft_protocol::{
     Channel, Delivery, FailureKind, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, Request, Response,
 };

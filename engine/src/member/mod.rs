@@ -20,8 +20,12 @@ pub mod setup_attempt; // remembers unfinished commands
 mod token_login; // opens and unlocks the token, and remembers refused PINs
 mod token_reopening; // decides when a failed token is opened anew
 
+use crate::addresses::AddressHost;
+use crate::admission::DomainStoreError;
 pub use crate::data_dir::{self, old_data_dir};
 pub use crate::keyring::{Dependencies, Dependency, DependencyKind};
+use crate::raft::{ConsensusError, Timings};
+use crate::transport::{KmipConfig, pki};
 pub use backup_objects::{BackupObject, LockedTarget, RewrapError};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
@@ -32,28 +36,23 @@ pub use engine::{Engine, Environment, FatalError};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};
 pub use init::{InitGroup, InitReport, init};
 pub use join::{JoinReport, join, join_through, rejoin_through, rejoin_with_new_token};
+use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
+use keyraft_custody::admission::Domain;
+use keyraft_state::State;
+use keyraft_token::{MemberKeys, TokenConfig, TokenError, TokenErrorCause};
 pub use monitor::{Health, Monitor};
 pub use restart_backoff::RestartBackoff;
 pub use restore::Restore;
 pub use restore_backup::{RestoreReport, VerifiedBackup};
 pub use setup_attempt::SetupAttempt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
 use token_login::open_token;
 pub use token_login::{PinAttempt, REFUSED_PINS_FILE, log_in_to_device, try_token, unlock_token};
 pub use token_reopening::TokenProbe;
 
 pub use crate::requests::Service;
-
-use crate::addresses::AddressHost;
-use crate::admission::Domain;
-use crate::admission::DomainStoreError;
-use crate::raft::{ConsensusError, Timings};
-use crate::transport::{KmipConfig, pki};
-use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
-use keyraft_state::State;
-use keyraft_token::{MemberKeys, TokenConfig, TokenError, TokenErrorCause};
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::Arc;
 
 /// The configuration of a member.
 #[derive(Clone)]
@@ -155,7 +154,7 @@ pub enum StartError {
     Group(#[from] keyraft_protocol::ApiError),
     /// The admission handshake.
     #[error("the handshake failed: {0}")]
-    Handshake(#[from] crate::admission::HandshakeError),
+    Handshake(#[from] keyraft_custody::admission::HandshakeError),
     /// No member at the invitation's addresses could admit this member.
     #[error("no member could be reached: {0}")]
     NoMemberReachable(String),
@@ -186,7 +185,7 @@ pub enum StartError {
     TokenHasOtherKeys,
     /// A backup file.
     #[error(transparent)]
-    Backup(#[from] crate::backup::BackupError),
+    Backup(#[from] keyraft_custody::backup::BackupError),
     /// The token cannot unwrap with the recovery key.
     #[error(
         "this token refuses to unwrap the group's storage master key (SMK) with the recovery key ({0}). \
@@ -224,7 +223,7 @@ pub enum StartError {
     Pin(#[from] crate::virtual_slot::pin::PinError),
     /// A value cannot be encrypted.
     #[error("encryption: {0}")]
-    Envelope(#[from] crate::envelope::EnvelopeError),
+    Envelope(#[from] keyraft_custody::envelope::EnvelopeError),
     /// The identity and the store in the data directory belong to different cluster epochs.
     #[error(
         "the identity in this data directory is from cluster epoch {identity}, but its store is from epoch \

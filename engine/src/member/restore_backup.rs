@@ -3,13 +3,13 @@
 
 use super::restore::{RestoredMember, envelope_key};
 use super::{Identity, MemberConfig, StartError, data_dir, open_token};
-use crate::backup::{BackupError, BackupReader, Header};
-use crate::envelope::EnvelopeKey;
 use crate::local_changes::{LocalChangeList, LocalChanges};
 use crate::raft::{ConsensusError, SurvivingLog};
 use keyraft_core::domain::{
     ClusterEpoch, Generation, MemberInfo, ObjectId, Release, TokenReport, WrapAlgorithm,
 };
+use keyraft_custody::backup::{BackupError, BackupReader, Header};
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{BackupSummary, Roster, RosterRow};
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;

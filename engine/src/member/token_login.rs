@@ -2,12 +2,12 @@
 //! not tried again, because tokens lock after a few attempts.
 
 use super::{MemberConfig, StartError};
-use crate::admission::Domain;
 use crate::blocking::spawn_blocking;
 use keyraft_core::atomic_file;
 use keyraft_core::domain::TokenIdentity;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::admission::Domain;
 use keyraft_token::{Pin, PinKeyDevice, Token, TokenConfig, TokenError};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;

@@ -4,7 +4,6 @@
 use super::Objects;
 use super::create::{ObjectSource, set_storage_attributes};
 use crate::context::{failpoints, rejection_failure, unexpected};
-use crate::envelope;
 use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
 use crate::virtual_slot::policy::{CallerContext, token_share};
@@ -15,6 +14,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
+use keyraft_custody::envelope;
 use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, Condition, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
 use keyraft_state::{

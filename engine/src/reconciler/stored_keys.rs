@@ -1,11 +1,12 @@
 //! Reads keys from the store, for the reconciler and for a token that imports them on demand.
 
-use crate::envelope::{self, EnvelopeKeys};
+use crate::envelope::EnvelopeKeys;
 use crate::raft::AppliedState;
 use crate::telemetry::LogThrottle;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, Generation, GroupId, ObjectId};
 use keyraft_core::events::Event;
+use keyraft_custody::envelope;
 use keyraft_state::Phase;
 use keyraft_token::KeySource;
 use std::sync::{Arc, Weak};

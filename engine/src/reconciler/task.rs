@@ -7,7 +7,6 @@ use super::plan::{Step, held_before_restart, may_lack_keys};
 use super::stored_keys::StoredKeys;
 use super::sync_report::comparison;
 use crate::blocking::spawn_blocking;
-use crate::envelope;
 use crate::raft::UncommittedObject;
 use crate::telemetry::{LogThrottle, Metrics};
 use crate::timer::ticks;
@@ -18,6 +17,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
+use keyraft_custody::envelope;
 use keyraft_protocol::{Comparison, ObjectReport, ObjectStatus, Report};
 use keyraft_state::{Phase, State};
 use keyraft_token::{TokenError, TokenErrorCause};

@@ -2,12 +2,12 @@
 
 use super::Rotation;
 use crate::context::{failpoints, internal, rejection_failure, token_failure};
-use crate::envelope::{EnvelopeKey, tags};
 use crate::transport::random_bytes;
 use keyraft_core::domain::{
     Generation, LockedSmk, MemberId, Recipient, RecoveryCopy, Replication, RotationReason,
 };
 use keyraft_core::events::Event;
+use keyraft_custody::envelope::{EnvelopeKey, tags};
 use keyraft_protocol::{Answer, ApiResult};
 use keyraft_state::{
     AnswerId, Command, Installation, LockChange, MemberCopy, Rejection, RotationChange, Smk, State, TaggedSmk,

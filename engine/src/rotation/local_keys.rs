@@ -4,12 +4,12 @@
 use super::Rotation;
 use crate::context::{consensus_failure, failpoints, internal, token_failure};
 use crate::data_dir::LockedGeneration;
-use crate::envelope::{EnvelopeKey, tags};
 use crate::local_changes::{LocalChangeList, MemberObject};
 use crate::{blocking, data_dir};
 use keyraft_core::domain::{CloningKey, ContentKey, EnvelopeContent, Generation, Recipient, Replication};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::envelope::{EnvelopeKey, tags};
 use keyraft_protocol::{ApiError, ApiResult, RotationRequest};
 use keyraft_state::State;
 use std::path::Path;

@@ -10,8 +10,9 @@
 //! rotation needs a connection to receive the new one.
 
 use super::pki::PkiError;
-use crate::envelope::{EnvelopeKeys, tags};
+use crate::envelope::EnvelopeKeys;
 use keyraft_core::domain::Generation;
+use keyraft_custody::envelope::tags;
 use rustls::ConnectionCommon;
 
 const LABEL: &[u8] = b"EXPORTER-keyraft-member";

@@ -2,12 +2,13 @@
 //! the servers of SCRAM (RFC 5802): they recognize the key, but cannot produce it. The hash and its salt are
 //! encrypted with the envelope key, and encrypted again after a rotation, which does not need the PIN.
 
-use crate::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes, seal_bytes};
+use crate::envelope::EnvelopeKeys;
 use argon2::{Algorithm, Argon2, Params, Version};
 use hmac::{Hmac, KeyInit, Mac};
 use keyraft_core::codec;
 use keyraft_core::domain::{Generation, PartitionId, RequestId, Role};
 use keyraft_core::limits::{PIN_MAX_BYTES, PIN_MIN_BYTES, TEXT_MAX_BYTES};
+use keyraft_custody::envelope::{EnvelopeKey, open_bytes, seal_bytes};
 use keyraft_protocol::SecretBytes;
 use keyraft_state::{AttemptTag, PinHash, PinId};
 use serde::{Deserialize, Serialize};

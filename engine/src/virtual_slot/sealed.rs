@@ -2,12 +2,13 @@
 //! can decrypt them, and any member can.
 
 use super::object_flags::ObjectFlags;
-use crate::envelope;
-use crate::envelope::{EnvelopeError, EnvelopeKey, EnvelopeKeys};
+use crate::envelope::EnvelopeKeys;
 use keyraft_core::domain::{
     AttributeRecord, Envelope, EnvelopeContent, Generation, GroupId, ObjectClass, SessionObjectId,
 };
 use keyraft_core::{codec, limits};
+use keyraft_custody::envelope;
+use keyraft_custody::envelope::{EnvelopeError, EnvelopeKey};
 use keyraft_protocol::Sealed;
 use std::collections::HashMap;
 use std::sync::Arc;

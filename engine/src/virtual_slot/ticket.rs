@@ -117,8 +117,8 @@ fn mac(keys: &EnvelopeKeys, fields: &[u8], masked_key: &[u8]) -> Result<(Generat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::envelope::EnvelopeKey;
     use keyraft_core::domain::{ClientId, LogIndex, Role};
+    use keyraft_custody::envelope::EnvelopeKey;
     use keyraft_protocol::SecretBytes;
     use zeroize::Zeroizing;
 

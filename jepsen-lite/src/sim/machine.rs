@@ -14,7 +14,7 @@ use keyraft_core::clock::{MemberClock, Skew};
 use keyraft_core::limits::{
     ELECTION_MAX, ELECTION_MIN, RAFT_HEARTBEAT, RESTART_MAX, RESTART_MIN, RESTART_PAUSE_RESET,
 };
-use keyraft_engine::admission::{Domain, Invitation};
+use keyraft_custody::admission::{Domain, Invitation};
 use keyraft_engine::member::{
     Engine, Environment, InitGroup, MemberConfig, data_dir, init, join_through, rejoin_through,
 };

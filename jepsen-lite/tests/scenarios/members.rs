@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use keyraft_core::limits::*;
-use keyraft_engine::admission::Domain;
+use keyraft_custody::admission::Domain;
 use keyraft_protocol::ClientRequest;
 
 fn voters(group: &mut Group, at: usize) -> Vec<usize> {

@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::exit::{CommandError, Exit};
 use crate::inputs::Inputs;
 use keyraft::setup::{self, NewToken, SetupError};
-use keyraft_engine::admission::Invitation;
+use keyraft_custody::admission::Invitation;
 use keyraft_engine::member::{
     InitGroup, MemberConfig, RestoreReport, StartError, VerifiedBackup, data_dir, setup_attempt,
 };

@@ -8,7 +8,7 @@ use crate::exit::{CommandError, Exit};
 use crate::output::CommandOutput;
 use crate::pin_key::MemberSecrets;
 use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
-use keyraft_engine::admission::Domain;
+use keyraft_custody::admission::Domain;
 use keyraft_engine::member::data_dir;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenError};
 use serde_json::json;

@@ -14,8 +14,8 @@ use cryptoki::object::{Attribute as T, AttributeType, KeyType, ObjectClass, Obje
 use cryptoki::session::{Session, UserType};
 use cryptoki::types::AuthPin;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, KeyAlgorithm, ObjectId};
+use keyraft_custody::envelope::{self, EnvelopeKey};
 use keyraft_engine::data_dir;
-use keyraft_engine::envelope::{self, EnvelopeKey};
 use keyraft_state::store::Store;
 use keyraft_storage::Storage;
 use keyraft_tests::group::{PIN, SOFTHSM};

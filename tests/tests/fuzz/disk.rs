@@ -6,8 +6,8 @@ use crate::samples::{bytes, envelope, golden};
 use keyraft_core::domain::{
     ClientId, ContentKey, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId, Version,
 };
+use keyraft_custody::backup::Header;
 use keyraft_engine::audit::Record;
-use keyraft_engine::backup::Header;
 use keyraft_engine::fuzz_api as engine;
 use keyraft_engine::local_changes::{LocalChangeList, MemberObject};
 use keyraft_storage::fuzz_entry_points;

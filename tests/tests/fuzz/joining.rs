@@ -4,12 +4,12 @@ use crate::run::fuzz;
 use crate::samples::bytes;
 use data_encoding::BASE32_NOPAD;
 use keyraft_core::domain::{ClusterEpoch, Fingerprint, Generation, GroupId, InviteId, MemberId};
-use keyraft_engine::admission::{
+use keyraft_custody::admission::{
     Domain, DomainKey, ExpectChallenge, ExpectDelivery, ExpectHello, ExpectProof, GenerationSecrets,
     Invitation, JoinerHello, JoinerIdentity, MemberIdentity, Nonce, Secrets, invite_proof,
     verify_invite_proof,
 };
-use keyraft_engine::envelope::EnvelopeKey;
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_engine::member::data_dir::LockedGeneration;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::transport::pki;

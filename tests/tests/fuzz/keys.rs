@@ -15,7 +15,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use keyraft_core::limits::FRAME_MAX_BYTES;
-use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys, seal_bytes};
+use keyraft_custody::envelope::{EnvelopeKey, seal_bytes};
+use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::fuzz_api;
 use keyraft_engine::virtual_slot::template::{ImportedObject, Provenance};
 use keyraft_engine::virtual_slot::{ObjectFlags, pin, sealed, template as plans, ticket as tickets, visible};

@@ -13,7 +13,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_core::limits::VOTERS_MAX;
-use keyraft_engine::admission::{Domain, Invitation};
+use keyraft_custody::admission::{Domain, Invitation};
 use keyraft_engine::member;
 use keyraft_engine::member::{Engine, InitGroup, MemberConfig, StartError};
 use keyraft_engine::raft::Timings;

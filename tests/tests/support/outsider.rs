@@ -3,8 +3,9 @@
 use super::Group;
 use keyraft_core::domain::{Fingerprint, Generation, MemberId, Release};
 use keyraft_core::limits::ATTEMPT;
+use keyraft_custody::envelope::{EnvelopeKey, open_bytes};
 use keyraft_engine::access::authority_context;
-use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys, open_bytes};
+use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::raft::read_surviving_log;
 use keyraft_engine::transport::{Directory, LinkError, Links, Peers, pki};

@@ -11,8 +11,9 @@ pub const EXHAUSTIVE: &str = "exhaustive ";
 
 const LIBRARY: &str = "engine/keyraft/src/";
 /// Where the types of each crate are defined. All of them also export some of `engine/core`.
-const CRATES: [(&str, &str); 3] = [
+const CRATES: [(&str, &str); 4] = [
     ("keyraft_client", "engine/client/src/"),
+    ("keyraft_custody", "engine/custody/src/"),
     ("keyraft_engine", "engine/src/"),
     ("keyraft_token", "engine/token/src/"),
 ];

@@ -2,7 +2,7 @@
 
 use keyraft::setup::{self, NewToken};
 use keyraft::{Group, Key, KeySpec, Member, MemberOptions};
-use keyraft_engine::admission::Domain;
+use keyraft_custody::admission::Domain;
 use keyraft_engine::member::{InitGroup, MemberConfig};
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig};
 

@@ -11,12 +11,12 @@ mod proofs; // copied certificates
 use super::connection::{Connection, PeerMonitor};
 use super::token_proof::{Side, TokenProofs};
 use super::*;
-use crate::envelope::EnvelopeKey;
 use captured_log::CapturedLog;
 use futures::FutureExt;
 use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{

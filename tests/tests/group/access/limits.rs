@@ -14,8 +14,9 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::{CONNECTIONS_EACH_APPLICATION_MAX, PIN_TRIES_MAX};
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_engine::audit::Outcome;
-use keyraft_engine::envelope::{EnvelopeKey, EnvelopeKeys};
+use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::member::data_dir;
 use keyraft_engine::raft::read_surviving_log;
 use keyraft_engine::virtual_slot::pin::PinVerifier;

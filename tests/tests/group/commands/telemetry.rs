@@ -6,7 +6,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_engine::admission::Invitation;
+use keyraft_custody::admission::Invitation;
 use keyraft_engine::transport::{JoinConnector, Pinned};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{JoinRequest, SlotRequest};

@@ -2,7 +2,7 @@
 
 use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId};
 use keyraft_core::events::Event;
-use keyraft_engine::envelope::{self, EnvelopeKey};
+use keyraft_custody::envelope::{self, EnvelopeKey};
 use keyraft_engine::member::data_dir;
 use keyraft_node::exit::Exit;
 use keyraft_state::store::Store;

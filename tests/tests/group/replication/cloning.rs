@@ -6,8 +6,8 @@ use keyraft_core::domain::{
     LogIndex, MemberId, ObjectClass, RequestId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
-use keyraft_engine::admission::Domain;
-use keyraft_engine::admission::key_copy::{CopiedObjects, seal};
+use keyraft_custody::admission::Domain;
+use keyraft_custody::key_copy::{CopiedObjects, seal};
 use keyraft_node::exit::Exit;
 use keyraft_node::member_client::request;
 use keyraft_protocol::{

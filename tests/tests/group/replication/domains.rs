@@ -1,7 +1,7 @@
 //! Groups whose members have different cloning domains, and attacks on the admission.
 
 use crate::commands::telemetry::unauthenticated_join;
-use keyraft_engine::admission::{Domain, Invitation, JoinerHello, JoinerIdentity, Nonce, invite_proof};
+use keyraft_custody::admission::{Domain, Invitation, JoinerHello, JoinerIdentity, Nonce, invite_proof};
 use keyraft_engine::transport::{JoinConnector, Pinned, pki};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{FailureKind, JoinAnswer, JoinRequest};

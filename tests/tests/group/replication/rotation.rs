@@ -7,7 +7,8 @@ use keyraft_core::domain::{
     Generation, KeyAlgorithm, LogIndex, MemberId, ObjectClass, RequestId, SessionObjectId,
 };
 use keyraft_core::events::Event;
-use keyraft_engine::envelope::{self, EnvelopeKey, EnvelopeKeys};
+use keyraft_custody::envelope::{self, EnvelopeKey};
+use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::member::data_dir;
 use keyraft_engine::transport::{Directory, Identity, LinkError, Links, Peers};
 use keyraft_engine::virtual_slot::sealed;

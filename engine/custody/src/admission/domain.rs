@@ -72,7 +72,7 @@ impl Domain {
     }
 
     /// A short value that recognizes a text. Without the domain's secret, it confirms no guess of the text.
-    pub(crate) fn keyed_digest(&self, text: &[u8]) -> [u8; 4] {
+    pub fn keyed_digest(&self, text: &[u8]) -> [u8; 4] {
         let key = self.stretch(&Zeroizing::new([b"keyraft/digest/1".as_slice(), text].concat()));
         std::array::from_fn(|at| key[at])
     }
@@ -100,7 +100,7 @@ impl fmt::Debug for Domain {
 pub struct DomainKey {
     pub(super) name: String,
     pub(super) group: GroupId,
-    pub(super) key: Zeroizing<[u8; 32]>,
+    pub(crate) key: Zeroizing<[u8; 32]>,
 }
 
 impl fmt::Debug for DomainKey {

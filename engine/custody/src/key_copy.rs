@@ -1,7 +1,7 @@
 //! The two groups of a `key copy` prove a common cloning domain to each other. The operator between them is not
 //! trusted: without the proofs, any operator could have any key wrapped for a key in software. Pure.
 
-use super::DomainKey;
+use crate::admission::DomainKey;
 use crate::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes, tags};
 use keyraft_core::codec::{self, CodecError};
 use keyraft_core::domain::{AttributeType, Envelope, EnvelopeContent, GroupId, LockedSmk};

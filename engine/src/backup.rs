@@ -1,9 +1,7 @@
 //! `backup create`: keeps the state of one log index, and sends it in pages while the group continues.
 
-use super::{BackupWriter, Header};
 use crate::blocking;
 use crate::context::{Context, calls, internal, token_failure};
-use crate::envelope::EnvelopeKey;
 use crate::keyring::Keyring;
 use crate::local_changes::LocalChanges;
 use crate::quorum::Quorum;
@@ -12,6 +10,8 @@ use crate::transport::random_bytes;
 use keyraft_core::domain::{Generation, MemberId, WrapAlgorithm};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_custody::backup::{BackupWriter, Header};
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary,
     ClientRequest, FailureKind, LeftOutObject, OpenedBackup,

@@ -6,7 +6,7 @@ mod key; // envelope keys
 mod seal; // encryption and decryption
 pub mod tags; // MACs of records in the store
 
-pub use key::{EnvelopeKey, EnvelopeKeys};
+pub use key::EnvelopeKey;
 pub use seal::{open, open_bytes, seal, seal_bytes};
 
 use keyraft_core::codec::CodecError;

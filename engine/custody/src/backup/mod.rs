@@ -13,13 +13,11 @@
 //! added or removed unnoticed.
 
 mod format; // the parts of the file
-mod open_backups; // sends backups
 mod reader; // reads and verifies a file
 #[cfg(test)]
 mod tests;
 mod writer; // produces the pages of a file
 
 pub use format::{BackupError, Header};
-pub(crate) use open_backups::{Backups, backup_status};
 pub use reader::BackupReader;
 pub use writer::BackupWriter;

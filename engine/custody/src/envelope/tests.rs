@@ -112,11 +112,3 @@ fn too_long_contents_are_refused() {
     let huge = Envelope { nonce: [0; 12], sealed: vec![0; ENVELOPE_MAX_BYTES + 1] };
     assert!(matches!(open_bytes(&key(), b"c", &huge), Err(EnvelopeError::TooLong { .. })));
 }
-
-#[test]
-fn envelope_keys_are_not_printed() {
-    let keys = crate::envelope::EnvelopeKeys::default();
-    keys.insert(Generation(2), key());
-    assert_eq!(format!("{:?} {keys:?}", key()), "EnvelopeKey(..) EnvelopeKeys([g2])");
-    assert_eq!(keys.current().map(|(generation, _)| generation), Some(Generation(2)));
-}
