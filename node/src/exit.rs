@@ -4,6 +4,7 @@ use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_ARGUMENTS_BAD, CKR_CURVE_NOT_SUPPORTED, CKR_DEVICE_MEMORY,
     CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE, CKR_TOKEN_NOT_PRESENT,
 };
+use keyraft_custody::FileError;
 use keyraft_protocol::{ApiError, FailureKind};
 use std::fmt;
 
@@ -87,6 +88,12 @@ impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
         if self.help.is_empty() { Ok(()) } else { write!(f, "\n  help: {}", self.help) }
+    }
+}
+
+impl From<FileError> for CommandError {
+    fn from(FileError { message, help, is_internal }: FileError) -> Self {
+        Self { exit: if is_internal { Exit::Unexpected } else { Exit::Usage }, message, help }
     }
 }
 

@@ -7,7 +7,7 @@
 mod stderr; // `eprint!` and `eprintln!` that escape control characters
 
 pub mod addresses; // virtual addresses on Linux
-pub mod ceremony_file; // the files of requests, answers and shares
+mod ceremony_file; // reads and writes requests and answers
 pub mod cli; // the command line
 mod client_folder; // keeps the list of members of this machine's applications up to date
 pub mod command; // commands that send requests to a running member
@@ -32,7 +32,7 @@ pub mod output; // tables and JSON
 mod passwd; // the users and groups of this machine (pure)
 pub mod pin_key; // secrets that a device seals
 pub mod process; // environment, core files and signals
-pub mod recovery_key; // the recovery key in a file, in shares or in a token
+mod recovery_key; // the recovery key in a file, in shares or in a token
 mod restart_note; // tells commands why the member is restarted
 pub mod run; // executes the command line
 pub mod secret; // sources of PINs and other secrets

@@ -3,11 +3,11 @@
 
 use super::attribute_rules::{has_attribute, is_value_part};
 use super::template::{self, ImportedObject, KeyPlan, Provenance};
-use super::value;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
     WrapAlgorithm, WrappedKey, usages_of,
 };
+use keyraft_custody::key_value;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_token::ForeignRecord;
 
@@ -82,7 +82,7 @@ fn template_of(original: &AttributeRecord) -> Attributes {
     template.retain(|attribute, _| has_attribute(class, *attribute));
     template.insert(A::CLASS, V::Number(class.number()));
     // The defaults of the group would grant a usage that the token does not report.
-    let usages = usages_of(class, value::number(&template, A::KEY_TYPE).unwrap_or_default());
+    let usages = usages_of(class, key_value::number(&template, A::KEY_TYPE).unwrap_or_default());
     template.extend(usages.map(|usage| (usage, V::Bool(original.flag(usage)))));
     template
 }

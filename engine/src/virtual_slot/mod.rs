@@ -17,7 +17,7 @@ pub mod sealed; // encrypted session objects
 pub mod template; // converts an application's template into a record
 pub mod ticket; // proves a login
 pub mod usages; // keys that are made from others permit no more
-mod value; // converts the parts of a key into its encoded form
+mod value; // whether any token can use a key
 
 pub use index::Entry;
 pub use object_flags::{Flags, ObjectFlags};

@@ -7,7 +7,6 @@ use super::attribute_rules::{
 };
 use super::certificate;
 use super::object_flags::FLAGS;
-use super::value::{self, number, required_bytes};
 use cryptoki_sys::{
     CK_UNAVAILABLE_INFORMATION, CKF_GENERATE, CKK_GENERIC_SECRET, CKR_ACTION_PROHIBITED,
     CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
@@ -19,6 +18,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::key_encoding::bit_length;
 use keyraft_core::limits;
+use keyraft_custody::key_value::{self, number, required_bytes};
 use keyraft_protocol::{ApiError, ApiResult, Role};
 use zeroize::Zeroizing;
 
@@ -120,7 +120,7 @@ fn check(class: ObjectClass, template: &Attributes) -> ApiResult<()> {
 /// The key type in the template must be that of the new key.
 fn check_kind(template: &Attributes, algorithm: KeyAlgorithm) -> ApiResult<()> {
     match template.get(&A::KEY_TYPE) {
-        Some(V::Number(other)) if !value::has_type(algorithm, *other) => {
+        Some(V::Number(other)) if !key_value::has_type(algorithm, *other) => {
             Err(refuse(CKR_TEMPLATE_INCONSISTENT, "CKA_KEY_TYPE is not the key type of the mechanism"))
         }
         _ => Ok(()),
@@ -195,7 +195,7 @@ fn key_attributes(class: ObjectClass, key_type: u64, template: &Attributes) -> A
     attributes
 }
 
-/// The same with the CKA_KEY_TYPE that the application has used, and will search by: see [`value::has_type`].
+/// The same with the CKA_KEY_TYPE that the application has used, and will search by: see [`key_value::has_type`].
 fn attributes_as(class: ObjectClass, key: KeyAlgorithm, key_type: u64, template: &Attributes) -> Attributes {
     let mut attributes = key_attributes(class, key.key_type(), template);
     attributes.insert(A::KEY_TYPE, template.get(&A::KEY_TYPE).cloned().unwrap_or(V::Number(key_type)));
@@ -225,7 +225,7 @@ pub fn generate(mechanism: u64, template: &Attributes) -> ApiResult<KeyPlan> {
     };
     check(ObjectClass::SecretKey, template)?;
     check_no_value(template, &[A::VALUE_LEN])?;
-    let algorithm = value::secret_kind(key_type, number(template, A::VALUE_LEN)?)?;
+    let algorithm = key_value::secret_kind(key_type, number(template, A::VALUE_LEN)?)?;
     check_kind(template, algorithm)?;
     Ok(KeyPlan { algorithm, attributes: key_attributes(ObjectClass::SecretKey, key_type, template) })
 }
@@ -241,12 +241,12 @@ pub fn generate_pair(mechanism: u64, public: &Attributes, private: &Attributes) 
     let algorithm = match kind {
         Some(KeyAlgorithm::Rsa { .. }) => {
             check_no_value(public, &[A::MODULUS_BITS, A::PUBLIC_EXPONENT])?;
-            value::rsa_kind(number(public, A::MODULUS_BITS)?)?
+            key_value::rsa_kind(number(public, A::MODULUS_BITS)?)?
         }
         Some(kind) if kind.point_bytes().is_some() => {
             check_no_value(public, &[A::EC_PARAMS])?;
-            let algorithm = value::curve_kind(required_bytes(public, A::EC_PARAMS)?)?;
-            if !value::has_type(algorithm, kind.key_type()) {
+            let algorithm = key_value::curve_kind(required_bytes(public, A::EC_PARAMS)?)?;
+            if !key_value::has_type(algorithm, kind.key_type()) {
                 let text = "the mechanism creates no keys on this curve";
                 return Err(refuse(CKR_CURVE_NOT_SUPPORTED, text));
             }
@@ -254,10 +254,10 @@ pub fn generate_pair(mechanism: u64, public: &Attributes, private: &Attributes) 
         }
         Some(kind) if kind.is_post_quantum() => {
             check_no_value(public, &[A::PARAMETER_SET])?;
-            value::parameter_set_kind(kind.key_type(), public)?
+            key_value::parameter_set_kind(kind.key_type(), public)?
         }
         _ => {
-            return Err(refuse(CKR_MECHANISM_INVALID, value::UNKNOWN_TYPE));
+            return Err(refuse(CKR_MECHANISM_INVALID, key_value::UNKNOWN_TYPE));
         }
     };
     if private.get(&A::PARAMETER_SET).is_some_and(|set| public.get(&A::PARAMETER_SET) != Some(set)) {
@@ -269,7 +269,7 @@ pub fn generate_pair(mechanism: u64, public: &Attributes, private: &Attributes) 
     let key_type = kind.unwrap_or(algorithm).key_type();
     let mut private = attributes_as(ObjectClass::PrivateKey, algorithm, key_type, private);
     if let Some(V::Bytes(exponent)) = public.get(&A::PUBLIC_EXPONENT) {
-        private.insert(A::PUBLIC_EXPONENT, value::new_exponent(exponent)?);
+        private.insert(A::PUBLIC_EXPONENT, key_value::new_exponent(exponent)?);
     }
     Ok(PairPlan {
         algorithm,
@@ -307,7 +307,7 @@ fn create_key(class: ObjectClass, template: &Attributes) -> ApiResult<ImportedOb
     let key_type = number(template, A::KEY_TYPE)?;
     let attributes = |algorithm| attributes_as(class, algorithm, key_type, template);
     if class == ObjectClass::PublicKey {
-        let (algorithm, public_attributes) = value::public(key_type, template)?;
+        let (algorithm, public_attributes) = key_value::public(key_type, template)?;
         let record =
             public_record(algorithm, attributes(algorithm), &public_attributes, Provenance::Imported);
         if let (Some(V::Number(declared)), Some(V::Number(actual))) =
@@ -319,8 +319,8 @@ fn create_key(class: ObjectClass, template: &Attributes) -> ApiResult<ImportedOb
         return Ok(ImportedObject::Plain(record));
     }
     let (algorithm, value) = match class {
-        ObjectClass::SecretKey => value::secret(key_type, template)?,
-        _ => value::private(key_type, template)?,
+        ObjectClass::SecretKey => key_value::secret(key_type, template)?,
+        _ => key_value::private(key_type, template)?,
     };
     if let Some(V::Number(length)) = template.get(&A::VALUE_LEN)
         && *length != value.len() as u64
@@ -363,11 +363,11 @@ pub fn unwrap_or_derive_template(
     check_no_value(&template, &[A::VALUE_LEN])?;
     let key_type = number(&template, A::KEY_TYPE)?;
     if KeyAlgorithm::of_type(key_type).map(KeyAlgorithm::resident_class) != Some(class) {
-        return Err(refuse(CKR_ATTRIBUTE_VALUE_INVALID, value::UNKNOWN_TYPE));
+        return Err(refuse(CKR_ATTRIBUTE_VALUE_INVALID, key_value::UNKNOWN_TYPE));
     }
     let value_len = number(&template, A::VALUE_LEN).ok();
     if let Some(length) = value_len {
-        value::secret_kind(key_type, length)?;
+        key_value::secret_kind(key_type, length)?;
     }
     let attributes = key_attributes(class, key_type, &template);
     Ok(ImportPlan { class, key_type, value_len, names_derive: template.contains_key(&A::DERIVE), attributes })

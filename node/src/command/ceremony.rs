@@ -2,7 +2,7 @@
 
 use super::key_copy;
 use super::member_lookup::find_member;
-use crate::ceremony_file::{self, AnswerFile, RequestFile};
+use crate::ceremony_file;
 use crate::cli::{CeremonyCommand, Global, Lock, RequestOptions};
 use crate::confirmation::{confirm, should_ask};
 use crate::exit::{CommandError, Exit};
@@ -14,6 +14,7 @@ use crate::text_file::check_creatable;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, CeremonyPurpose, ObjectClass};
 use keyraft_core::limits;
+use keyraft_custody::ceremony_file::{AnswerFile, RequestFile};
 use keyraft_protocol::{BeginCeremony, CeremonyAnswer, CeremonyRequest, GroupStatus, LockStatus, typed};
 use serde_json::json;
 use std::collections::BTreeSet;

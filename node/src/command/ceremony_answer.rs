@@ -2,15 +2,16 @@
 
 use super::backup_objects::temporary_token;
 use super::{fingerprints, key_copy};
-use crate::ceremony_file::{self, AnswerFile, FileKind, RequestFile};
+use crate::ceremony_file;
 use crate::cli::AnswerOptions;
 use crate::exit::{CommandError, Exit};
 use crate::output::{self, CommandOutput};
 use crate::recovery_key::PrivateKeySource;
-use crate::recovery_key::shares::Share;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
 use keyraft_core::clock::Clock;
+use keyraft_custody::ceremony_file::{AnswerFile, FileKind, RequestFile, decode};
+use keyraft_custody::shares::Share;
 use keyraft_engine::ceremony_answer;
 use serde_json::json;
 use std::io::{self, IsTerminal};
@@ -75,21 +76,21 @@ pub(crate) fn show(path: &Path) -> Result<CommandOutput, CommandError> {
     let (kind, view, next) = match FileKind::of(&bytes) {
         Some(FileKind::Share) => (
             "share",
-            ceremony_file::decode(&bytes).map(|share| describe_share(&share)),
+            decode(&bytes).map(|share| describe_share(&share)),
             format!("ceremony answer REQUEST --out ANSWER --recovery-key {file} --recovery-key ..."),
         ),
         Some(FileKind::Answer) => (
             "answer",
-            ceremony_file::decode(&bytes).map(|answer| describe_answer(&answer)),
+            decode(&bytes).map(|answer| describe_answer(&answer)),
             format!("ceremony apply {file} --wait"),
         ),
         Some(FileKind::Request) | None => (
             "request",
-            ceremony_file::decode(&bytes).map(|request| describe_request(&request)),
+            decode(&bytes).map(|request| describe_request(&request)),
             format!("ceremony answer {file} --recovery-key KEY --out ANSWER"),
         ),
     };
-    let mut view = view.map_err(|problem| problem.about(path.display()))?;
+    let mut view = view.map_err(|problem| CommandError::from(problem).about(path.display()))?;
     view.json["kind"] = kind.into();
     view.text += &format!("\n\nNext, this {kind} is for:\n    keyraft {next}");
     Ok(view)

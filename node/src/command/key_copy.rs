@@ -2,7 +2,7 @@
 
 use super::key_lookup::KeyLookup;
 use super::key_selection::ids_of;
-use crate::ceremony_file::{self, RequestFile};
+use crate::ceremony_file;
 use crate::exit::{CommandError, Exit};
 use crate::member_client::{Objects, Requests};
 use crate::operator_client::OperatorClient;
@@ -12,6 +12,7 @@ use crate::text_file::check_creatable;
 use crate::time_format::format_utc;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Name, ObjectClass, ObjectId};
 use keyraft_core::limits;
+use keyraft_custody::ceremony_file::RequestFile;
 use keyraft_protocol::{ApiError, CopyAnswer, CopySummary, FailureKind, ObjectRow, typed};
 use serde_json::{Value, json};
 use std::path::Path;

@@ -3,7 +3,7 @@
 use super::problem::{Problem, Result};
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::key_encoding::PublicKey;
-use keyraft_engine::virtual_slot::certificate;
+use keyraft_custody::certificate;
 use keyraft_protocol::SecretBytes;
 use std::fmt::Display;
 

@@ -2,7 +2,7 @@
 
 use crate::exit::CommandError;
 use keyraft_core::text::PemError;
-use keyraft_engine::virtual_slot::certificate::NotACertificate;
+use keyraft_custody::certificate::NotACertificate;
 
 pub(super) type Result<T, E = Problem> = std::result::Result<T, E>;
 

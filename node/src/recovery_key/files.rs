@@ -1,7 +1,6 @@
 //! Creates a recovery key, and writes it or its shares.
 
 use super::private::{PrivateKeySource, decode};
-use super::shares;
 use crate::cli::{KeyFiles, RecoveryKeyCommand};
 use crate::encoding::to_pem;
 use crate::exit::{CommandError, Exit};
@@ -12,6 +11,7 @@ use crate::text_file::{check_creatable, create_file};
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
 use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
 use keyraft_core::domain::Fingerprint;
+use keyraft_custody::shares;
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,6 @@
 pub(crate) mod files; // `recovery-key create` and `recovery-key split`
 mod private; // reads the private key
 mod public; // reads the public key
-pub mod shares; // secret sharing
 mod uri; // a key in a token
 
 pub(crate) use private::{PrivateKeySource, first_private_key, read_private};

@@ -1,11 +1,11 @@
 //! Reads the private recovery key, for all commands that take it.
 
-use super::shares::{self, Share};
 use super::uri::KeyInToken;
-use crate::ceremony_file::{self, FileKind};
 use crate::exit::CommandError;
 use crate::key_file::{self, Content, KeyFile};
 use crate::secret::{self, SecretPurpose};
+use keyraft_custody::ceremony_file::{self, FileKind};
+use keyraft_custody::shares::{self, Share};
 use keyraft_token::RecoveryKey;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
@@ -43,15 +43,17 @@ impl PrivateKeySource {
             let named =
                 |problem: CommandError| problem.about(format_args!("--recovery-key {}", path.display()));
             let shares = match FileKind::of(&bytes) {
-                Some(FileKind::Share) => ceremony_file::decode_all(&bytes).map_err(named)?,
-                Some(other) => return Err(named(other.mistaken_for("the recovery key"))),
+                Some(FileKind::Share) => {
+                    ceremony_file::decode_all(&bytes).map_err(|problem| named(problem.into()))?
+                }
+                Some(other) => return Err(named(other.mistaken_for("the recovery key").into())),
                 None => {
                     return check_alone().and_then(|()| whole_key(&bytes)).map(Self::Pkcs8).map_err(named);
                 }
             };
             all.extend(shares.into_iter().map(|share| (path.display().to_string(), share)));
         }
-        shares::combine(&all).map(Self::Pkcs8)
+        Ok(Self::Pkcs8(shares::combine(&all)?))
     }
 
     /// Decodes the key, or logs in to its token.

@@ -1,10 +1,10 @@
 //! Reads the public recovery key of a new group.
 
 use super::uri::KeyInToken;
-use crate::ceremony_file::FileKind;
 use crate::exit::CommandError;
 use crate::key_file::{self, Content};
 use crate::secret;
+use keyraft_custody::ceremony_file::FileKind;
 use std::path::Path;
 
 /// Reads the public recovery key from a file or a token, and checks it.
@@ -26,8 +26,7 @@ pub(crate) fn read_public(path: &Path) -> Result<Vec<u8>, CommandError> {
             _ => key_error(e.to_string()),
         })?;
     if let Some(kind) = FileKind::of(&content) {
-        return Err(kind
-            .mistaken_for("the public key recovery.pem")
+        return Err(CommandError::from(kind.mistaken_for("the public key recovery.pem"))
             .about(format_args!("--recovery-key {shown}")));
     }
     let private = "it is a private key: use the public one, and keep this one offline";

@@ -7,10 +7,10 @@ use keyraft_core::domain::{
     CeremonyId, CeremonyPurpose, Fingerprint, GroupId, LockedSmk, MemberId, ObjectClass, Receiver,
     RecoveryCopy,
 };
-use keyraft_node::ceremony_file::{
+use keyraft_custody::ceremony_file::{
     AnswerFile, FileContent, FileKind, RequestFile, decode, decode_all, encode, to_block,
 };
-use keyraft_node::recovery_key::shares::{Share, combine, split};
+use keyraft_custody::shares::{Share, combine, split};
 use keyraft_protocol::{
     CeremonyAnswer, CeremonyRequest, CopiedObject, CopyAnswer, CopyCeremony, CopyRequest, CopySummary,
 };

@@ -153,7 +153,7 @@ fn certificates_and_signing_requests() {
     fuzz(seeds, |der| {
         pki::member_subject(der).is_ok()
             | pki::fingerprint(der).is_ok()
-            | keyraft_engine::virtual_slot::certificate::check_value(der).is_ok()
+            | keyraft_custody::certificate::check_value(der).is_ok()
             | pki::request_fingerprint(der).is_ok()
             | pki::key_fingerprint(der).is_ok()
     });

@@ -1,9 +1,9 @@
 //! Shamir's secret sharing of the private recovery key.
 
+use crate::FileError;
 use crate::ceremony_file::{self, FileContent, FileKind};
-use crate::encoding::hex;
-use crate::exit::CommandError;
 use blahaj::Sharks;
+use data_encoding::HEXLOWER;
 use keyraft_core::domain::Fingerprint;
 use keyraft_protocol::SecretBytes;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ impl Share {
 
     /// The name of its split.
     pub fn split(&self) -> String {
-        hex(&Sha256::digest(self.digests.as_flattened())[..8])
+        HEXLOWER.encode(&Sha256::digest(self.digests.as_flattened())[..8])
     }
 
     /// All that is not secret.
@@ -68,10 +68,10 @@ pub fn split(
     key: Fingerprint,
     count: u8,
     threshold: u8,
-) -> Result<Vec<Zeroizing<String>>, CommandError> {
+) -> Result<Vec<Zeroizing<String>>, FileError> {
     if !(2..=count).contains(&threshold) {
         let what = format!("--threshold {threshold} is not between 2 and the {count} of --shares");
-        return Err(CommandError::usage(what, "use for example --shares 5 --threshold 3"));
+        return Err(FileError::new(what, "use for example --shares 5 --threshold 3"));
     }
     let dealer = Sharks(threshold).dealer(secret).take(count.into());
     let points: Vec<_> = dealer.map(|point| SecretBytes(Vec::from(&point).into())).collect();
@@ -86,32 +86,31 @@ pub fn split(
     let size = threshold.into();
     for some in read.chunks_exact(size).chain(read.rchunks_exact(size).take(1)) {
         if *combine(some)? != secret {
-            return Err(CommandError::unexpected("the shares do not give the key. Nothing was written"));
+            return Err(FileError::internal("the shares do not give the key. Nothing was written"));
         }
     }
     Ok(texts)
 }
 
 /// The key of these shares, each with the name of its file.
-pub fn combine(shares: &[(String, Share)]) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+pub fn combine(shares: &[(String, Share)]) -> Result<Zeroizing<Vec<u8>>, FileError> {
     const MORE: &str = "repeat --recovery-key with the share of another holder";
     const SAME: &str = "use shares that were written together: 'keyraft ceremony show FILE' describes each";
-    let (first_name, first) = shares.first().ok_or_else(|| CommandError::usage("there is no share", MORE))?;
+    let (first_name, first) = shares.first().ok_or_else(|| FileError::new("there is no share", MORE))?;
     let mut points = Vec::new();
     for (at, (name, share)) in shares.iter().enumerate() {
-        points
-            .push(blahaj::Share::try_from(&share.point.0[..]).map_err(|why| CommandError::usage(why, SAME))?);
+        points.push(blahaj::Share::try_from(&share.point.0[..]).map_err(|why| FileError::new(why, SAME))?);
         if share.key != first.key {
             let what = format!("{name} is a share of another recovery key than {first_name}");
-            return Err(CommandError::usage(what, SAME));
+            return Err(FileError::new(what, SAME));
         }
         if (&share.digests, share.threshold) != (&first.digests, first.threshold) {
             let what = format!("{name} is a share of another split of the key than {first_name}");
-            return Err(CommandError::usage(what, SAME));
+            return Err(FileError::new(what, SAME));
         }
         if let Some((twin, _)) = shares[..at].iter().find(|(_, other)| other.number() == share.number()) {
             let what = format!("{twin} and {name} are the same share, number {}", share.number());
-            return Err(CommandError::usage(what, "give each share once"));
+            return Err(FileError::new(what, "give each share once"));
         }
     }
     if shares.len() < first.threshold.into() {
@@ -119,7 +118,7 @@ pub fn combine(shares: &[(String, Share)]) -> Result<Zeroizing<Vec<u8>>, Command
         let (needed, count, given) = (first.threshold, first.count(), given.join(", "));
         let what =
             format!("too few shares: the key needs {needed} of its {count}, and got only number {given}");
-        return Err(CommandError::usage(what, MORE));
+        return Err(FileError::new(what, MORE));
     }
-    Sharks(first.threshold).recover(&points).map(Zeroizing::new).map_err(|why| CommandError::usage(why, SAME))
+    Sharks(first.threshold).recover(&points).map(Zeroizing::new).map_err(|why| FileError::new(why, SAME))
 }
