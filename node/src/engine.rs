@@ -123,7 +123,7 @@ pub fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
 pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>, CommandError> {
     let mut bytes = Zeroizing::new(Vec::new());
     let mut read =
-        |from: &mut dyn Read| from.take(crate::key_file::FILE_MAX_BYTES as u64).read_to_end(&mut bytes);
+        |from: &mut dyn Read| from.take(keyraft_key_file::FILE_MAX_BYTES as u64).read_to_end(&mut bytes);
     let result = if path.as_os_str() == "-" {
         read(&mut std::io::stdin())
     } else {

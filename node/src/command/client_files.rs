@@ -2,10 +2,10 @@
 
 use super::streams;
 use crate::exit::CommandError;
-use crate::key_file::{self, Content, KeyFile};
 use crate::secret::{self, KEY_PASSWORD_VARIABLE};
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::text;
+use keyraft_key_file::{self as key_file, Content, KeyFile};
 use openssl::ec::{EcGroup, EcKey};
 use openssl::error::ErrorStack;
 use openssl::nid::Nid;

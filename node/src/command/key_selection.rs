@@ -1,10 +1,10 @@
 //! Which objects with the same label belong to one key. Pure.
 
 use crate::exit::CommandError;
-use crate::key_file::{self, Content};
 use keyraft_core::domain::{AttributeType, ObjectClass, ObjectId};
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::virtual_slot::certificate::Fields;
+use keyraft_key_file::{self as key_file, Content};
 use keyraft_protocol::ObjectRow;
 
 pub(super) fn ids_of(rows: &[ObjectRow]) -> Vec<ObjectId> {

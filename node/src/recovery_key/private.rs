@@ -2,10 +2,10 @@
 
 use super::uri::KeyInToken;
 use crate::exit::CommandError;
-use crate::key_file::{self, Content, KeyFile};
 use crate::secret::{self, SecretPurpose};
 use keyraft_custody::ceremony_file::{self, FileKind};
 use keyraft_custody::shares::{self, Share};
+use keyraft_key_file::{self as key_file, Content, KeyFile};
 use keyraft_token::RecoveryKey;
 use std::path::PathBuf;
 use zeroize::Zeroizing;

@@ -2,9 +2,9 @@
 
 use super::uri::KeyInToken;
 use crate::exit::CommandError;
-use crate::key_file::{self, Content};
 use crate::secret;
 use keyraft_custody::ceremony_file::FileKind;
+use keyraft_key_file::{self as key_file, Content};
 use std::path::Path;
 
 /// Reads the public recovery key from a file or a token, and checks it.

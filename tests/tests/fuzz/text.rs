@@ -62,7 +62,7 @@ fn key_files() {
     let ssh = format!("no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} me", "B".repeat(43));
     let jwk = br#"{"keys": [{"kty": "oct", "k": "AQID", "alg": "HS256", "x5c": []}]}"#;
     fuzz(vec![to_pem("PRIVATE KEY", &pkcs8).into(), pkcs8, ssh.into(), jwk.into()], |bytes| {
-        keyraft_node::key_file::read(bytes, &mut || Ok(Vec::new().into())).is_ok()
+        keyraft_key_file::read::<keyraft_custody::FileError>(bytes, &mut || Ok(Vec::new().into())).is_ok()
     });
 }
 

@@ -3,11 +3,11 @@
 use crate::cli::KeyTraits;
 use crate::command::key_selection::certified_key;
 use crate::exit::CommandError;
-use crate::key_file::{Content, Item};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{KeyAlgorithm, ObjectClass};
 use keyraft_core::limits;
 use keyraft_engine::virtual_slot::certificate::Fields;
+use keyraft_key_file::{Content, Item};
 
 /// Room at the end of a label for a suffix that makes it unique, bytes.
 const SUFFIX_MAX_BYTES: usize = 16;

@@ -1,7 +1,7 @@
 //! The files of files.sh, and what is expected of them.
 
+use keyraft_key_file::{self as key_file, Content, KeyFile};
 use keyraft_node::exit::CommandError;
-use keyraft_node::key_file::{self, Content, KeyFile};
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;

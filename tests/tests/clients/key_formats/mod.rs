@@ -8,7 +8,7 @@ use files::{Files, PASSWORD, contents, read, saved_forms};
 use keyraft_client::Credentials;
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::key_encoding::PrivateKey;
-use keyraft_node::key_file::{self, Content};
+use keyraft_key_file::{self as key_file, Content};
 use keyraft_node::secret::{SecretPurpose, SecretSource};
 use serde_json::{Value, json};
 

@@ -194,7 +194,7 @@ fn with_public_key(key: &PrivateKey) -> Result<Content> {
     let (algorithm, pkcs8) = (key.algorithm, key.pkcs8().ok_or(WRONG_LENGTH)?);
     let public = if !algorithm.is_post_quantum() {
         Some(key_math::public_of(&pkcs8).ok_or(Problem::InvalidKey("its private value is out of range"))?)
-    } else if cfg!(feature = "post-quantum") {
+    } else if keyraft_token::HAS_POST_QUANTUM {
         PublicKey::parse(&PKey::private_key_from_pkcs8(&pkcs8)?.public_key_to_der()?)
     } else {
         None

@@ -1,7 +1,7 @@
 //! Why a file is refused. No message quotes a part of the file that could be secret.
 
-use crate::exit::CommandError;
 use keyraft_core::text::PemError;
+use keyraft_custody::FileError;
 use keyraft_custody::certificate::NotACertificate;
 
 pub(super) type Result<T, E = Problem> = std::result::Result<T, E>;
@@ -34,8 +34,8 @@ pub(super) enum Problem {
     WrongPassword,
     #[error("the password fits only a part of the file: another part has another password, or is damaged")]
     SecondPassword,
-    #[error("{0}")]
-    NoPassword(CommandError),
+    #[error("no password was given")]
+    NoPassword,
     #[error("{0} is damaged or cut off")]
     Damaged(&'static str),
     #[error("the key is invalid: {0}")]
@@ -60,10 +60,10 @@ pub(super) enum Problem {
     OpenSsl(#[from] openssl::error::ErrorStack),
 }
 
-impl From<Problem> for CommandError {
-    fn from(problem: Problem) -> Self {
-        let help = match problem {
-            Problem::NoPassword(error) => return error,
+impl Problem {
+    /// The caller's error, with what the user can do.
+    pub fn explain<E: From<FileError>>(self) -> E {
+        let help = match self {
             Problem::Format(_, advice) => advice,
             Problem::TooLarge(_) | Problem::TooMany(_) => "check that it is the right file, or split it",
             Problem::Empty | Problem::Unrecognized | Problem::NothingToImport(_) => {
@@ -76,7 +76,7 @@ impl From<Problem> for CommandError {
             Problem::WrongPassword => "use the password with which the file was written",
             _ => "copy or export the file again, and check it with the tool that wrote it, such as openssl",
         };
-        Self::usage(problem, help)
+        FileError::new(self, help).into()
     }
 }
 

@@ -1,14 +1,13 @@
 //! Asks for the password when it is first needed, and tries the encodings that tools give it.
 
 use super::problem::{Problem, Result};
-use crate::exit::CommandError;
 use keyraft_core::text;
 use zeroize::Zeroizing;
 
 /// The work of all key derivations of a file, in iterations of PBKDF2. NSS, which asks for the most, has 1,800,000.
 const ITERATIONS_MAX: u64 = 20_000_000;
 
-type Ask<'a> = &'a mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, CommandError>;
+type Ask<'a> = &'a mut dyn FnMut() -> Option<Zeroizing<Vec<u8>>>;
 
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Password {
@@ -52,7 +51,7 @@ impl<'a> Passwords<'a> {
             if index == self.candidates.len()
                 && let Some(ask) = self.ask.take()
             {
-                self.add_readings(&ask().map_err(Problem::NoPassword)?);
+                self.add_readings(&ask().ok_or(Problem::NoPassword)?);
             }
             let Some(candidate) = self.candidates.get(index) else { break };
             if let Some(value) = attempt(candidate)? {

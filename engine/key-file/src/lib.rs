@@ -1,6 +1,9 @@
 //! Reads the files in which people have their keys and certificates. A file says what it is. Everything in it
 //! becomes an item, a note or an error, and a key has the same bytes whichever format it came in.
 
+#![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
+#![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
+
 mod asn1; // what a binary object is
 mod binary; // DER objects, PKCS#7
 mod contents; // what has been found in a file
@@ -15,11 +18,11 @@ mod ssh; // OpenSSH
 
 pub use contents::{Content, Item, KeyFile, OBJECTS_MAX};
 
-use crate::exit::CommandError;
 use asn1::{Element, Kind};
 use data_encoding::HEXLOWER_PERMISSIVE;
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::text::{self, PemBlock};
+use keyraft_custody::FileError;
 use password::Passwords;
 use problem::{Problem, Result};
 use zeroize::Zeroizing;
@@ -32,13 +35,13 @@ const EC_PARAMETERS: &str = "EC PARAMETERS";
 const BASE64_LINE_MIN: usize = 60;
 
 /// Reads a file, which must have at least one item. `password` is called at most once, and only if it is needed.
-pub fn read(
+pub fn read<E: From<FileError>>(
     bytes: &[u8],
-    password: &mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, CommandError>,
-) -> Result<KeyFile, CommandError> {
+    password: &mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, E>,
+) -> Result<KeyFile, E> {
     let mut file = read_all(bytes, password)?;
     if file.items.is_empty() {
-        return Err(file.notes.pop().map_or(Problem::Unrecognized, Problem::NothingToImport).into());
+        return Err(file.notes.pop().map_or(Problem::Unrecognized, Problem::NothingToImport).explain());
     }
     // `openssl ecparam -genkey` repeats the curve of its key.
     let is_ec =
@@ -50,19 +53,24 @@ pub fn read(
 }
 
 /// The same for a file that need not have anything to import.
-pub(crate) fn read_all(
+pub fn read_all<E: From<FileError>>(
     bytes: &[u8],
-    password: &mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, CommandError>,
-) -> Result<KeyFile, CommandError> {
+    password: &mut dyn FnMut() -> Result<Zeroizing<Vec<u8>>, E>,
+) -> Result<KeyFile, E> {
     if bytes.len() > FILE_MAX_BYTES {
-        return Err(Problem::TooLarge(FILE_MAX_BYTES).into());
+        return Err(Problem::TooLarge(FILE_MAX_BYTES).explain());
     }
     if bytes.is_empty() {
-        return Err(Problem::Empty.into());
+        return Err(Problem::Empty.explain());
     }
-    let mut file = KeyFile::default();
-    read_any(bytes, &mut Passwords::new(password), &mut file)?;
-    Ok(file)
+    let (mut file, mut failure) = (KeyFile::default(), None);
+    let mut ask = || password().map_err(|error| failure = Some(error)).ok();
+    let read = read_any(bytes, &mut Passwords::new(&mut ask), &mut file);
+    match (read, failure) {
+        (Ok(()), _) => Ok(file),
+        (Err(Problem::NoPassword), Some(error)) => Err(error),
+        (Err(problem), _) => Err(problem.explain()),
+    }
 }
 
 /// True if the bytes are in one of the formats, even damaged or unsupported, and so are not a raw secret.
