@@ -181,8 +181,8 @@ impl Backups {
             objects: state.active_count() as u64,
         };
         let point = Some(state.backup_point(summary.created));
-        let file_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
-        let encrypted = self.token.encrypt_to(&recipient, file_key.expose()).await;
+        let file_key = EnvelopeKey::generate().map_err(internal)?;
+        let encrypted = file_key.encrypt_to(&self.token, &recipient);
         let header = Header { recipient, file_key: encrypted.map_err(|e| token_failure(self.cx.me, &e))? };
         let encode = move || BackupWriter::new(header, file_key, summary, checkpoint, keys);
         let writer = blocking::spawn_blocking(encode).await.map_err(internal)?.map_err(internal)?;

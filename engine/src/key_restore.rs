@@ -10,44 +10,14 @@ use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Envelope, EnvelopeContent, Generation, KeyLock, ObjectId,
     PartitionId, Unlocked, WrapAlgorithm,
 };
-use keyraft_core::{codec, limits};
-use keyraft_custody::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
+use keyraft_core::limits;
+use keyraft_custody::key_restore::{RestoredObjects, TO_CREATE, TO_FIND};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, BackupAnswer, Change, FailureKind, KeyRestoreRequest, RestoreTarget,
 };
 use keyraft_state::{Command, State};
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Instant;
-
-/// Objects that are sealed to be created.
-pub(crate) const TO_CREATE: &[u8] = b"keyraft restored objects";
-/// Objects that are sealed only to be found. Their private keys are left out, so they must never be created.
-pub(crate) const TO_FIND: &[u8] = b"keyraft objects to find";
-
-/// What the holder of the recovery key sends. If it were not authenticated, any operator could give a wrapped key other
-/// attributes.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct RestoredObjects {
-    pub protected: bool,
-    /// Each with its origin.
-    pub objects: Vec<(ObjectId, EnvelopeContent)>,
-}
-
-impl RestoredObjects {
-    pub fn seal(
-        &self,
-        key: &EnvelopeKey,
-        purpose: &[u8],
-        nonce: [u8; 12],
-    ) -> Result<Envelope, EnvelopeError> {
-        seal_bytes(key, purpose, &codec::encode_secret(self)?, nonce)
-    }
-
-    fn open(key: &EnvelopeKey, purpose: &[u8], sealed: &Envelope) -> Result<Self, EnvelopeError> {
-        Ok(codec::decode(&open_bytes(key, purpose, sealed)?, limits::ENVELOPE_MAX_BYTES)?)
-    }
-}
 
 /// The group's side of a restore of chosen objects.
 #[derive(derive_new::new)]

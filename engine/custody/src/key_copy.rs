@@ -24,7 +24,7 @@ pub struct CopiedObjects {
 
 impl CopiedObjects {
     /// Encrypts them under the key of one copy.
-    pub fn seal(&self, key: [u8; 32], nonce: [u8; 12]) -> Result<Envelope, EnvelopeError> {
+    pub(crate) fn seal(&self, key: [u8; 32], nonce: [u8; 12]) -> Result<Envelope, EnvelopeError> {
         seal_bytes(&EnvelopeKey::from_bytes(key), OBJECTS, &codec::encode_secret(self)?, nonce)
     }
 }
@@ -33,7 +33,7 @@ impl CopiedObjects {
 #[derive(Serialize, Deserialize)]
 pub struct LockedExport {
     /// The key of this copy, with which the answer proves the domain.
-    pub answer_key: [u8; 32],
+    pub(crate) answer_key: [u8; 32],
     /// The locked SMK of the first object.
     pub smk: LockedSmk,
     /// The objects, as the source stores them.

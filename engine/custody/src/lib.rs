@@ -5,11 +5,15 @@
 
 pub mod admission; // how a new member receives the SMK
 pub mod backup; // the backup file
+pub mod ceremony; // answers a ceremony with the recovery key
 pub mod ceremony_file; // the files of requests, answers and shares
 pub mod certificate; // keeps private keys out of certificate objects
 pub mod envelope; // how a wrapped key is transported and stored
 pub mod key_copy; // two groups prove a common domain
+pub mod key_der; // key pairs in the formats of KMIP
+pub mod key_restore; // the objects of a backup, for the running group
 pub mod key_value; // converts the parts of a key into its encoded form
+pub mod recovery_key; // generates the recovery key
 pub mod shares; // secret sharing of the recovery key
 
 use std::fmt::Display;

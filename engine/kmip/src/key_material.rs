@@ -5,11 +5,9 @@ use crate::ttlv::{Item, Value};
 use crate::{Tag, algorithm};
 use keyraft_core::domain::{KeyAlgorithm, ObjectClass, RSA_EXPONENT};
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, bit_length, trim};
+use keyraft_custody::key_der;
 use keyraft_protocol::SecretBytes;
 use keyraft_token::key_math;
-use pkcs8::der::{Decode, Encode, asn1::OctetStringRef};
-use pkcs8::{ObjectIdentifier, PrivateKeyInfoRef, SubjectPublicKeyInfoRef};
-use sec1::{EcParameters, EcPrivateKey};
 use zeroize::Zeroizing;
 
 const RAW: u32 = 0x01;
@@ -78,10 +76,7 @@ pub(crate) fn write_secret(format: u32, value: &[u8]) -> Item {
 /// None if it is no supported key. DER shows its format itself, which Barbican with `pkcs1_only` mislabels.
 pub(crate) fn read_private(format: u32, material: &Item) -> Result<Option<PrivateKey>> {
     Ok(match format {
-        PKCS1 | PKCS8 | SEC1 => {
-            let der = material.bytes()?;
-            PrivateKey::parse(der).or_else(|| PrivateKey::from_pkcs1(der)).or_else(|| read_sec1(der))
-        }
+        PKCS1 | PKCS8 | SEC1 => key_der::read_private(material.bytes()?),
         RSA_PRIVATE => read_rsa_private(material)?,
         EC_PRIVATE | ECDSA_PRIVATE | ECDH_PRIVATE => {
             material.allow_only(&[Tag::RECOMMENDED_CURVE, Tag::D])?;
@@ -90,12 +85,6 @@ pub(crate) fn read_private(format: u32, material: &Item) -> Result<Option<Privat
         }
         _ => return Err(wrong_format(format, &[PKCS8])),
     })
-}
-
-fn read_sec1(der: &[u8]) -> Option<PrivateKey> {
-    let key = EcPrivateKey::from_der(der).ok()?;
-    let algorithm = KeyAlgorithm::of_ec_params(&key.parameters?.to_der().ok()?)?;
-    Some(PrivateKey { algorithm, values: vec![Zeroizing::new(key.private_key.to_vec())] })
 }
 
 /// Numbers that are missing stay zero. The slot computes them, and checks that all belong together.
@@ -115,26 +104,13 @@ fn read_rsa_private(material: &Item) -> Result<Option<PrivateKey>> {
     Ok(KeyAlgorithm::of_rsa(bits).map(|algorithm| PrivateKey { algorithm, values }))
 }
 
-/// `format` is one of the key's [`formats`]. An EC key in DER contains its public key, without which some libraries
-/// refuse it.
+/// `format` is one of the key's [`formats`].
 pub(crate) fn write_private(format: u32, key: &PrivateKey, public: Option<&PublicKey>) -> Option<Item> {
-    let sec1 = |parameters| {
-        let (private_key, public_key) = (key.values.first()?, public.map(PublicKey::key));
-        EcPrivateKey { private_key, parameters, public_key }.to_der().ok().map(Zeroizing::new)
-    };
-    let der = match (format, key.algorithm) {
-        (PKCS1, _) => key.pkcs1()?,
-        (PKCS8, KeyAlgorithm::Ec(_)) => {
-            let inner = sec1(None)?;
-            let info = PrivateKeyInfoRef::new(key.algorithm.identifier()?, OctetStringRef::new(&inner).ok()?);
-            Zeroizing::new(info.to_der().ok()?)
-        }
-        (PKCS8, _) => key.pkcs8()?,
-        (SEC1, _) => {
-            let curve = ObjectIdentifier::from_der(&key.algorithm.ec_params()?).ok()?;
-            sec1(Some(EcParameters::NamedCurve(curve)))?
-        }
-        (RSA_PRIVATE, _) => {
+    let der = match format {
+        PKCS1 => key.pkcs1()?,
+        PKCS8 => key_der::pkcs8(key, public)?,
+        SEC1 => key_der::sec1(key, public)?,
+        RSA_PRIVATE => {
             let fields = RSA_FIELDS.into_iter().zip(&key.values);
             let mut fields: Vec<_> = fields.map(|(tag, number)| write_number(tag, number)).collect();
             // KMIP has the private exponent before the public one.
@@ -149,10 +125,7 @@ pub(crate) fn write_private(format: u32, key: &PrivateKey, public: Option<&Publi
 /// Like [`read_private`]. A point shows itself whether it is compressed.
 pub(crate) fn read_public(format: u32, material: &Item) -> Result<Option<PublicKey>> {
     Ok(match format {
-        PKCS1 | X509 => {
-            let der = material.bytes()?;
-            PublicKey::parse(der).or_else(|| PublicKey::from_pkcs1(der)).or_else(|| read_compressed(der))
-        }
+        PKCS1 | X509 => key_der::read_public(material.bytes()?),
         RSA_PUBLIC => {
             material.allow_only(&[Tag::MODULUS, Tag::PUBLIC_EXPONENT])?;
             let read = |tag| read_number(material.require(tag)?);
@@ -164,12 +137,6 @@ pub(crate) fn read_public(format: u32, material: &Item) -> Result<Option<PublicK
         }
         _ => return Err(wrong_format(format, &[X509])),
     })
-}
-
-fn read_compressed(spki: &[u8]) -> Option<PublicKey> {
-    let info = SubjectPublicKeyInfoRef::from_der(spki).ok()?;
-    let KeyAlgorithm::Ec(curve) = KeyAlgorithm::of_identifier(&info.algorithm)? else { return None };
-    key_math::point_on(curve, info.subject_public_key.as_bytes()?)
 }
 
 /// `format` is one of the key's [`formats`].

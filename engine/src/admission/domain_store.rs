@@ -3,23 +3,19 @@
 
 use crate::blocking;
 use crate::transport::random_bytes;
-use keyraft_core::atomic_file::AtomicFileError;
+use keyraft_core::atomic_file::{self, AtomicFileError};
 use keyraft_core::codec::CodecError;
 use keyraft_core::domain::Envelope;
 use keyraft_core::events::Event;
 use keyraft_core::limits::DOMAINS_FILE_MAX_BYTES;
-use keyraft_core::{atomic_file, codec};
-use keyraft_custody::admission::{Domain, DomainList, DomainListError, HandshakeError};
-use keyraft_custody::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
+use keyraft_custody::admission::{Domain, DomainList, DomainListError};
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_token::{Token, TokenError};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::sync::{Mutex, watch};
 use tracing::warn;
-use zeroize::Zeroizing;
-
-const CONTEXT: &[u8] = b"keyraft cloning domains";
 
 /// Why the file cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -33,15 +29,6 @@ pub enum DomainStoreError {
     /// The token.
     #[error("the token: {0}")]
     Token(#[from] TokenError),
-    /// Its encryption.
-    #[error(transparent)]
-    Envelope(#[from] EnvelopeError),
-    /// Its encoding.
-    #[error(transparent)]
-    Codec(#[from] CodecError),
-    /// A domain in it is invalid.
-    #[error(transparent)]
-    Domain(#[from] HandshakeError),
     /// The list in it is invalid.
     #[error(transparent)]
     List(#[from] DomainListError),
@@ -84,17 +71,10 @@ impl DomainStore {
             store.save(list, token).await?;
             return Ok(store);
         }
-        let key = token.decrypt(&file.locked_key).await?;
-        let key =
-            key.as_slice().try_into().map_err(|_| CodecError::Decode("its key has a wrong length".into()))?;
-        let clear = open_bytes(&EnvelopeKey::from_bytes(key), CONTEXT, &file.domains)?;
-        let stored: Vec<(String, Zeroizing<Vec<u8>>)> = codec::decode(&clear, DOMAINS_FILE_MAX_BYTES)?;
-        let (replaced, added): (Vec<_>, Vec<_>) =
-            stored.into_iter().partition(|(name, _)| list.get(name).is_some());
-        for (name, secret) in added {
-            list.add(Domain::new(name, secret)?)?;
-        }
-        if replaced.is_empty() {
+        let key = token.decrypt(&file.locked_key).await.map(EnvelopeKey::from_decrypted)?;
+        let wrong_length =
+            |_| DomainListError::Codec(CodecError::Decode("its key has a wrong length".into()));
+        if list.add_sealed(&key.map_err(wrong_length)?, &file.domains)? {
             store.list.send_replace(list);
         } else {
             // Otherwise it would return with the next change of the configuration.
@@ -116,12 +96,12 @@ impl DomainStore {
     /// Replaces the domains. They are on disk when this returns.
     pub(super) async fn save(&self, list: DomainList, token: &Token) -> Result<(), DomainStoreError> {
         let no_randomness = |error| io::Error::other(format!("no randomness: {error}"));
-        let key = EnvelopeKey::from_bytes(random_bytes().map_err(no_randomness)?);
-        let clear = codec::encode_secret(&list.expose_added())?;
+        let key = EnvelopeKey::generate().map_err(no_randomness)?;
+        let unlock_key = token.get_or_create_member_keys().await?.unlock_key;
         let file = DomainsFile {
-            unlock_key: token.get_or_create_member_keys().await?.unlock_key,
-            locked_key: token.encrypt_to_self(key.expose()).await?,
-            domains: seal_bytes(&key, CONTEXT, &clear, random_bytes().map_err(no_randomness)?)?,
+            locked_key: key.encrypt_to(token, &unlock_key)?,
+            unlock_key,
+            domains: list.seal_added(&key, random_bytes().map_err(no_randomness)?)?,
         };
         let path = self.path.clone();
         blocking::spawn_blocking(move || atomic_file::write(&path, &file, DOMAINS_FILE_MAX_BYTES)).await??;

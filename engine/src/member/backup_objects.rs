@@ -1,14 +1,15 @@
 //! Lists the objects of a backup, and wraps chosen ones for the running group. This runs where the recovery key is.
 
 use super::restore_backup::VerifiedBackup;
-use crate::ceremony_answer::{AnswerError, envelope_key};
-use crate::key_restore::{RestoredObjects, TO_CREATE, TO_FIND, is_lockable};
+use crate::key_restore::is_lockable;
 use keyraft_core::domain::{
     AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, LockedSmk, Name,
     ObjectClass, ObjectId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_custody::backup::BackupError;
+use keyraft_custody::ceremony::{AnswerError, envelope_key};
 use keyraft_custody::envelope::EnvelopeError;
+use keyraft_custody::key_restore::{RestoredObjects, TO_CREATE, TO_FIND};
 use keyraft_protocol::RestoreTarget;
 use keyraft_state::{Phase, State};
 use keyraft_token::{StoredSmk, Token, TokenError, TransferMode};

@@ -373,14 +373,14 @@ pub(super) async fn unlock(token: &Token, identity: &Identity) -> Result<Envelop
             SmkPresence::Absent => return Err(StartError::SmkAbsent { generation, group: identity.group }),
             SmkPresence::Foreign => return Err(StartError::SmkForeign { generation }),
         }
-        let decrypted = token.decrypt(&row.locked_envelope_key).await;
-        let decrypted = decrypted.map_err(|error| StartError::of_decryption(error, StartError::Locked))?;
-        let key: [u8; 32] = decrypted.as_slice().try_into().map_err(|_| {
+        let key = token.decrypt(&row.locked_envelope_key).await.map(EnvelopeKey::from_decrypted);
+        let key = key.map_err(|error| StartError::of_decryption(error, StartError::Locked))?;
+        let key = key.map_err(|_| {
             let path = std::path::PathBuf::from("identity");
             let source = keyraft_core::codec::CodecError::Decode("an envelope key has a wrong length".into());
             StartError::DataDir(super::DataDirError::Damaged { path, source })
         })?;
-        keys.insert(generation, EnvelopeKey::from_bytes(key));
+        keys.insert(generation, key);
     }
     Ok(keys)
 }

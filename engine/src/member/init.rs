@@ -191,7 +191,7 @@ async fn first_generation(
         Some((recipient, smk)) => Some(RecoveryCopy {
             recipient: recipient.to_vec(),
             smk,
-            envelope_key: token.encrypt_to(recipient, envelope_key.expose()).await?,
+            envelope_key: envelope_key.encrypt_to(token, recipient)?,
             tag: tags::recovery_tag(envelope_key, recipient),
         }),
         None => None,
@@ -209,7 +209,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
 ) -> Result<InitReport, StartError> {
     data_dir::check_vacant(&config.dir)?;
     key_for_locking(&group)?;
-    let envelope_key = EnvelopeKey::from_bytes(random()?);
+    let envelope_key = EnvelopeKey::generate().map_err(|error| StartError::Random(error.to_string()))?;
     let mut commands = pin_commands(&group, &envelope_key)?;
     data_dir::prepare(&config.dir)?;
     let id = GroupId(random()?);
@@ -219,7 +219,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let token = open_token(config).await?;
     token.set_group(id);
     let keys = token.prove_member_keys().await?;
-    let locked_envelope_key = token.encrypt_to_self(envelope_key.expose()).await?;
+    let locked_envelope_key = envelope_key.encrypt_to(&token, &keys.unlock_key)?;
     commands.extend(lock_commands(config, &token, &group, &envelope_key).await?);
     let smk = first_generation(&token, &group, &envelope_key).await?;
     let recoverable = smk.recovery.is_some();

@@ -289,13 +289,14 @@ async fn install_secrets(
     tls_key: Zeroizing<Vec<u8>>,
 ) -> Result<(Identity, JoinReport), StartError> {
     let Secrets { generations } = handshake.open(&delivery.sealed, delivery.group, delivery.member)?;
+    let unlock_key = token.get_or_create_member_keys().await?.unlock_key;
     let mut locked_generations = Vec::with_capacity(generations.len());
     for secrets in generations {
         token.import_smk(secrets.generation, &secrets.wrapped_smk, &secrets.self_blob).await?;
         locked_generations.push(LockedGeneration {
             generation: secrets.generation,
             self_blob: secrets.self_blob,
-            locked_envelope_key: token.encrypt_to_self(secrets.envelope_key.expose()).await?,
+            locked_envelope_key: secrets.envelope_key.encrypt_to(token, &unlock_key)?,
         });
     }
     let mut dependencies = Dependencies::default();

@@ -7,7 +7,6 @@ use super::force_quorum::{RecoveryPlan, check_recovery};
 use super::init::check_first_token;
 use super::{MemberConfig, StartError, member_info, open_token};
 use crate::access::authority_context;
-use crate::ceremony_answer::{self, AnswerError};
 use crate::envelope::EnvelopeKeys;
 use crate::keyring::passes_by_value_implicitly;
 use crate::raft;
@@ -17,6 +16,7 @@ use keyraft_core::domain::{MemberId, MemberInfo, Release, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::backup::BackupError;
+use keyraft_custody::ceremony::{self, AnswerError};
 use keyraft_custody::envelope::{EnvelopeKey, open_bytes};
 use keyraft_protocol::Roster;
 use keyraft_state::raft::LogStorage;
@@ -151,7 +151,7 @@ impl RestoredMember<'_> {
             generations.push(LockedGeneration {
                 generation: smk.generation,
                 self_blob: smk.self_blob.clone(),
-                locked_envelope_key: token.encrypt_to_self(key.expose()).await?,
+                locked_envelope_key: key.encrypt_to(token, &member_keys.unlock_key)?,
             });
             envelope_keys.insert(smk.generation, key);
         }
@@ -216,7 +216,7 @@ fn token_error(error: TokenError) -> StartError {
 /// Decrypts the envelope key of one generation.
 pub(super) fn envelope_key(smk: &Smk, recovery: &RecoveryKey) -> Result<EnvelopeKey, StartError> {
     let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
-    ceremony_answer::envelope_key(copy, recovery).map_err(|error| match error {
+    ceremony::envelope_key(copy, recovery).map_err(|error| match error {
         AnswerError::OtherRecoveryKey(_) => StartError::OtherRecoveryKey,
         AnswerError::Token(error) => error.into(),
         _ => BackupError::Altered.into(),

@@ -50,10 +50,9 @@ impl VerifiedBackup {
         }
         let file_key = match recovery.decrypt(&header.file_key) {
             Err(TokenError::BadInput(_)) => None,
-            decrypted => decrypted?.as_slice().try_into().ok(),
+            decrypted => EnvelopeKey::from_decrypted(decrypted?).ok(),
         };
-        let file_key = EnvelopeKey::from_bytes(file_key.ok_or(BackupError::Altered)?);
-        let mut reader = BackupReader::open(file, file_key)?;
+        let mut reader = BackupReader::open(file, file_key.ok_or(BackupError::Altered)?)?;
         reader.checkpoint().state.check_release(Release::current())?;
         let mut keys = BTreeMap::new();
         for smk in reader.checkpoint().state.smks() {

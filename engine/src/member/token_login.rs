@@ -7,7 +7,7 @@ use keyraft_core::atomic_file;
 use keyraft_core::domain::TokenIdentity;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_custody::admission::Domain;
+use keyraft_custody::admission::{Domain, keyed_digest};
 use keyraft_token::{Pin, PinKeyDevice, Token, TokenConfig, TokenError};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -145,6 +145,6 @@ impl PinAttempt {
 
     /// A refused PIN may be a typing error of the right one, so the file must not allow guessing it.
     fn digest(&self) -> [u8; 4] {
-        self.domain.keyed_digest(self.text.as_bytes())
+        keyed_digest(&self.domain, self.text.as_bytes())
     }
 }

@@ -2,7 +2,6 @@
 
 use super::Rotation;
 use crate::context::{failpoints, internal, rejection_failure, token_failure};
-use crate::transport::random_bytes;
 use keyraft_core::domain::{
     Generation, LockedSmk, MemberId, Recipient, RecoveryCopy, Replication, RotationReason,
 };
@@ -73,7 +72,7 @@ impl Rotation {
         let wrapped =
             self.token.wrap_smk_for(generation, &smk.self_blob, &recipient.keys.transport_key).await;
         let wrapped = wrapped.map_err(|error| token_failure(self.cx.me, &error))?;
-        let copy = Box::new(self.copy_for(&recipient, &smk, wrapped, &envelope_key).await?);
+        let copy = Box::new(self.copy_for(&recipient, &smk, wrapped, &envelope_key)?);
         self.propose_rotation(RotationChange::Deliver { member, generation, copy }).await
     }
 
@@ -109,7 +108,7 @@ impl Rotation {
             .cloned()
             .collect();
         let GeneratedSmk { self_blob, wrapped } = self.generate_smk(state.replication(), public_keys).await?;
-        let envelope_key = EnvelopeKey::from_bytes(random_bytes().map_err(internal)?);
+        let envelope_key = EnvelopeKey::generate().map_err(internal)?;
         let cloning = (state.replication() == Replication::Cloning).then(|| {
             let tokens = recipients.iter().filter_map(|recipient| recipient.keys.cloning_key).collect();
             tags::cloned_for(&envelope_key, tokens, recovery_key.as_deref())
@@ -118,14 +117,14 @@ impl Rotation {
         if let Some((recipient, wrapped)) = recovery_key.zip(wrapped.last()) {
             smk.recovery = Some(RecoveryCopy {
                 smk: wrapped.clone(),
-                envelope_key: self.encrypt_envelope_key(&envelope_key, &recipient).await?,
+                envelope_key: self.encrypt_envelope_key(&envelope_key, &recipient)?,
                 tag: tags::recovery_tag(&envelope_key, &recipient),
                 recipient,
             });
         }
         let mut copies = BTreeMap::new();
         for (recipient, wrapped) in recipients.iter().zip(wrapped) {
-            copies.insert(recipient.member, self.copy_for(recipient, &smk, wrapped, &envelope_key).await?);
+            copies.insert(recipient.member, self.copy_for(recipient, &smk, wrapped, &envelope_key)?);
         }
 
         failpoints::point("rotation.generated").await;
@@ -172,19 +171,19 @@ impl Rotation {
         Ok(VerifiedRecipient { member, keys, shared_key })
     }
 
-    async fn copy_for(
+    fn copy_for(
         &self,
         recipient: &VerifiedRecipient<'_>,
         of: &Smk,
         smk: Vec<u8>,
         envelope_key: &EnvelopeKey,
     ) -> ApiResult<MemberCopy> {
-        let envelope_key = self.encrypt_envelope_key(envelope_key, &recipient.keys.unlock_key).await?;
+        let envelope_key = self.encrypt_envelope_key(envelope_key, &recipient.keys.unlock_key)?;
         let tag = tags::copy_tag(&recipient.shared_key, of, &smk, &envelope_key);
         Ok(MemberCopy { recipient_tag: recipient.keys.tag, smk, envelope_key, tag })
     }
 
-    async fn encrypt_envelope_key(&self, key: &EnvelopeKey, to: &[u8]) -> ApiResult<Vec<u8>> {
-        self.token.encrypt_to(to, key.expose()).await.map_err(|error| token_failure(self.cx.me, &error))
+    fn encrypt_envelope_key(&self, key: &EnvelopeKey, to: &[u8]) -> ApiResult<Vec<u8>> {
+        key.encrypt_to(&self.token, to).map_err(|error| token_failure(self.cx.me, &error))
     }
 }

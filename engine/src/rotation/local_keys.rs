@@ -31,8 +31,8 @@ impl Rotation {
         }
         failpoints::point("rotation.installed").await;
         let token_error = |error| token_failure(self.cx.me, &error);
-        let decrypted = token.decrypt(&copy.envelope_key).await.map_err(token_error)?;
-        let key = EnvelopeKey::from_bytes(decrypted.as_slice().try_into().map_err(internal)?);
+        let key = token.decrypt(&copy.envelope_key).await.map(EnvelopeKey::from_decrypted);
+        let key = key.map_err(token_error)?.map_err(internal)?;
         token.import_smk(generation, &copy.smk, &smk.self_blob).await.map_err(token_error)?;
         failpoints::point("rotation.imported").await;
         let row =

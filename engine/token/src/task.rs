@@ -166,7 +166,7 @@ impl Token {
     /// `plaintext` is longer than 190 bytes, or the token has no unlock key and cannot generate one.
     pub async fn encrypt_to_self(&self, plaintext: &[u8]) -> Result<Vec<u8>> {
         let key = self.get_or_create_member_keys().await?.unlock_key;
-        self.encrypt_to(&key, plaintext).await
+        self.encrypt_to(&key, plaintext)
     }
 
     /// Decrypts what [`Token::encrypt_to_self`] encrypted.
@@ -192,8 +192,7 @@ impl Token {
     ///
     /// # Errors
     /// `recipient` is not an RSA key, or `plaintext` is longer than 190 bytes.
-    #[expect(clippy::unused_async, reason = "it belongs to encrypt_to_self, and may use the token later")]
-    pub async fn encrypt_to(&self, recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
+    pub fn encrypt_to(&self, recipient: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
         encrypt(recipient, self.workers.state.device.dialect.read().oaep_hash, plaintext)
     }
 

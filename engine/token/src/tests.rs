@@ -421,6 +421,6 @@ async fn tokens_read_oaep_with_the_hash_of_the_sender() {
     let smk = sender.create_smk(generation, None).await.unwrap().self_blob;
     let delivered = sender.wrap_smk_for(generation, &smk, &keys.transport_key).await.unwrap();
     receiver.import_smk(generation, &delivered, &smk).await.unwrap();
-    let ciphertext = sender.encrypt_to(&keys.unlock_key, b"secret").await.unwrap();
+    let ciphertext = sender.encrypt_to(&keys.unlock_key, b"secret").unwrap();
     assert_eq!(*receiver.decrypt(&ciphertext).await.unwrap(), b"secret");
 }

@@ -8,10 +8,8 @@ use crate::output::CommandOutput;
 use crate::process;
 use crate::secret::shell_quote;
 use crate::text_file::{check_creatable, create_file};
-use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
-use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
 use keyraft_core::domain::Fingerprint;
-use keyraft_custody::shares;
+use keyraft_custody::{recovery_key, shares};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,10 +45,8 @@ pub(crate) fn run(command: &RecoveryKeyCommand) -> Result<CommandOutput, Command
 
 /// A new private key, PKCS#8 in DER.
 pub(crate) fn generate() -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    let failed = |_| CommandError::new(Exit::Unexpected, "no recovery key was generated", "try again");
-    let key: Pkcs8V1Der =
-        PrivateDecryptingKey::generate(KeySize::Rsa3072).and_then(|key| key.as_der()).map_err(failed)?;
-    Ok(key.as_ref().to_vec().into())
+    let failed = || CommandError::new(Exit::Unexpected, "no recovery key was generated", "try again");
+    recovery_key::generate().ok_or_else(failed)
 }
 
 /// An error if the private key is where `setup` leaves it: next to a member's configuration.

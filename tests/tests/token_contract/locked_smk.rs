@@ -38,8 +38,8 @@ case!(locked_key_changes_its_smk_only_while_that_is_opened, |bench: Bench| async
         let token = open(&config);
         assert_eq!(error_cause(token.import(name(1), &record, Some(&blob)).await), TokenErrorCause::Missing);
         let delivery = token.begin_delivery().await.expect("a transport key");
-        let of_old = token.encrypt_to(delivery.public(), &old_value).await.expect("OAEP");
-        let of_new = token.encrypt_to(delivery.public(), &new_value).await.expect("OAEP");
+        let of_old = token.encrypt_to(delivery.public(), &old_value).expect("OAEP");
+        let of_new = token.encrypt_to(delivery.public(), &new_value).expect("OAEP");
         assert!(matches!(
             token.import_locked_smk(&delivery, &new, &of_old).await,
             Err(TokenError::Differs(_))
@@ -84,7 +84,7 @@ case!(delivery_replaces_an_object_that_has_only_the_tag, |bench: Bench| async mo
     assert!(!token.verify_locked_smk(&smk).await.expect("an answer"));
     assert_eq!(token.locked_smks(), []);
     let delivery = token.begin_delivery().await.expect("a transport key");
-    let wrapped = token.encrypt_to(delivery.public(), &value).await.expect("OAEP");
+    let wrapped = token.encrypt_to(delivery.public(), &value).expect("OAEP");
     token.import_locked_smk(&delivery, &smk, &wrapped).await.expect("is imported");
     assert!(token.verify_locked_smk(&smk).await.expect("an answer"));
     assert_eq!(token.inventory().await.expect("an inventory").locked_smks, [smk.id()]);

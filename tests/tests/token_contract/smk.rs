@@ -118,7 +118,7 @@ case!(data_encrypted_by_one_token_cannot_be_decrypted_by_another, |bench: Bench|
         let keys = token.get_or_create_member_keys().await.expect("member keys");
         assert_eq!(keys, token.get_or_create_member_keys().await.expect("the same again"));
         // The transport key can unwrap, but not decrypt.
-        let ciphertext = token.encrypt_to(&keys.transport_key, b"an SMK").await.expect("OAEP");
+        let ciphertext = token.encrypt_to(&keys.transport_key, b"an SMK").expect("OAEP");
         assert!(token.decrypt(&ciphertext).await.is_err());
     }
 });

@@ -71,12 +71,6 @@ impl Domain {
         last.insert(key).clone()
     }
 
-    /// A short value that recognizes a text. Without the domain's secret, it confirms no guess of the text.
-    pub fn keyed_digest(&self, text: &[u8]) -> [u8; 4] {
-        let key = self.stretch(&Zeroizing::new([b"keyraft/digest/1".as_slice(), text].concat()));
-        std::array::from_fn(|at| key[at])
-    }
-
     fn stretch(&self, context: &[u8]) -> Zeroizing<[u8; 32]> {
         let params = Params::new(STRETCH_MEMORY_KIB, STRETCH_PASSES, 1, Some(32))
             .expect("the stretching parameters are constants within argon2's bounds");
@@ -87,6 +81,12 @@ impl Domain {
             .expect("secret, salt and output lengths are within argon2's bounds");
         key
     }
+}
+
+/// A short value that recognizes a text. Without the domain's secret, it confirms no guess of the text.
+pub fn keyed_digest(domain: &Domain, text: &[u8]) -> [u8; 4] {
+    let key = domain.stretch(&Zeroizing::new([b"keyraft/digest/1".as_slice(), text].concat()));
+    std::array::from_fn(|at| key[at])
 }
 
 impl fmt::Debug for Domain {

@@ -1,12 +1,17 @@
 //! The cloning domains of one member: the one in its configuration, and those of `keyraft domain add`.
 
+use super::HandshakeError;
 use super::domain::Domain;
-use keyraft_core::domain::DomainId;
-use keyraft_core::limits::DOMAINS_MAX;
+use crate::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
+use keyraft_core::codec::{self, CodecError};
+use keyraft_core::domain::{DomainId, Envelope};
+use keyraft_core::limits::{DOMAINS_FILE_MAX_BYTES, DOMAINS_MAX};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// Why a member's domains cannot be changed.
+const CONTEXT: &[u8] = b"keyraft cloning domains";
+
+/// Why a member's domains cannot be changed, stored or read.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DomainListError {
     /// There are [`DOMAINS_MAX`] already.
@@ -24,6 +29,15 @@ pub enum DomainListError {
     /// There is no domain with this name.
     #[error("this member has no cloning domain '{0}': see 'keyraft domain list'")]
     NotFound(String),
+    /// The encryption of the stored list.
+    #[error(transparent)]
+    Envelope(#[from] EnvelopeError),
+    /// Its encoding.
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    /// A domain in it is invalid.
+    #[error(transparent)]
+    Domain(#[from] HandshakeError),
 }
 
 /// One to [`DOMAINS_MAX`] domains with different names.
@@ -55,9 +69,22 @@ impl DomainList {
         self.iter().map(Domain::id).collect()
     }
 
-    /// The names and secrets of the added domains, to store them encrypted.
-    pub fn expose_added(&self) -> Vec<(String, Zeroizing<Vec<u8>>)> {
-        self.added.iter().map(|domain| (domain.name().into(), domain.secret.clone())).collect()
+    /// Encrypts the names and secrets of the added domains. `nonce` must be fresh and random.
+    pub fn seal_added(&self, key: &EnvelopeKey, nonce: [u8; 12]) -> Result<Envelope, DomainListError> {
+        let added: Vec<_> = self.added.iter().map(|domain| (domain.name(), &domain.secret)).collect();
+        Ok(seal_bytes(key, CONTEXT, &codec::encode_secret(&added)?, nonce)?)
+    }
+
+    /// Adds what [`Self::seal_added`] encrypted. False if a domain was left out, because the list has its name.
+    pub fn add_sealed(&mut self, key: &EnvelopeKey, sealed: &Envelope) -> Result<bool, DomainListError> {
+        let clear = open_bytes(key, CONTEXT, sealed)?;
+        let stored: Vec<(String, Zeroizing<Vec<u8>>)> = codec::decode(&clear, DOMAINS_FILE_MAX_BYTES)?;
+        let (replaced, added): (Vec<_>, Vec<_>) =
+            stored.into_iter().partition(|(name, _)| self.get(name).is_some());
+        for (name, secret) in added {
+            self.add(Domain::new(name, secret)?)?;
+        }
+        Ok(replaced.is_empty())
     }
 
     /// Adds a domain, unless the list has it.
@@ -102,6 +129,20 @@ mod tests {
         assert_eq!(list.remove("b"), Ok(()));
         assert_eq!(list.remove("b"), Err(DomainListError::NotFound("b".into())));
         assert_eq!(list.iter().map(Domain::name).collect::<Vec<_>>(), ["a", "c"]);
+    }
+
+    #[test]
+    fn stored_domains_keep_their_encoding_and_yield_to_the_configured_one() {
+        let (key, mut list) = (EnvelopeKey::from_bytes([1; 32]), DomainList::new(domain("a", 1)));
+        list.add(domain("b", 2)).expect("has room");
+        let sealed = list.seal_added(&key, [0; 12]).expect("seals");
+        let clear = open_bytes(&key, b"keyraft cloning domains", &sealed).expect("opens");
+        assert_eq!(*clear, codec::encode(&vec![("b".to_string(), vec![2u8; 16])]).expect("encodes"));
+        for (configured, is_complete, count) in [("a", true, 2), ("b", false, 1)] {
+            let mut read = DomainList::new(domain(configured, 1));
+            assert_eq!(read.add_sealed(&key, &sealed), Ok(is_complete));
+            assert_eq!(read.iter().count(), count);
+        }
     }
 
     #[test]

@@ -29,7 +29,7 @@ mod member; // the admitting member's side
 mod message; // the unencrypted messages
 
 pub use delivery::{GenerationSecrets, Secrets};
-pub use domain::{Domain, DomainKey};
+pub use domain::{Domain, DomainKey, keyed_digest};
 pub use domain_list::{DomainList, DomainListError};
 pub use invitation::{Invitation, InvitationError, invite_proof, verify_invite_proof};
 pub use joiner::{ExpectChallenge, ExpectDelivery, JoinerHello};

@@ -3,7 +3,9 @@
 use aes_gcm::Aes256Gcm;
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
+use keyraft_token::{Token, TokenError};
 use sha2::Sha256;
+use std::array::TryFromSliceError;
 use std::fmt;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -18,13 +20,30 @@ impl EnvelopeKey {
         Self(Arc::new((Zeroizing::new(bytes), Aes256Gcm::new((&bytes).into()))))
     }
 
+    /// A new random key.
+    pub fn generate() -> Result<Self, getrandom::Error> {
+        let mut bytes = Zeroizing::new([0; 32]);
+        getrandom::fill(bytes.as_mut_slice())?;
+        Ok(Self::from_bytes(*bytes))
+    }
+
+    /// The key that a token has decrypted from the result of [`Self::encrypt_to`].
+    pub fn from_decrypted(bytes: Zeroizing<Vec<u8>>) -> Result<Self, TryFromSliceError> {
+        bytes.as_slice().try_into().map(Self::from_bytes)
+    }
+
+    /// Encrypts it to an RSA public key, with the form of OAEP that `token` uses.
+    pub fn encrypt_to(&self, token: &Token, recipient: &[u8]) -> Result<Vec<u8>, TokenError> {
+        token.encrypt_to(recipient, self.expose())
+    }
+
     /// The expanded key, which is wiped on drop too.
     pub(super) fn cipher(&self) -> &Aes256Gcm {
         &self.0.1
     }
 
-    /// The bytes, to encrypt them to a token or to the recovery key. Never log or store them.
-    pub fn expose(&self) -> &[u8; 32] {
+    /// The bytes, which other crates cannot read.
+    pub(crate) fn expose(&self) -> &[u8; 32] {
         &self.0.0
     }
 

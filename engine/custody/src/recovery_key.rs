@@ -1,0 +1,12 @@
+//! Generates a recovery key.
+
+use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
+use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
+use zeroize::Zeroizing;
+
+/// A new private key, PKCS#8 in DER.
+pub fn generate() -> Option<Zeroizing<Vec<u8>>> {
+    let key: Pkcs8V1Der =
+        PrivateDecryptingKey::generate(KeySize::Rsa3072).and_then(|key| key.as_der()).ok()?;
+    Some(key.as_ref().to_vec().into())
+}
