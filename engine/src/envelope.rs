@@ -1,4 +1,7 @@
-//! The envelope keys of a running member, by generation.
+//! The envelope keys of a running member, by generation. They are opaque here.
+//!
+//! A retired key may be known to a removed member. So it is returned only by `get_even_if_retired`, and is not among
+//! the keys with which members prove their tokens to each other.
 
 use keyraft_core::domain::Generation;
 use keyraft_core::limits::RETIRED_GENERATIONS_MAX;

@@ -1,5 +1,9 @@
 //! Which servers a client accepts as members: those whose keys the group has listed, and those that have joined
 //! since, with a valid certificate of the CA. The CA does not count while a removed member knows its key.
+//!
+//! A false member would learn an application's PIN and data. So the list changes only with a topology that a known
+//! member has signed, and never to an older version, which could bring a removed member back. Until a client learns of
+//! a removal, it still trusts that member.
 
 use crate::tls;
 use arc_swap::ArcSwap;

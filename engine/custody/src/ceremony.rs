@@ -1,5 +1,9 @@
 //! Answers the request of a ceremony with the private recovery key. The request may come from a stolen host, which knows
 //! the envelope key. So the caller must have had the operator confirm every receiver.
+//!
+//! The MAC only keeps out those who never had the envelope key. A request can be answered only after it was checked,
+//! and the SMKs are unwrapped and wrapped within a token, which may be a temporary one in this process. A single key is
+//! exported only with attributes that keep it locked in the target group.
 
 use crate::envelope::{EnvelopeError, EnvelopeKey, tags};
 use crate::key_copy::{CopiedObjects, LockedExport, describe_contents};

@@ -1,5 +1,8 @@
 //! The files that people carry: requests, answers and shares. Each is a PEM block with a version, the value and their
 //! SHA-256. The checksum finds damage, and proves nothing about the author.
+//!
+//! Requests and answers carry their own MACs, and their keys are wrapped, so they may travel by mail. A share is a
+//! secret. A file is decoded within a size limit, and returned only if it is well formed.
 
 use crate::FileError;
 use keyraft_core::codec;

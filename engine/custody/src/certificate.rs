@@ -1,4 +1,7 @@
 //! Keeps private keys out of certificate objects.
+//!
+//! A certificate can be read without a login, and files often have the key right after it. So a value is accepted only
+//! if it is exactly one certificate. Its signature is not verified, and its extensions may contain anything.
 
 use x509_parser::asn1_rs::{Any, FromDer};
 use x509_parser::certificate::X509CertificateParser;

@@ -1,5 +1,8 @@
 //! The two groups of a `key copy` prove a common cloning domain to each other. The operator between them is not
 //! trusted: without the proofs, any operator could have any key wrapped for a key in software. Pure.
+//!
+//! The target's proof covers its token's key, and the objects are encrypted under a key that is derived from the same
+//! fields. So the operator can neither redirect a copy, nor change the attributes of a key on its way.
 
 use crate::admission::DomainKey;
 use crate::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes, tags};

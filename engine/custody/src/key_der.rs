@@ -1,4 +1,7 @@
 //! Key pairs in DER, as KMIP clients send and fetch them.
+//!
+//! The input is untrusted, and only decoded here: the virtual slot checks that its parts belong together. The slot has
+//! also decided whether a client may fetch a key. Encoded private keys are wiped when they are dropped.
 
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};

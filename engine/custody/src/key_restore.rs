@@ -1,4 +1,7 @@
 //! The objects of a backup on their way to the running group.
+//!
+//! They are encrypted under the group's current envelope key, which outside of members only the recovery key gives. The
+//! purpose is the associated data, so objects that were sent for a search cannot be created.
 
 use crate::envelope::{EnvelopeError, EnvelopeKey, open_bytes, seal_bytes};
 use keyraft_core::domain::{Envelope, EnvelopeContent, ObjectId};

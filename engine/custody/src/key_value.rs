@@ -1,4 +1,8 @@
 //! Converts a key's value from its PKCS#11 attributes into the encoded form for tokens and envelopes.
+//!
+//! These are keys that an application sends in clear. Their parts must belong together: a token that signs with one
+//! wrong RSA number reveals the key, and a point off its curve attacks the key that it is used with. Encoded values are
+//! wiped when they are dropped, and errors name the attribute, never its value.
 
 use cryptoki_sys::{
     CKR_ATTRIBUTE_VALUE_INVALID, CKR_CURVE_NOT_SUPPORTED, CKR_KEY_SIZE_RANGE,

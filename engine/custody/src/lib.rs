@@ -1,4 +1,22 @@
-//! The cryptography outside of tokens.
+//! The key material outside of tokens: envelopes, admission, backups, ceremonies, and the forms in which keys arrive.
+//! The crate is synchronous and has no network, so the engine decides when a step happens, and this code decides what
+//! it computes.
+//!
+//! # Why keys are safe here
+//!
+//! A stored key has two layers. A token has wrapped it with the SMK, and [`envelope`] encrypts the result together with
+//! the key's attributes. The inner layer keeps the value from this process. The outer one keeps attributes and key
+//! together, so that write access to a store cannot make a key extractable.
+//!
+//! An [`envelope::EnvelopeKey`] and an [`admission::Domain`] do not show their bytes to other crates. An envelope key
+//! leaves only encrypted: to an RSA key, or to a member that has proved a domain's secret. Both are wiped when they are
+//! dropped, and print no secret. Each MAC is bound to its purpose, so a value from one protocol is useless in another.
+//!
+//! # What it assumes
+//!
+//! Callers pass fresh random nonces, and have authenticated the RSA keys that they encrypt to. A running member has all
+//! envelope keys, so nothing here protects against one. A key that is not sensitive, or is replicated by value, has
+//! only the outer layer, and the engine sees it when it opens the envelope. See docs/security/AUDITING.md.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

@@ -1,4 +1,8 @@
 //! Shamir's secret sharing of the private recovery key.
+//!
+//! Fewer shares than the threshold do not give the key. Each share has the hashes of all, so a holder who changes one
+//! is noticed instead of causing a wrong key. A new split is read back and combined before it is returned, because it
+//! may become the only copy.
 
 use crate::FileError;
 use crate::ceremony_file::{self, FileContent, FileKind};

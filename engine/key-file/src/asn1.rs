@@ -1,4 +1,7 @@
 //! Tells what a binary object is, and converts the BER of NSS and Bouncy Castle for the decoders, which need DER.
+//!
+//! The depth is bounded, so nesting cannot exhaust the stack. The converted bytes may be a key, and are wiped when they
+//! are dropped.
 
 use super::problem::{Problem, Result};
 use const_oid::ObjectIdentifier;

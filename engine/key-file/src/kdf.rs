@@ -1,4 +1,7 @@
 //! Derives keys from a password (RFC 8018, RFC 7914, and appendix B of RFC 7292).
+//!
+//! The file chooses the costs. The memory of scrypt is bounded here, and callers report the iterations to
+//! `Passwords::unlock` before they derive a key.
 
 use super::asn1;
 use super::password::Password;

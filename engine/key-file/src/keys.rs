@@ -1,4 +1,7 @@
 //! Checks keys, and gives them one form: named curves, uncompressed points, and all numbers of an RSA key.
+//!
+//! A private key whose parts contradict each other is refused, because a signature with it could reveal the key. So is
+//! one that is stored with another key's public half, which would give it the wrong identity in the group.
 
 use super::asn1::{self, Element};
 use super::contents::{Content, KeyFile};

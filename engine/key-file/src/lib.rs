@@ -1,5 +1,10 @@
 //! Reads the files in which people have their keys and certificates. A file says what it is. Everything in it
 //! becomes an item, a note or an error, and a key has the same bytes whichever format it came in.
+//!
+//! This crate sees imported keys in clear, and its input may be hostile. It has no `unsafe`, opens no file and asks for
+//! the password through its caller, so a key leaves it only in the result. The size of a file, the number and depth of
+//! its objects, and the work for its password are bounded. Old ciphers such as RC2, RC4 and DES are here only to
+//! decrypt what other tools have written.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

@@ -1,4 +1,7 @@
 //! Asks for the password when it is first needed, and tries the encodings that tools give it.
+//!
+//! All derivations of a file share one budget of iterations, so many small parts cannot add up to hours. The password
+//! and its encodings are wiped when they are dropped.
 
 use super::problem::{Problem, Result};
 use keyraft_core::text;

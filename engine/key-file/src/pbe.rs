@@ -1,4 +1,7 @@
 //! Password-based encryption: PBES1, PBES2, the schemes of PKCS#12, and that of OpenSSL's traditional PEM files.
+//!
+//! None of them is authenticated. A key counts as right only if the plaintext is one well-formed SEQUENCE, and what it
+//! holds is checked afterwards like any other key.
 
 use super::asn1;
 use super::kdf::{self, INVALID, Kdf, Pkcs12Kdf, parameters};

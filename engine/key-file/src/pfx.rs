@@ -1,4 +1,7 @@
 //! PKCS#12 (RFC 7292, and RFC 9579 for PBMAC1).
+//!
+//! If the file has a MAC, it is verified before anything is decrypted. A file without one is accepted too, so a
+//! successful read does not show who wrote it.
 
 use super::asn1::{self, Element, Kind};
 use super::contents::{Content, KeyFile};

@@ -1,4 +1,7 @@
 //! The values of objects, as Register receives them and Get returns them.
+//!
+//! A value that the client may not read never gets here, because the virtual slot has left it out. The checks of Get
+//! only choose the error message.
 
 use crate::failure::{Reason, Result, unsupported};
 use crate::key_material::{self, OPAQUE, formats, wrong_format};

@@ -1,4 +1,7 @@
 //! Key Material in each Key Format Type.
+//!
+//! KMIP carries registered and readable keys in clear, so their parts pass through here as items of a message. This
+//! file only rearranges them. It decides nothing about who gets a key.
 
 use crate::failure::{Failure, Reason, Result};
 use crate::ttlv::{Item, Value};

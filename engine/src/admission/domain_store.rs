@@ -1,5 +1,8 @@
 //! Keeps a member's added cloning domains in the file `domains`. It is encrypted to the token, because a domain's
 //! secret and a copy of the data directory together would be enough to request the SMK.
+//!
+//! Each write has a new random key, which only the token's unlock key decrypts. The secrets themselves stay within
+//! `DomainList`.
 
 use crate::blocking;
 use crate::transport::random_bytes;

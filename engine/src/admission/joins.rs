@@ -1,6 +1,6 @@
 //! Admits new members. A member with the joining member's cloning domain checks the invitation and the domain,
 //! lets the primary commit the new member, and sends it the SMK. That member is the primary itself if possible.
-//! [`crate::admission`] implements the handshake. Here its steps are combined with the log, the token and the CA.
+//! [`keyraft_custody::admission`] has the handshake. Here its steps are combined with the log, the token and the CA.
 
 use super::Admission;
 use super::domain_changes::derive;

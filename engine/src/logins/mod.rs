@@ -1,6 +1,10 @@
 //! Logins. Every attempt is counted in the log before the PIN is checked, unless the PIN is the last correct
 //! one. A member without a quorum checks a limited number of PINs by itself, so that applications at an
 //! isolated site can continue.
+//!
+//! Counting first means that neither a crash nor a new primary gives a guess for free. The speed of the cache would
+//! tell a wrong PIN without counting it, so after one miss a client cannot use the cache until an attempt is counted.
+//! Counters are kept for each client, so one client cannot lock the others out.
 
 mod maintenance; // encrypts hashes again after a rotation, and ends old PINs
 mod pins; // changes PINs

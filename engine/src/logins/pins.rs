@@ -1,4 +1,7 @@
 //! C_SetPIN, C_InitPIN, C_InitToken and `pin set`.
+//!
+//! A change names the version that it follows, so a delayed request cannot undo a later one. An old PIN that is kept
+//! for a while logs in, but sets no PIN: otherwise its thief could take the partition over.
 
 use super::{Logins, not_logged_in};
 use crate::context::{internal, rejection_failure};

@@ -1,4 +1,8 @@
 //! The certificates of KMIP clients. Anyone may have issued them, so the port recognizes a client by its key alone.
+//!
+//! The handshake is verified with the key from the same parser that computes the fingerprint, and only one encoding of
+//! a key is accepted. Otherwise a certificate could sign with one key and be looked up by another. Its issuer and dates
+//! are not checked.
 
 use super::Handler;
 use super::pki::{self, CertSubject, PkiError};

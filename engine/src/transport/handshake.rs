@@ -1,5 +1,10 @@
 //! Checks the hello messages of both sides: who may communicate with whom. Pure. The accepting side explains
 //! why it refuses.
+//!
+//! TLS has shown only that the caller has the key of its certificate, and anybody can write a certificate. So the
+//! subject counts only if the replicated lists have it with that key, and the hello may claim no more than the
+//! certificate. A member must also be of this cluster epoch, or the members that a forced recovery has left behind
+//! could return.
 
 use super::Caller;
 use super::pki::CertSubject;

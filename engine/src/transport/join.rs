@@ -1,4 +1,7 @@
 //! The connection of a joining member, which has no certificate yet and trusts only the keys in its invitation.
+//!
+//! The key is compared before the first byte of the protocol is sent. Otherwise a server in between would receive the
+//! invitation's secret, and a proof with which to test guesses of the domain's secret.
 
 use super::connection::{self, Connection, PeerMonitor};
 use super::dialer::{Dialer, LOOKUP_WAIT_MAX, no_connection_in_time};

@@ -1,5 +1,9 @@
 //! The answering side: accepts connections, identifies the callers, and passes their requests to the handler,
 //! many at once.
+//!
+//! A request is read only after the caller is identified, and a member only counts as one after it has proved the
+//! envelope key. Until then, frames are small and connections are few, so strangers cannot exhaust the memory. A caller
+//! is looked up in the lists again while it is connected, so that a removal ends its connections.
 
 pub(super) mod kmip; // the KMIP port
 mod new_clients; // callers that this member may not know yet

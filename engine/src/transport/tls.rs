@@ -1,5 +1,8 @@
 //! TLS configurations of members and joining members. The common part with applications is in
 //! `engine/client/src/tls.rs`.
+//!
+//! None of them checks an issuer, because a removed member knows the CA's key. A connection is worth nothing until its
+//! user has compared the peer's key with a list, as each function says.
 
 use super::Identity;
 use super::pki::{self, CertSubject, MemberSubject, PkiError};

@@ -1,5 +1,10 @@
 //! Computations with classical key pairs outside of a token. They use the embedded token's OpenSSL, because aws-lc
 //! lacks the brainpool curves, Ed448, X448 and large RSA exponents.
+//!
+//! Imported numbers are untrusted. Their sizes are checked before any arithmetic, so that an input cannot occupy a
+//! thread, and numbers that contradict each other are refused, because an RSA signature with one wrong half reveals the
+//! key. Private numbers are held in OpenSSL's secure numbers, which are wiped. The factoring is not constant-time: it
+//! runs once, on a key that its sender already has.
 
 use crate::TokenError;
 use crate::error::Fault;

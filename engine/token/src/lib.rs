@@ -1,6 +1,28 @@
-//! PKCS#11 tokens. The function list comes from a vendor's library or from kryoptic, which is linked in. The
-//! code above it treats both in the same way. Calls to a token run on separate threads. Its content is known
-//! from memory: it is searched once, when the token is opened.
+//! PKCS#11 tokens. The function list comes from a vendor's library or from kryoptic, which is linked in. The code above
+//! it treats both in the same way. Calls to a token run on separate threads. Its content is known from memory: it is
+//! searched once, when the token is opened.
+//!
+//! # Why keys are safe here
+//!
+//! A sensitive key is created as a temporary session object, wrapped inside the token, and destroyed. From then on, it
+//! exists as wrapped bytes outside of tokens, and as an object with its final attributes inside them. The crate keeps
+//! three rules:
+//!
+//! - Every key of an application is created through `device::session`, which reads its protection back, because some
+//!   tokens ignore a template.
+//! - A new key that was wrapped is unwrapped again and tested before the result is returned. A wrong result could
+//!   otherwise become the only copy.
+//! - A key of the group counts as destroyed only when the token no longer knows its handle.
+//!
+//! Some keys do pass through this process in clear: those that are not sensitive, those that a caller imports by value,
+//! those whose type is replicated by value, and a registered key that an operator releases. The embedded token has all
+//! its keys in this process.
+//!
+//! # What it assumes
+//!
+//! The library is not hostile, and the caller has checked who may use a key. The token's PIN opens everything: its
+//! holder can unwrap a key as extractable, unless the SMK is locked and the token enforces that. See
+//! docs/security/AUDITING.md.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

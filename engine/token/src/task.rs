@@ -1,4 +1,8 @@
 //! The handle of an open token: passes tasks to its threads and awaits the results.
+//!
+//! This is all that the engine can ask of a token. It names keys by object ids, generations and wrapped bytes, never by
+//! the handle of an SMK or of a member's key, so no operation of an application can use one of those. Nothing here
+//! checks permissions: the caller has done that.
 
 use crate::device::session::Session;
 use crate::device::throwaway::Throwaway;

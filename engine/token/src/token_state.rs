@@ -1,5 +1,9 @@
 //! The state of an open token: the session that owns session objects, the index of its objects, and the lock
 //! that orders its calls.
+//!
+//! A handle is only a number, and a token may give it to the next object. So the keys that operations use are destroyed
+//! under the exclusive lock, and an operation begins under the shared one: it cannot begin with another key than the
+//! one that it has looked up. A copy that was only found in the token is not used before an import has verified it.
 
 use crate::backend::{Handle, Module};
 use crate::checks::finding::Finding;

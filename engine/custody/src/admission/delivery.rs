@@ -1,4 +1,8 @@
 //! The secrets that an admitted member receives, and how they are encrypted.
+//!
+//! The key comes from the domain's secret and the transcript, and the associated data names both members, so a delivery
+//! opens only in its own handshake. The SMKs in it are also wrapped for the new token. The envelope keys are not:
+//! against somebody who knows the domain's secret, only the TLS connection protects them.
 
 use super::message::{JoinerIdentity, MemberIdentity, Nonce, Purpose, Transcript};
 use super::{DomainKey, HandshakeError};

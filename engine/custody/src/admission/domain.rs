@@ -1,4 +1,9 @@
 //! A cloning domain: the named secret that a new member must know to receive the SMK.
+//!
+//! It is the second factor besides an invitation or a member's TLS key, and with either it can give all keys. It is
+//! never used directly: argon2id derives a key for each group, so a recorded proof makes guesses expensive, and is
+//! useless for another group. The public id shows 16 bits of such a hash, which tell domains apart and let a guess be
+//! tested in part.
 
 use super::HandshakeError;
 use argon2::{Algorithm, Argon2, Params, Version};

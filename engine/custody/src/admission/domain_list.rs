@@ -1,4 +1,7 @@
 //! The cloning domains of one member: the one in its configuration, and those of `keyraft domain add`.
+//!
+//! The secrets leave the list only encrypted. A known name with another secret is refused, so that a mistake cannot
+//! replace the secret with which the member would recover.
 
 use super::HandshakeError;
 use super::domain::Domain;

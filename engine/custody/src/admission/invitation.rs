@@ -1,4 +1,8 @@
 //! Invitations: the text that an operator copies from a member to the machine of a new member.
+//!
+//! It pins the TLS keys of members, so the new member shows the secret only to the group. The group stores only a hash,
+//! so a copy of its state admits nobody. An invitation alone gives no keys, because the handshake also needs a domain's
+//! secret.
 
 use data_encoding::BASE32_NOPAD;
 use hmac::{Hmac, KeyInit, Mac};

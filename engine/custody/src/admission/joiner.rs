@@ -1,4 +1,8 @@
 //! The joining member's side.
+//!
+//! It proves the secret first, so whoever answers it can test guesses of that secret. The caller therefore connects
+//! only to a TLS key that it knows. Nothing of the delivery is returned before the member's own proof is verified, or a
+//! false group could give it an SMK that the attacker knows.
 
 use super::delivery::{Binding, Secrets, open};
 use super::message::{JoinerIdentity, MemberIdentity, Message, Nonce, Purpose, Transcript};

@@ -1,4 +1,7 @@
 //! The admitting member's side.
+//!
+//! Only a `Proven` can encrypt the secrets, and only a correct proof creates one. It names the transport key that the
+//! proof covers, which is the one that the SMK may be wrapped for.
 
 use super::delivery::{Binding, Secrets, seal};
 use super::message::{JoinerIdentity, MemberIdentity, Message, Nonce, Purpose, Transcript};

@@ -1,4 +1,7 @@
 //! The unencrypted messages, and the transcript that binds them together.
+//!
+//! Both nonces and both transport keys are in the transcript, and every key of the handshake is derived from it. So a
+//! proof is valid for one run and one direction, and somebody in between cannot put in a transport key of their own.
 
 use super::{DomainKey, HandshakeError};
 use hkdf::Hkdf;

@@ -1,4 +1,7 @@
 //! The parts of a backup file, and their encryption.
+//!
+//! A counter is a safe nonce because each file has a random key of its own. Lengths are checked before memory is
+//! allocated, since the file is not authenticated at that point.
 
 use crate::envelope::EnvelopeKey;
 use aes_gcm::aead::Aead;

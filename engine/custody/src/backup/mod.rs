@@ -11,6 +11,9 @@
 //! A length precedes the header and each record. Records are encrypted with the file key (AES-256-GCM), and
 //! their number is the nonce. Earlier records determine how many follow, so a record cannot be altered, moved,
 //! added or removed unnoticed.
+//!
+//! Only the recovery key opens a file. But anybody can encrypt to it, so the manifest also proves that its author had
+//! every envelope key. A former member can still forge a backup of its own time.
 
 mod format; // the parts of the file
 mod reader; // reads and verifies a file

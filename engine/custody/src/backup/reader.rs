@@ -1,4 +1,7 @@
 //! Reads a backup file. Only its checkpoint is kept in memory.
+//!
+//! The checkpoint has to be read first, because it contains the envelope keys that authenticate the file. So it is
+//! untrusted until `read_objects` has checked the author, every envelope, and the end of the file.
 
 use super::format::{BackupError, FileKey, Manifest, PART_BYTES};
 use crate::envelope::{self, EnvelopeKey};

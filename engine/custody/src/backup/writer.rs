@@ -1,4 +1,8 @@
 //! Produces the pages of a backup file. Any page can be produced again, so a lost answer is harmless.
+//!
+//! That repeats a nonce, which is safe only because a record's content never changes: the checkpoint is fixed, and the
+//! store keeps its envelopes. Each envelope is opened first, so that a damaged store cannot give a backup that looks
+//! complete.
 
 use super::format::{BackupError, FileKey, Header, Manifest, PART_BYTES};
 use crate::envelope::{self, EnvelopeKey};

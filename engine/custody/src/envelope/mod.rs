@@ -1,6 +1,10 @@
 //! Encrypts an object's attributes and its wrapped key with AES-256-GCM. The object's full name is the
 //! associated data, so an envelope cannot be decrypted as that of another object, version, generation or
 //! group.
+//!
+//! Members take a key's usages and protection from its envelope. If an attacker with write access to a store could edit
+//! or swap envelopes, the tokens would import a key as extractable, or under another key's name. Which version is the
+//! current one is said by the replicated state, so an envelope does not prevent a rollback of the whole store.
 
 mod key; // envelope keys
 mod seal; // encryption and decryption

@@ -1,6 +1,9 @@
 //! MACs of the records that decide who receives a generation. Anybody can encrypt to a public key. Without these
 //! MACs, write access to a store would be enough to have the next SMK wrapped for a foreign key, or to make a member
 //! import a known SMK and rewrap all keys with it.
+//!
+//! Each MAC needs an envelope key, which a copy of the store does not give. A new generation is authenticated with an
+//! older one that its recipient already has.
 
 use super::EnvelopeKey;
 use keyraft_core::codec::{self, CodecError};

@@ -1,5 +1,8 @@
 //! The form in which a token wants its calls. Vendors contradict each other, so all other code writes standard
 //! templates, and the dialect alone turns them into what this token accepts. Nothing here calls a token.
+//!
+//! An adaptation can omit even CKA_SENSITIVE. That is safe only because `session` reads the protection of every key
+//! back.
 
 use super::tag::PUBLIC_SUFFIX;
 use super::template::Template;

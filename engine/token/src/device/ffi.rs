@@ -1,5 +1,9 @@
-//! The interface to PKCS#11 libraries, and the only module here with `unsafe`. The rest of the module uses
-//! sessions, handles, templates and errors.
+//! The interface to PKCS#11 libraries. The rest of the crate uses sessions, handles, templates and errors.
+//!
+//! The calls are sound because a library is never unloaded, and every pointer refers to a buffer that outlives its call
+//! and comes with that buffer's length. A length that the library returns is never used to read beyond a buffer. The
+//! library is assumed to write within these bounds. Buffers for plaintext and attributes are wiped when they are
+//! dropped.
 
 #![allow(unsafe_code, reason = "the calls of PKCS#11 libraries")]
 

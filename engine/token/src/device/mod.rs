@@ -1,4 +1,8 @@
 //! The calls to a PKCS#11 library.
+//!
+//! `ffi` is the only way into the library. `session` lies above it: it turns standard templates into the token's
+//! `dialect`, and checks what the token has made of them. A dialect may leave out an attribute that a token refuses, so
+//! safety rests on that check and not on the template.
 
 pub(crate) mod attribute; // reads attributes, and tells errors of the device from missing ones
 pub(crate) mod creation; // creates tokens, and sets their PINs

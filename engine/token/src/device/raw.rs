@@ -1,4 +1,7 @@
 //! Templates and mechanisms as C structures, together with the data that they point to.
+//!
+//! Each pointer refers to a heap allocation that the same value owns, so it stays valid when the value is moved. Copies
+//! of byte strings are wiped, because a template may contain a key.
 
 use super::template::Template;
 use crate::error::{CallResult, Fault};

@@ -1,5 +1,9 @@
 //! A session that speaks the token's dialect. Every key is created here, so that none escapes the check of its
 //! protection.
+//!
+//! Some tokens accept CKA_SENSITIVE or CKA_EXTRACTABLE and ignore it. So both are read back, set if that is possible,
+//! and otherwise the key is destroyed and the call fails. The dialect is learned with test keys while the token is
+//! opened, so a later error cannot weaken the template of a real key.
 
 use super::dialect::{
     Adaptation, Creation, Dialect, Form, OaepHash, Scope, adapt_mechanism, adapt_template, search,

@@ -1,5 +1,9 @@
 //! Opens a token: loads the library, finds the slot, logs in, removes partly created objects, and indexes the
 //! others.
+//!
+//! Opening never destroys a complete object, even one that the token cannot read at the moment, because it may be the
+//! last copy of a key. A login that the token has counted as wrong is reported as a wrong PIN, so that no retry locks
+//! the token.
 
 use super::dialect::{Adaptation, Dialect};
 use super::fips;

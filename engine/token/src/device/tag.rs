@@ -1,5 +1,8 @@
 //! Identifies keyraft's objects in a token by their CKA_ID, the only attribute that all tokens store and can
 //! search by. The CKA_ID that an application sees is in the object's record.
+//!
+//! So no application can choose a tag. A tag is a claim and no proof: whoever has the token's PIN can write one, and a
+//! key that is found by it is verified before it is used.
 
 use keyraft_core::domain::{ContentKey, Generation, GroupId, LockedSmkId, ObjectId, Version};
 

@@ -1,4 +1,7 @@
 //! Temporary session objects.
+//!
+//! Most of them are extractable copies of keys. Destroying them on drop covers every early return. If the token
+//! refuses, they remain until their session is closed, and a warning says so.
 
 use crate::backend::{Handle, Session};
 use crate::error::retry;

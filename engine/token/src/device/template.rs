@@ -1,4 +1,7 @@
 //! Attribute templates for tokens: ordered, with all usage attributes set explicitly, and wiped when dropped.
+//!
+//! A usage that a template leaves out gets the vendor's default, which is often true. A wrapping key could then also
+//! decrypt, and reveal what it has wrapped.
 
 use super::tag::Tag;
 use cryptoki_sys::CKK_GENERIC_SECRET;

@@ -1,5 +1,8 @@
 //! The embedded token derives its storage key from a PIN in about a millisecond. So it gets an Argon2id hash in place of each
 //! PIN. The salt and the costs are in a table of its database, which tokens of earlier releases lack.
+//!
+//! Unlike a device, a file cannot limit guesses, so their cost is all that protects a stolen copy. The stored costs are
+//! bounded when they are read. Lowering them gains nothing, because the hash is then another one.
 
 use crate::{ModuleSource, Pin, Result, TokenError};
 use argon2::{Algorithm, Argon2, Params, Version};

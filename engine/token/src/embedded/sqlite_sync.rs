@@ -2,6 +2,9 @@
 //! mode EXTRA syncs that deletion: in the default mode, a power failure rolls the last write back. kryoptic has
 //! no setting for the mode, so an automatic extension sets it while kryoptic opens its databases. Other
 //! databases of the program keep theirs.
+//!
+//! A lost write could be the SMK that a member has already confirmed. The `unsafe` code only passes SQLite's own
+//! arguments on to rusqlite.
 
 #![allow(unsafe_code, reason = "SQLite calls an extension as a C function")]
 

@@ -1,5 +1,8 @@
 //! Stores new keys with many sessions at once. A token object outlasts its session, so any worker can create it. Deletions
 //! and all other imports take the exclusive lock, and so wait for these.
+//!
+//! An object is entered in `being_stored` first, so two imports of it cannot leave a copy that the index lacks and no
+//! deletion would find.
 
 use super::keys::ImportedKey;
 use crate::device::session::Session;

@@ -1,5 +1,8 @@
 //! Compares the copies of a key with its envelope by using them, and replaces wrong ones. The envelope's key is imported
 //! as a temporary session object, the reference, which has the same usages and so shows what a copy has to answer.
+//!
+//! Without this, a key that somebody has replaced in one token would sign for the group unnoticed. A copy is destroyed
+//! only after the reference was imported, so a repair never removes the last usable one.
 
 use super::keys::KeyMaterial;
 use super::public_key::read_public;
@@ -66,7 +69,8 @@ impl Token {
         .await
     }
 
-    /// True while a slow call holds the shared lock. All operations would wait behind a comparison until it ends.
+    /// True while a slow call runs. openCryptoki keeps the shared lock during a generation, and all operations would
+    /// wait behind a comparison until it ends.
     pub fn is_generating(&self) -> bool {
         let calls = &self.workers.state.calls;
         [Work::Generate, Work::GenerateLarge].into_iter().any(|work| calls.limit_of_running(work).is_some())

@@ -1,5 +1,8 @@
 //! Foreign objects: keys and certificates in the token that keyraft did not create. They are read, copied and
 //! used here, but never changed or destroyed.
+//!
+//! Here a request names a handle, which could be that of an SMK. So every use first checks that the object has no tag
+//! of keyraft, and still has the attributes with which it was listed.
 
 use super::key_import::IncomingKey;
 use super::keys::{KeyMaterial, is_sensitive};

@@ -1,5 +1,7 @@
 //! Tells whether a key that was found in the token is the one that its tag names. Two histories of a group can give one
 //! id to different keys.
+//!
+//! A restore would otherwise replace such a key, which may be its last copy. So the comparison changes nothing.
 
 use super::key_check;
 use super::keys::KeyMaterial;

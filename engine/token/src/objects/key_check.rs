@@ -1,5 +1,8 @@
 //! Verifies a key by using it: the result is compared with that of another copy, or verified outside of the
 //! token with the recorded public key.
+//!
+//! A token does not show a sensitive value, and its attributes may be wrong, so only a result identifies a key. No
+//! caller chooses the input of a check, so none can have its own data signed or decrypted by one.
 
 use super::public_key::{create_public, read_public};
 use crate::backend::{Handle, Operation};

@@ -2,6 +2,9 @@
 //! determines their type, and they are wrapped by the SMK like any new key. Their value is only read if the
 //! application wants a readable key, if the type has to be imported by value, or to compute the public key of an
 //! Edwards key in the embedded token.
+//!
+//! A derived secret that is not readable must have a minimum length. Otherwise an application could derive a few bytes
+//! of a key at a time, and guess them.
 
 use super::key_check;
 use super::key_wrap::{self, GeneratedKey};

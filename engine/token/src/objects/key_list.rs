@@ -1,4 +1,6 @@
 //! The list of the group's keys in a token. It is in memory, so these functions never call the token.
+//!
+//! A listed key can be imported by its first use, so only keys of the replicated state may be listed.
 
 use crate::{KeySource, Token};
 use keyraft_core::domain::{ContentKey, Generation, GroupId, ObjectId, Version};

@@ -1,4 +1,7 @@
 //! Reads the value of a wrapped key, for a registered key that an operator releases to its client.
+//!
+//! This turns a sensitive key into a readable one, and relies on the caller's check that the client has registered it.
+//! A locked key is refused.
 
 use super::key_wrap;
 use crate::device::temp_objects::TempObjects;

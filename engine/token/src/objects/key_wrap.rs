@@ -1,4 +1,8 @@
 //! Creates keys as session objects, and wraps them. Used for new keys and for the capability probe.
+//!
+//! These keys are extractable, so the caller's `TempObjects` destroys them on every path. The wrapped bytes become the
+//! only copy of a key, so they are unwrapped and tested first. The functions that read a value do not ask whether it
+//! may be read: their callers decide that.
 
 use super::key_check;
 use super::public_key::read_public;

@@ -1,4 +1,8 @@
 //! The group's keys in this token: generation, import and deletion.
+//!
+//! `wrap_for_replication` decides in which form a new key leaves the token: in clear only if it is not sensitive, or if
+//! its type is replicated by value. An import takes the usages and the protection from the record, which the envelope
+//! has authenticated. A copy that could not be destroyed stays listed, so that its deletion is not reported as done.
 
 use super::key_check;
 use super::key_wrap::{self, GeneratedKey};

@@ -1,4 +1,8 @@
 //! Finds the keys of an operation in the token, and imports those that are missing.
+//!
+//! A key of the group is imported only while the reconciler lists it, and under the lock that its deletion takes. So a
+//! use cannot bring a deleted key back. The handle is looked up and used under one lock, so it cannot come to name
+//! another key in between.
 
 use super::keys::KeyMaterial;
 use super::public_key::create_public;
@@ -81,7 +85,7 @@ impl TokenInner {
             index.keys.get(object).filter(|copies| copies.is_copy_due)?.verified?;
             index.key_source.clone()
         };
-        // All operations would wait with this one until a long call has released the lock.
+        // openCryptoki keeps the lock during a generation, and all operations would wait for it behind this one.
         let is_running = |work| self.state.calls.limit_of_running(work).is_some();
         if source_if_due().is_none() || is_running(Work::Generate) || is_running(Work::GenerateLarge) {
             return;

@@ -1,4 +1,13 @@
 //! The group's keys in the token.
+//!
+//! A key enters through `keys` if the token generates it, or through `key_import` if an application brings, unwraps or
+//! derives it. Either way it is a temporary, extractable session object until `key_wrap` has wrapped it and tested the
+//! result. Only then does the group learn of it, and every member, this one too, imports it from the wrapped bytes with
+//! the attributes of its record.
+//!
+//! The token is not trusted to be right. It may lose an object, keep a destroyed one, or hold another key under a known
+//! tag. So keys are identified by using them, and a key stays in the index until the token has confirmed that it is
+//! gone.
 
 pub(crate) mod concurrent_import; // stores new keys with many sessions at once
 pub(crate) mod copy_check; // compares the copies of a key with its envelope

@@ -1,4 +1,6 @@
 //! Reads a public key from a token, and creates one in it.
+//!
+//! `wrap_for` wraps for whatever key it is given, so its caller must know whose key that is.
 
 use crate::backend::Handle;
 use crate::device::session::Session;

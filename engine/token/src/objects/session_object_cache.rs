@@ -1,6 +1,9 @@
 //! A cache of keys that are in the token only because applications use them: session objects, public keys, and
 //! with `residency = on-demand` the keys of the group. They are stored as session objects. The least recently
 //! used ones are removed, and are imported again when they are needed.
+//!
+//! A name always means the same content and usages, so a cached copy never permits more than the record of the call.
+//! Foreign keys are kept apart, so that an eviction cannot destroy an original.
 
 use crate::backend::Handle;
 use aws_lc_rs::digest;

@@ -1,4 +1,7 @@
 //! Operations with keys.
+//!
+//! Applications choose the mechanism and the data, and a crash of the token would stop the member for all of them. So
+//! lengths and parameters are checked first. `decrypt` uses only the unlock key, for which no SMK is ever wrapped.
 
 use crate::backend::{Handle, Operation};
 use crate::device::fips::check_mechanism;

@@ -1,4 +1,7 @@
 //! C_DeriveKey for applications, with the same result on every token.
+//!
+//! The other party's point is checked here, because a token that computes with a point of another curve reveals the
+//! private key piece by piece.
 
 use crate::backend::Handle;
 use crate::device::session::Session;

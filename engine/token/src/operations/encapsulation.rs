@@ -1,4 +1,7 @@
 //! C_EncapsulateKey and C_DecapsulateKey. The secret is created in the token, and leaves it like a derived key.
+//!
+//! So it is readable only if a derived key with the same template would be. Only the ciphertext is added to its public
+//! attributes.
 
 use crate::device::fips::check_mechanism;
 use crate::objects::key_import::IncomingKey;

@@ -1,5 +1,8 @@
 //! C_WrapKey and C_UnwrapKey for applications. Every member has RFC 5649 and RSA-OAEP for its own use, so it offers
 //! the first under both of its names, and composes CKM_RSA_AES_KEY_WRAP from the two.
+//!
+//! The engine has decided that this key may be wrapped by that one. The temporary AES key is sensitive and has one
+//! usage. A client that may unwrap with CKM_RSA_PKCS learns whether a padding is valid, as on any token.
 
 use super::crypto_ops::{check_modulus_length, with_rfc5649};
 use super::slow_calls::Exclusive;

@@ -1,4 +1,9 @@
 //! What applications do with keys.
+//!
+//! The engine has checked the caller and the key's attributes before a call gets here, and the token enforces the
+//! usages once more. This code adds that a mechanism is a known one with valid parameters, and refuses inputs that
+//! crash some token or make it give a wrong result. A key that an operation creates goes to `objects::key_import`, like
+//! any new key.
 
 pub(crate) mod crypto_ops; // operations with keys
 pub(crate) mod derivation; // C_DeriveKey for applications

@@ -1,5 +1,9 @@
 //! Calls that take long, and so run without the lock of the token's objects. A writer would wait for them, and all other
 //! calls behind that writer.
+//!
+//! Without the lock, a deleted key's handle could come to name another key. So a call that uses a key of the group
+//! gives up the lock only on tokens that copy the key when the operation begins. For the embedded token, some of the
+//! work is done in this process, which holds its keys anyway.
 
 use crate::backend::{Handle, Operation};
 use crate::checks::wrong_data::Input;

@@ -1,4 +1,8 @@
 //! Operations whose data arrives in parts. Each has a session of its own, and needs a thread only during a step.
+//!
+//! A repeated step returns its stored result, and any other order is refused, so a retry cannot encrypt other data with
+//! the same key stream. A decryption collects the ciphertext and runs as one call, so no plaintext leaves before its
+//! tag is verified.
 
 use super::stream_state::{LastStep, StreamState};
 use crate::backend::Operation;

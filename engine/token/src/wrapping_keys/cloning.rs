@@ -1,5 +1,9 @@
 //! Wraps and unwraps keys without an SMK: see [`ClonedKey`]. Object keys and agreed keys are sensitive session
 //! objects that last for one call. Callers of [`TokenInner`] hold the exclusive lock.
+//!
+//! Each object has a wrapping key of its own, which is wrapped for every recipient under a key from ECDH with a new
+//! ephemeral pair. So no token holds a key that another token has too. The recipients are taken as given: the caller
+//! has verified the MAC of their list, or write access to a store would add one.
 
 use super::cloning_key::{WRAPPING_KEY, agree};
 use super::known_key::generate_object_key;

@@ -1,5 +1,9 @@
 //! The token's cloning key: a P-256 pair whose private key can only agree on keys (ECDH). In a group without an SMK
 //! it is the only way to the group's keys.
+//!
+//! The private key is not extractable, and an agreed key is a sensitive object with one usage. A peer's point is
+//! checked before the token sees it, because points of another curve would reveal the private key. A pair that cannot
+//! be tested is never replaced, because the keys that were cloned for it would be lost.
 
 use crate::backend::Handle;
 use crate::device::session::Session;

@@ -1,5 +1,9 @@
 //! Transport keys that do not last. With a transport key and an SMK that was once wrapped for it, the token's PIN gives
 //! every key under that SMK.
+//!
+//! So a locked SMK arrives under a key that is a session object, and is destroyed after the ceremony. The answer of
+//! that ceremony is then useless, even to a thief of the whole machine. For the same reason, a member replaces its
+//! lasting transport key when its group is locked.
 
 use super::smk::{Purpose, member_key_template};
 use crate::backend::Handle;

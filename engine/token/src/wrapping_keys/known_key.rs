@@ -1,5 +1,8 @@
 //! An AES key that both the token and this process know. It shows what a token really wraps, and brings values into
 //! tokens that refuse C_CreateObject. No token ever wraps a key of the group with it.
+//!
+//! For a secret value, the token generates the key and wraps it for an RSA key that only this process has. The fixed
+//! RSA key, which everybody knows, is for test keys only.
 
 use crate::backend::Handle;
 use crate::device::session::Session;

@@ -1,5 +1,9 @@
 //! The attributes of a locked SMK, and of the keys under it. A token gets every restriction that it can work with. Whether
 //! those are enough is tested elsewhere. Callers hold the exclusive lock.
+//!
+//! The SMK's unwrap template demands keys that are sensitive and cannot be extracted, derived from, copied or changed.
+//! It has no blob of itself, so the token cannot make an extractable copy as it does of an ordinary SMK. Only a lasting
+//! refusal selects a weaker template, or an outage at the right moment would unlock it.
 
 use super::smk::{SMK, generate_extractable_smk, smk_template};
 use crate::backend::Handle;

@@ -1,5 +1,9 @@
 //! The locked SMKs in this token: how they arrive, are opened for a rotation, and are retired. Only a ceremony replaces a
 //! lost one, so none is destroyed merely because it has failed a check.
+//!
+//! A delivered key is tested as a session object before it is stored, so a forged answer displaces nothing. An opened
+//! SMK unwraps keys as extractable, which suspends the lock. It exists only as a session object, so it ends with the
+//! process at the latest.
 
 use super::delivery::Delivery;
 use super::locked_smk::{locked_smk_template, unwrap_check};

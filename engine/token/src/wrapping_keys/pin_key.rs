@@ -1,5 +1,9 @@
 //! Seals secrets with an RSA key of a device that need not be able to replicate. The device only decrypts with
 //! RSA-OAEP: it is not probed, and no object is created in it.
+//!
+//! The secret is encrypted under a random key that is used once, and that key to the device. So a copy of the disk is
+//! useless without the device. It does not protect a running machine, which can ask the device. A secret is decrypted
+//! once before it is returned as sealed, so that a device that cannot do so loses nothing.
 
 use crate::backend::{Handle, Module, Operation, Session, User};
 use crate::device::key_uri::KeyUri;

@@ -1,5 +1,9 @@
 //! RSA operations outside of the token: encryption to a member's key or to the offline recovery key, and
 //! decryption with the latter.
+//!
+//! The private recovery key opens every backup and store of its group, so only commands that an operator runs with it
+//! have one. Anybody can encrypt to the public key, so a successful decryption says nothing about the author: callers
+//! verify a MAC or a check value afterwards.
 
 use crate::backend::{Handle, Operation, Session};
 use crate::checks::known_answers;

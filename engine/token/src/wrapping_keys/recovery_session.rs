@@ -1,5 +1,9 @@
 //! The work with the private recovery key. It happens in that key's own token, if it has one that wraps keys, and
 //! creates only session objects.
+//!
+//! Its input comes from a backup or from a member, and may be forged. Every SMK is tested against its check value
+//! before it is used, and an ordinary one must unwrap itself, so that a locked SMK cannot be passed off as an ordinary
+//! one. If the recovery key is a file, or its token only decrypts, the SMKs are within reach of this process.
 
 use super::known_key::generate_object_key;
 use super::recovery_key::encrypt;

@@ -1,4 +1,8 @@
 //! The token's part of a rotation: it generates the next SMK, wraps keys with it, and destroys retired SMKs.
+//!
+//! A removed member keeps the old SMK, so the new one is wrapped only for RSA keys, never under its predecessor. A key
+//! is extractable only as a temporary object under the exclusive lock, and the new wrapping is verified before it can
+//! replace the old one. A locked key is rewrapped only for the one locked SMK that its own was opened for.
 
 use super::locked_smk::wrap_locked;
 use super::smk::{Purpose, generate_extractable_smk, parse_rsa, smk_template};

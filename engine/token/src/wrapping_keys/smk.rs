@@ -1,7 +1,13 @@
-//! The SMK (storage master key), and the member's own RSA keys. The SMK is never stored as an extractable
-//! object, and no process ever sees its value.
+//! The SMK (storage master key), and the member's own RSA keys.
 //!
-//! A group that replicates by cloning has no SMK: its blobs are empty, and the token's cloning key takes its place.
+//! The stored SMK is not extractable, and only wraps and unwraps. To pass it on, the token unwraps the SMK's own blob
+//! as a temporary key that can be wrapped and used for nothing else, so this file never sees the value. The same blob
+//! identifies a delivered SMK, because RFC 5649 fails under any other key. An SMK is never replaced by another one of
+//! its generation.
+//!
+//! The holder of the token's PIN can take the same steps with a key of their own. That is why a member is trusted with
+//! all keys that are not locked. In a group that clones, the blobs are empty, and the cloning key takes the SMK's
+//! place.
 
 use crate::backend::Handle;
 use crate::device::session::Session;

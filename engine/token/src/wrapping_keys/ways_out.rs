@@ -1,5 +1,9 @@
 //! Tries to get throw-away keys from under a locked SMK, as the holder of the PIN could. The attempts bypass
 //! [`Session`], which would repair or destroy a weak key.
+//!
+//! A token may accept an attribute and ignore it, so only a failed attack shows that a lock holds. A refusal counts
+//! only if the token still has the test keys and room for more, or a broken token would look safe. The list has the
+//! known attacks on PKCS#11, and proves nothing about a vendor's own functions.
 
 use super::cloning_key::ecdh;
 use super::known_key::{self, generate_object_key};

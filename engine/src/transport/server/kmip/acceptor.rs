@@ -1,4 +1,7 @@
 //! The TLS handshake of the KMIP port. Its clients rarely say why one has failed, so the log does.
+//!
+//! Sessions are never resumed, so each connection proves its key. The handshake also succeeds without a certificate:
+//! the caller is refused afterwards, unless its key is listed.
 
 use super::KmipCertificate;
 use crate::telemetry::LogThrottle;

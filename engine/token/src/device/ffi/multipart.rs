@@ -1,4 +1,7 @@
 //! The functions of multi-part operations.
+//!
+//! A library may keep the pointer to the mechanism's parameter until the operation ends, so the stream owns the
+//! `RawMechanism` for that long.
 
 use super::{CallResult, Fault, Handle, OUTPUT_OVERHEAD_BYTES, RawMechanism, Session, length, to_usize};
 use cryptoki_sys::{CK_ULONG, CKR_FUNCTION_NOT_SUPPORTED};

@@ -1,4 +1,6 @@
 //! The functions of single-part operations.
+//!
+//! The output buffer is allocated here with room for any result, and is wiped, because it may hold plaintext.
 
 use super::{
     CallResult, Fault, Handle, OUTPUT_OVERHEAD_BYTES, Operation, RawMechanism, Session, length, to_usize,
