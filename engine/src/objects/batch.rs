@@ -3,68 +3,20 @@
 //! Labels are encrypted in the log, so the state machine cannot check a condition. The primary does, for one batch at a
 //! time, and proposes the batch in the term of that check.
 
-use super::create::ObjectSource;
-use super::{Objects, SlotError};
+use super::Objects;
 use crate::context::{consensus_failure, internal};
-use crate::virtual_slot::policy::{CallerContext, may_see_private};
+use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::template::{self, ImportedObject};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Generation,
-    ObjectClass, ObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
+    ObjectId,
 };
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, ApiResult, Batch, BatchPart, Condition, FailureKind, Role};
+use keyraft_protocol::{ApiResult, Batch, BatchPart, Condition, Role};
 use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState};
 use std::time::Instant;
 
-/// A checked part of a batch.
-pub(crate) struct PartSource {
-    pub source: ObjectSource,
-    /// The template of an imported private key's public key, whose value only the token knows.
-    pub public: Option<Attributes>,
-}
-
 impl Objects {
-    /// Checks each part like a request of its own.
-    pub(super) async fn plan_batch(
-        &self,
-        batch: &Batch,
-        caller: CallerContext,
-    ) -> Result<ObjectSource, SlotError> {
-        check_form(batch).map_err(|why| ApiError::new(FailureKind::BadRequest, why))?;
-        let mut parts = Vec::new();
-        for part in &batch.parts {
-            let source = self.plan_create(&part.method(), caller).await?;
-            let public =
-                if let BatchPart::CreatePair { public, .. } = part { Some(public.clone()) } else { None };
-            if let Some(public) = &public {
-                template::check_trusted(public, caller.role)?;
-                may_see_private(public.get(&A::PRIVATE) == Some(&V::Bool(true)), caller.role)?;
-            }
-            parts.push(PartSource { source, public });
-        }
-        Ok(ObjectSource::Batch(parts))
-    }
-
-    /// A private key comes before its public key.
-    pub(super) async fn create_parts(
-        &self,
-        parts: &[PartSource],
-        generation: Generation,
-        share: u64,
-    ) -> ApiResult<Vec<EnvelopeContent>> {
-        parts.iter().try_for_each(|part| self.check_key_type(part.source.key_algorithm()).map(drop))?;
-        let mut contents = Vec::new();
-        for PartSource { source, public } in parts {
-            contents
-                .extend(Box::pin(self.create_on_token(source, generation, share)).await?.into_iter().rev());
-            if let (Some(public), Some(private)) = (public, contents.last()) {
-                contents.extend(public_key_of(&private.record, public)?);
-            }
-        }
-        Ok(contents)
-    }
-
     /// Proposes a creation or a new name if its condition holds. Otherwise the result is that no objects were created.
     pub(super) async fn propose_if(
         &self,
@@ -115,7 +67,7 @@ impl Objects {
     }
 }
 
-fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
+pub(super) fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
     let (count, max) = (parts.iter().map(BatchPart::count).sum::<usize>(), limits::OBJECTS_PER_BATCH_MAX);
     if !(1..=max).contains(&count) {
         return Err(format!("these are {count} objects, and 1 to {max} can be created together: split them"));
@@ -134,7 +86,10 @@ fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
 }
 
 /// None if the token has reported no public key.
-fn public_key_of(private: &AttributeRecord, template: &Attributes) -> ApiResult<Option<EnvelopeContent>> {
+pub(super) fn public_key_of(
+    private: &AttributeRecord,
+    template: &Attributes,
+) -> ApiResult<Option<EnvelopeContent>> {
     let spki = private.bytes(A::PUBLIC_KEY_INFO);
     let Some(algorithm) = private.algorithm.filter(|_| !spki.is_empty()) else { return Ok(None) };
     let mut template = template.clone();

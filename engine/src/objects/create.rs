@@ -1,7 +1,8 @@
 //! Creates objects by all functions of PKCS#11. Objects of the group are replicated through the log. Session
 //! objects are encrypted and returned to the module, which keeps them.
 
-use super::batch::PartSource;
+use super::batch::{check_form, public_key_of};
+use super::source::{ObjectSource, PartSource, set_storage_attributes, templates_of};
 use super::{Destination, Objects, OpenedObject, SlotError, author_of};
 use crate::context::{internal, token_failure};
 use crate::keyring::may_pass_by_value;
@@ -21,129 +22,12 @@ use keyraft_core::domain::{
     FipsMixed, Generation, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, SessionObjectId,
 };
 use keyraft_protocol::{
-    ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, Persistence, Role,
-    SlotAnswer, SlotCall,
+    ApiError, ApiResult, Batch, BatchPart, Change, CreateMethod, CreatedObject, FailureKind, KeyRef,
+    Persistence, Role, SlotAnswer, SlotCall,
 };
 use keyraft_state::State;
-use keyraft_token::{UsedKey, WrappedNewKey};
+use keyraft_token::WrappedNewKey;
 use std::time::Instant;
-use zeroize::Zeroizing;
-
-/// How objects are created, after their templates were checked.
-pub(crate) enum ObjectSource {
-    /// The token generates a secret key.
-    Key { plan: KeyPlan, mechanism: u64 },
-    /// The token generates a key pair.
-    Pair { plan: PairPlan, mechanism: u64 },
-    /// The token imports a value.
-    Value { plan: KeyPlan, value: Zeroizing<Vec<u8>> },
-    /// An object without a key, or a copy of a key that is wrapped under `generation`.
-    Record { generation: Option<Generation>, content: Box<EnvelopeContent> },
-    /// The token unwraps it with a key of the application.
-    Unwrapped { plan: ImportPlan, mechanism: Mechanism, unwrapping: UsedKey, wrapped: Vec<u8> },
-    /// The token derives it from a key of the application.
-    Derived { plan: ImportPlan, mechanism: Mechanism, base: UsedKey, provenance: Provenance },
-    /// The token derives the value of a data object from a key of the application.
-    DerivedData { record: AttributeRecord, length: Option<u64>, mechanism: Mechanism, base: UsedKey },
-    /// The token decapsulates it from a ciphertext, or encapsulates it if there is none.
-    Encapsulated { plan: ImportPlan, mechanism: Mechanism, key: UsedKey, ciphertext: Option<Vec<u8>> },
-    /// The token of another member or group has created them. They are wrapped under this generation.
-    Delegated(Vec<(Generation, EnvelopeContent)>),
-    /// Deleted objects that are restored.
-    Kept(Vec<(ContentKey, EnvelopeContent)>),
-    /// Several of the above.
-    Batch(Vec<PartSource>),
-}
-
-impl ObjectSource {
-    /// The key type that tokens must support, if it is known in advance.
-    pub(crate) fn key_algorithm(&self) -> Option<KeyAlgorithm> {
-        match self {
-            Self::Key { plan, .. } | Self::Value { plan, .. } => Some(plan.algorithm),
-            Self::Pair { plan, .. } => Some(plan.algorithm),
-            Self::Record { .. }
-            | Self::Delegated(_)
-            | Self::Kept(_)
-            | Self::Batch(_)
-            | Self::Unwrapped { .. }
-            | Self::Derived { .. }
-            | Self::Encapsulated { .. }
-            | Self::DerivedData { .. } => None,
-        }
-    }
-
-    fn has_large_rsa(&self) -> bool {
-        match self {
-            Self::Batch(parts) => parts.iter().any(|part| part.source.has_large_rsa()),
-            _ => self.key_algorithm().is_some_and(KeyAlgorithm::is_large_rsa),
-        }
-    }
-
-    /// The number of created objects.
-    pub(crate) fn count(&self) -> u64 {
-        match self {
-            Self::Pair { .. } => 2,
-            Self::Delegated(contents) => contents.len() as u64,
-            Self::Kept(kept) => kept.len() as u64,
-            Self::Batch(parts) => {
-                parts.iter().map(|part| part.source.count() + u64::from(part.public.is_some())).sum()
-            }
-            _ => 1,
-        }
-    }
-
-    /// False for objects without a wrapped key, such as certificates, and for those of another member's token.
-    pub(crate) fn needs_token(&self) -> bool {
-        match self {
-            Self::Record { content, .. } => content.wrapped.is_some(),
-            Self::Kept(_) | Self::Delegated(_) => false,
-            Self::Batch(parts) => parts.iter().any(|part| part.source.needs_token()),
-            _ => true,
-        }
-    }
-
-    /// See [`key_lock::remove_default_derive`].
-    fn remove_default_derive(&mut self, by: &CreateMethod) {
-        let is_requested =
-            templates_of(by).iter().any(|template| template.get(&A::DERIVE) == Some(&V::Bool(true)));
-        key_lock::remove_default_derive(match self {
-            _ if is_requested => return,
-            Self::Key { plan, .. } | Self::Value { plan, .. } => &mut plan.attributes,
-            Self::Pair { plan, .. } => &mut plan.private,
-            Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. }
-                if !plan.names_derive =>
-            {
-                &mut plan.attributes
-            }
-            _ => return,
-        });
-    }
-
-    /// True if one of them is private.
-    fn is_private(&self) -> bool {
-        let private = |attributes: &Attributes| attributes.get(&A::PRIVATE) == Some(&V::Bool(true));
-        match self {
-            Self::Key { plan, .. } | Self::Value { plan, .. } => private(&plan.attributes),
-            Self::Pair { plan, .. } => private(&plan.public) || private(&plan.private),
-            Self::Record { content, .. } => private(&content.record.attributes),
-            Self::Delegated(contents) => {
-                contents.iter().any(|(_, content)| private(&content.record.attributes))
-            }
-            Self::Kept(kept) => kept.iter().any(|(_, content)| private(&content.record.attributes)),
-            Self::Batch(parts) => parts.iter().any(|part| part.source.is_private()),
-            Self::DerivedData { record, .. } => private(&record.attributes),
-            Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. } => {
-                private(&plan.attributes)
-            }
-        }
-    }
-}
-
-/// Adds the attributes that depend on where the object is stored.
-pub(crate) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
-    record.attributes.insert(A::TOKEN, V::Bool(token));
-    record.attributes.insert(A::UNIQUE_ID, V::Bytes(unique.into_bytes()));
-}
 
 impl Objects {
     pub(super) async fn slot_create(
@@ -386,6 +270,23 @@ impl Objects {
         Ok(self.complete_plan(source, by, caller)?)
     }
 
+    /// Checks each part like a request of its own.
+    async fn plan_batch(&self, batch: &Batch, caller: CallerContext) -> Result<ObjectSource, SlotError> {
+        check_form(batch).map_err(|why| ApiError::new(FailureKind::BadRequest, why))?;
+        let mut parts = Vec::new();
+        for part in &batch.parts {
+            let source = self.plan_create(&part.method(), caller).await?;
+            let public =
+                if let BatchPart::CreatePair { public, .. } = part { Some(public.clone()) } else { None };
+            if let Some(public) = &public {
+                template::check_trusted(public, caller.role)?;
+                may_see_private(public.get(&A::PRIVATE) == Some(&V::Bool(true)), caller.role)?;
+            }
+            parts.push(PartSource { source, public });
+        }
+        Ok(ObjectSource::Batch(parts))
+    }
+
     /// What all ways of creating an object have in common.
     fn complete_plan(
         &self,
@@ -436,6 +337,25 @@ impl Objects {
         template::check_trusted(&plan.attributes, caller.role)?;
         inputs::check_derive(record.algorithm, &mechanism, plan.value_len)?;
         Ok(ObjectSource::Derived { plan, mechanism, base, provenance })
+    }
+
+    /// A private key comes before its public key.
+    async fn create_parts(
+        &self,
+        parts: &[PartSource],
+        generation: Generation,
+        share: u64,
+    ) -> ApiResult<Vec<EnvelopeContent>> {
+        parts.iter().try_for_each(|part| self.check_key_type(part.source.key_algorithm()).map(drop))?;
+        let mut contents = Vec::new();
+        for PartSource { source, public } in parts {
+            contents
+                .extend(Box::pin(self.create_on_token(source, generation, share)).await?.into_iter().rev());
+            if let (Some(public), Some(private)) = (public, contents.last()) {
+                contents.extend(public_key_of(&private.record, public)?);
+            }
+        }
+        Ok(contents)
     }
 
     /// Creates the objects on the token, without names. The public key comes before the private key.
@@ -515,20 +435,6 @@ impl Objects {
                 Ok(vec![EnvelopeContent { record, wrapped: None }])
             }
         }
-    }
-}
-
-fn templates_of(by: &CreateMethod) -> Vec<&Attributes> {
-    match by {
-        CreateMethod::GeneratePair { public, private, .. } => vec![public, private],
-        CreateMethod::Generate { template, .. }
-        | CreateMethod::Create { template }
-        | CreateMethod::Copy { template, .. }
-        | CreateMethod::Unwrap { template, .. }
-        | CreateMethod::Derive { template, .. }
-        | CreateMethod::Encapsulate { template, .. }
-        | CreateMethod::Decapsulate { template, .. } => vec![template],
-        CreateMethod::Batch(_) => Vec::new(),
     }
 }
 

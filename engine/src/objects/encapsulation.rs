@@ -1,6 +1,6 @@
 //! Checks requests for C_EncapsulateKey and C_DecapsulateKey (PKCS#11 v3.2).
 
-use super::create::ObjectSource;
+use super::source::ObjectSource;
 use super::{Objects, SlotError};
 use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use};
 use crate::virtual_slot::{ObjectFlags, template};

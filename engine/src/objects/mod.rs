@@ -19,11 +19,12 @@ mod key_identity; // fingerprints, and whether a key exists
 mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
 mod replication; // replicates new objects
+mod source; // how objects are created (pure)
 mod stream_table; // the limits and lifetimes of streams (pure)
 mod streams; // operations that are too long for one call
 
-pub(crate) use create::{ObjectSource, set_storage_attributes};
 pub(crate) use replication::Destination;
+pub(crate) use source::{ObjectSource, set_storage_attributes};
 
 use crate::audit::AuditLog;
 use crate::context::{Context, internal};

@@ -2,7 +2,7 @@
 //! it, and only then is the request acknowledged.
 
 use super::Objects;
-use super::create::{ObjectSource, set_storage_attributes};
+use super::source::{ObjectSource, set_storage_attributes};
 use crate::context::{failpoints, rejection_failure, unexpected};
 use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
