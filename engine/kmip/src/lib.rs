@@ -11,6 +11,7 @@ mod attribute_table; // the known attributes (pure)
 mod attributes; // attributes in the encodings of KMIP 1 and 2 (pure)
 mod create_ops; // creates objects
 mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
+#[path = "../../policy/src/key_dates.rs"]
 mod dates; // the dates of the life cycle (pure)
 mod edit; // changes of attributes (pure)
 mod failure; // result reasons

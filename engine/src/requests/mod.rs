@@ -1,7 +1,9 @@
 //! Checks who may send a request, and hands it to its feature. Any member accepts any request, and forwards those
 //! that only the primary or another in-sync member can execute.
 
+#[path = "../../policy/src/answer_view.rs"]
 mod answer_view; // what each kind of client sees of an answer (pure)
+#[path = "../../policy/src/senders.rs"]
 mod authorization; // what each kind of client may do
 mod clients; // requests of applications and operators
 mod kmip_clients; // finds the client that connects to the KMIP port
@@ -9,6 +11,7 @@ mod members; // requests of other members
 mod operator_calls; // calls of operators to the virtual slot
 mod own_lists; // lists without a quorum
 mod partition_guard; // applies the rules of partitions to every request
+#[path = "../../policy/src/partition_rules.rs"]
 mod partition_rules; // what a call needs in its partition (pure)
 
 use crate::access::Access;

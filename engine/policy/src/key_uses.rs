@@ -263,5 +263,5 @@ pub fn may_touch(traits: &ObjectFlags, permission: A, role: Option<Role>) -> Api
 }
 
 #[cfg(test)]
-#[path = "tests/policy.rs"]
+#[path = "../../src/virtual_slot/tests/policy.rs"]
 mod tests;

@@ -141,5 +141,5 @@ pub fn release(object: ObjectId, key: &AttributeRecord, owner: V) -> ApiResult<A
 }
 
 #[cfg(test)]
-#[path = "tests/key_owner.rs"]
+#[path = "../../src/virtual_slot/tests/key_owner.rs"]
 mod tests;
