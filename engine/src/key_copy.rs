@@ -62,11 +62,13 @@ impl KeyCopies {
                 exported => KeyCopyAnswer::Exported(exported?),
             },
             KeyCopyRequest::Import { target, objects } => {
-                let to = Destination::of_operator(PartitionId::DEFAULT);
+                let permit = self.objects.operator_permit(PartitionId::DEFAULT)?;
+                let to = Destination::new(&permit);
                 KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
             }
             KeyCopyRequest::ImportInto { target, objects, partition, protected } => {
-                let to = Destination { protected, ..Destination::of_operator(partition) };
+                let permit = self.objects.operator_permit(partition)?;
+                let to = Destination { protected, ..Destination::new(&permit) };
                 KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
             }
             KeyCopyRequest::PrepareLocked => {
@@ -81,10 +83,8 @@ impl KeyCopies {
                 KeyCopyAnswer::ExportedLocked(request.into())
             }
             KeyCopyRequest::ImportLocked { change, answer, part, partition } => {
-                let to = Destination {
-                    protected: answer.summary.protected,
-                    ..Destination::of_operator(partition)
-                };
+                let permit = self.objects.operator_permit(partition)?;
+                let to = Destination { protected: answer.summary.protected, ..Destination::new(&permit) };
                 KeyCopyAnswer::Imported(self.import_locked(change, &answer, part, &to, until).await?)
             }
             KeyCopyRequest::ReceiveLocked(answer, to) => {
@@ -219,7 +219,7 @@ impl KeyCopies {
         &self,
         target: &CopyTarget,
         sealed: &Envelope,
-        to: &Destination,
+        to: &Destination<'_>,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         let context = self.keyring.request_context(target.change.request, target.change.watermark, sealed)?;
@@ -248,7 +248,7 @@ impl KeyCopies {
         context: RequestContext,
         source: GroupId,
         received: Vec<(Generation, EnvelopeContent)>,
-        to: &Destination,
+        to: &Destination<'_>,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         let objects =

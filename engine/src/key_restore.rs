@@ -121,7 +121,8 @@ impl KeyRestores {
         let (origins, contents): (Vec<_>, Vec<_>) = missing.map(|(object, _)| object.clone()).unzip();
         let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
         let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
-        let to = Destination { protected: sent.protected, ..Destination::of_operator(partition) };
+        let permit = self.objects.operator_permit(partition)?;
+        let to = Destination { protected: sent.protected, ..Destination::new(&permit) };
         let created = self.objects.create_and_replicate(context, &source, &to, until).await?;
         // The first attempt of a repeated request may have created only one half of a pair.
         if created.len() == origins.len() {

@@ -42,4 +42,4 @@ mod serving; // whether this member may use its keys
 pub mod telemetry; // metrics and latencies
 mod timer; // the timer of periodic tasks
 pub mod transport; // connections between members
-pub mod virtual_slot; // the virtual slot: objects, attributes, permissions
+pub mod virtual_slot; // the virtual slot: objects, attributes, PINs

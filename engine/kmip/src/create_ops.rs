@@ -2,7 +2,7 @@
 
 use crate::attribute_table::{self, Access};
 use crate::attributes::{self, COMMON, Instance, OF_OBJECT, OF_PRIVATE_KEY, OF_PUBLIC_KEY, read_list};
-use crate::dates::Dates;
+use crate::dates::DATE_TAGS;
 use crate::failure::{Reason, Result, name_in_use};
 use crate::key_material::{OPAQUE, PKCS1};
 use crate::message::Version;
@@ -198,7 +198,7 @@ impl Call<'_> {
         };
         let (given, offset) =
             (read_list(self.payload, OF_OBJECT)?, self.payload.optional(Tag::OFFSET, Item::interval)?);
-        if offset.is_some() && given.iter().any(|item| Dates::TAGS.contains(&item.tag)) {
+        if offset.is_some() && given.iter().any(|item| DATE_TAGS.contains(&item.tag)) {
             return Err(Reason::InvalidMessage.because("ReKey takes an Offset or dates, not both"));
         }
         let attributes = overriding(given, &inherited(old, offset, self.now));
@@ -288,7 +288,7 @@ fn inherited(old: &Object, offset: Option<u32>, now: i64) -> Vec<Item> {
             None
         }
         Tag::CRYPTOGRAPHIC_ALGORITHM => old.stored.get(item.tag).cloned(),
-        tag if Dates::TAGS.contains(&tag) => Some(tag.date(item.date().ok()?.saturating_add(shift))),
+        tag if DATE_TAGS.contains(&tag) => Some(tag.date(item.date().ok()?.saturating_add(shift))),
         _ => attribute_table::check(&item).is_ok_and(|access| access != Access::Server).then_some(item),
     };
     old.attributes(now)

@@ -2,7 +2,7 @@
 
 use crate::attribute_table::{self, Access};
 use crate::attributes::{self, GAP, Instance};
-use crate::dates::Dates;
+use crate::dates::DATE_TAGS;
 use crate::failure::{Failure, Reason, Result, unsupported};
 use crate::object::{Object, label};
 use crate::object_attributes::DEFAULT_POLICY;
@@ -171,7 +171,7 @@ impl Edit {
                 old.map(usage_limits::check_unused).transpose()?;
                 self.store(usage_limits::unused(attribute)?);
             }
-            _ if Dates::TAGS.contains(&tag) => self.set_date(tag, attribute.date()?, old)?,
+            _ if DATE_TAGS.contains(&tag) => self.set_date(tag, attribute.date()?, old)?,
             _ => {
                 if tag == Tag::ATTRIBUTE {
                     attribute.require(Tag::VENDOR_IDENTIFICATION)?.text()?;

@@ -11,8 +11,7 @@ mod attribute_table; // the known attributes (pure)
 mod attributes; // attributes in the encodings of KMIP 1 and 2 (pure)
 mod create_ops; // creates objects
 mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
-#[path = "../../policy/src/key_dates.rs"]
-mod dates; // the dates of the life cycle (pure)
+mod dates; // the tags of the dates of the life cycle (pure)
 mod edit; // changes of attributes (pure)
 mod failure; // result reasons
 mod fields; // reads the fields of a structure (pure)
@@ -39,8 +38,7 @@ pub mod ttlv; // the encoding (pure)
 mod usage_limits; // counts the uses of a key (pure)
 mod usage_mask; // the permitted uses (pure)
 
-pub use dates::Dates;
-pub use object::{is_created_by_kmip, is_unique_name};
+pub use object::is_unique_name;
 pub use object_attributes::add_digest;
 pub use operation::OPERATION_COUNT;
 pub use session::Session;

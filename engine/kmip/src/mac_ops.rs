@@ -2,7 +2,6 @@
 
 use crate::Tag;
 use crate::crypto_ops::{data, validity};
-use crate::dates::Dates;
 use crate::failure::{Reason, Result};
 use crate::hash::Hash;
 use crate::mechanism::{self, Mac};
@@ -10,6 +9,7 @@ use crate::object::Object;
 use crate::operation::Call;
 use crate::ttlv::{Item, secret};
 use keyraft_core::domain::{AttributeType as A, UseKind};
+use keyraft_policy::key_dates::Dates;
 use subtle::ConstantTimeEq;
 
 impl Call<'_> {

@@ -1,15 +1,15 @@
 //! An object as it is stored. The attributes that PKCS#11 has too are its PKCS#11 attributes. The state is
 //! CKA_KEYRAFT_STATE. All others are in CKA_KEYRAFT_KMIP_ATTRIBUTES, as a sequence of TTLV items.
 
-use crate::dates::Dates;
 use crate::failure::{Reason, Result};
 use crate::object_type::{OPAQUE_OBJECT, object_type};
-use crate::ttlv::{self, Item, Value};
+use crate::ttlv::{self, Item};
 use crate::{Tag, algorithm};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, KeyAlgorithm, KeyDefaults, KeyState, ObjectClass, ObjectId,
 };
 use keyraft_core::limits;
+use keyraft_policy::key_dates::Dates;
 use keyraft_protocol::ObjectRow;
 use zeroize::Zeroize;
 
@@ -71,13 +71,6 @@ pub(crate) fn link(link_type: u32, to: ObjectId) -> Item {
         Tag::LINK_TYPE.enumeration(link_type),
         identifier_item(Tag::LINKED_OBJECT_IDENTIFIER, to),
     ])
-}
-
-/// True if this CKA_KEYRAFT_KMIP_ATTRIBUTES is that of an object from Create, CreateKeyPair or Register: only they store
-/// an Initial Date, and they store it first.
-pub fn is_created_by_kmip(stored: &[u8]) -> bool {
-    let date = ttlv::encode(&[Tag::INITIAL_DATE.with(Value::DateTime(0))]);
-    stored.starts_with(&date[..ttlv::HEADER_BYTES])
 }
 
 impl Object {

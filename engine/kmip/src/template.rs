@@ -123,9 +123,10 @@ pub(crate) fn relies_on_defaults(requested: &Attributes) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object::{Object, identifier, is_created_by_kmip};
+    use crate::object::{Object, identifier};
     use crate::ttlv::{self, Value};
     use keyraft_core::domain::{FeatureLevel, KeyState, ObjectId};
+    use keyraft_policy::key_dates::is_created_by_kmip;
     use keyraft_protocol::ObjectRow;
 
     const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };

@@ -142,21 +142,6 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Item>, DecodeError> {
     decode_items(bytes, 0, &mut 0)
 }
 
-/// The first date with this tag in a sequence of items, even if others are invalid.
-pub(crate) fn first_date(mut bytes: &[u8], wanted: Tag) -> Option<i64> {
-    loop {
-        let (header, rest) = bytes.split_first_chunk()?;
-        let (tag, kind, length) = split_header(*header);
-        let content = rest.get(..length)?;
-        if tag == wanted
-            && let Some(Value::DateTime(date)) = decode_primitive(kind, content)
-        {
-            return Some(date);
-        }
-        bytes = rest.get(length.next_multiple_of(ALIGNMENT_BYTES)..)?;
-    }
-}
-
 fn decode_items(mut bytes: &[u8], depth: usize, count: &mut usize) -> Result<Vec<Item>, DecodeError> {
     if depth > limits::KMIP_DEPTH_MAX {
         return Err(DecodeError::TooDeep);

@@ -1,38 +1,54 @@
-//! What each kind of client sees of the status and of objects. Pure.
+//! What each kind of client sees of the status and of objects.
+//!
+//! Only the member that a client is connected to knows its kind, so that member filters every answer last. Handlers
+//! make whole answers, and need not know who asks. A read-only operator's calls run with an operator's rights, so
+//! without this it would read the values of all readable keys. No match has a wildcard: a new kind of answer or caller
+//! does not compile until it is listed here.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use crate::key_values::remove_secret_parts;
+use crate::{Admitted, Caller};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeValue, KeyFingerprint, LeaveReason, NoFingerprint, ObjectClass, PartitionId,
-    Principal, Role,
+    AttributeRecord, KeyFingerprint, LeaveReason, NoFingerprint, ObjectClass, PartitionId, Principal, Role,
 };
-use keyraft_protocol::{GroupStatus, Sender, SlotAnswer};
+use keyraft_protocol::{Answer, GroupStatus, SlotAnswer};
 use keyraft_state::State;
 use std::collections::BTreeSet;
-use zeroize::Zeroize;
 
-/// The client that gets an answer.
-#[derive(Clone, Copy)]
-pub(super) struct AnswerView<'a> {
-    pub sender: Sender,
-    pub who: &'a Principal,
-}
+impl Admitted<'_> {
+    /// Takes out of an answer what this kind of client may not see.
+    pub fn restrict(&self, state: &State, answer: &mut Answer) {
+        if let Answer::Status(status) = answer {
+            self.restrict_status(state, status);
+        } else if let Answer::Operator { reply, .. } = answer {
+            self.restrict_objects(&mut reply.answer);
+        }
+    }
 
-impl AnswerView<'_> {
     /// Only full operators see the cloning domains, and the keys that the offline recovery key can decrypt.
-    pub fn restrict_status(self, state: &State, status: &mut GroupStatus) {
-        match self.sender {
-            Sender::LocalOperator | Sender::Operator => return,
-            Sender::ReadOnlyOperator => {}
-            Sender::Application | Sender::SocketUser => restrict_to_grants(state, self.who, status),
+    fn restrict_status(&self, state: &State, status: &mut GroupStatus) {
+        match self.caller {
+            Caller::Operator(..) if self.is_read_only => {}
+            Caller::Operator(..)
+            | Caller::Local { is_operator: true, .. }
+            | Caller::Program(_)
+            | Caller::AnyOperator => return,
+            Caller::Application(_)
+            | Caller::Kmip(_)
+            | Caller::Local { .. }
+            | Caller::SlotUser
+            | Caller::Member(_)
+            | Caller::Recovering(_)
+            | Caller::Unproven => restrict_to_grants(state, &self.who, status),
         }
         status.recovery.clear();
         status.members.iter_mut().for_each(|member| member.domains.clear());
     }
 
     /// A read-only operator gets no value of a secret key, a private key or a data object.
-    pub fn restrict_objects(self, answer: &mut SlotAnswer) {
-        if self.sender != Sender::ReadOnlyOperator {
+    fn restrict_objects(&self, answer: &mut SlotAnswer) {
+        if !self.is_read_only {
             return;
         }
         match answer {
@@ -64,12 +80,7 @@ impl AnswerView<'_> {
 /// Public data objects are included, because applications store secrets in them too.
 fn remove_value(record: &mut AttributeRecord) {
     if record.class.is_resident() || record.class == ObjectClass::Data {
-        record.attributes.retain(|attribute, value| {
-            if let (true, AttributeValue::Bytes(bytes)) = (attribute.is_secret_part(), value) {
-                bytes.zeroize();
-            }
-            !attribute.is_secret_part()
-        });
+        remove_secret_parts(record);
     }
 }
 

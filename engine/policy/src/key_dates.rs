@@ -1,8 +1,40 @@
-//! The dates of a key's life cycle. They take effect without a log entry, by the clock of the member that is asked.
+//! The dates of a key's life cycle. They take effect without a log entry, by the clock of the member that is asked, so
+//! they also hold without a quorum.
+//!
+//! KMIP stores them as TTLV items in CKA_KEYRAFT_KMIP_ATTRIBUTES, to which a PKCS#11 application may append any bytes.
+//! So only the first item with each tag counts, and it is found without decoding the others. A full decoder would fail
+//! on appended rubbish, and the key would then have no dates at all.
 
-use crate::Tag;
-use crate::ttlv;
 use keyraft_core::domain::{AttributeType as A, KeyState};
+
+/// The tags of Activation Date, Process Start Date, Protect Stop Date and Deactivation Date.
+const LIFE_CYCLE: [u32; 4] = [0x42_0001, 0x42_0067, 0x42_0068, 0x42_002F];
+const INITIAL_DATE: u32 = 0x42_0039;
+/// With those of Compromise Date and Compromise Occurrence Date.
+const HISTORY: [u32; 3] = [INITIAL_DATE, 0x42_0020, 0x42_0021];
+
+/// The header of a Date-Time item: its tag, its type and its length.
+fn date_header(tag: u32) -> [u8; 8] {
+    let [_, a, b, c] = tag.to_be_bytes();
+    [a, b, c, 9, 0, 0, 0, 8]
+}
+
+fn first_date(mut items: &[u8], tag: u32) -> Option<i64> {
+    loop {
+        let (header, rest) = items.split_first_chunk::<8>()?;
+        if *header == date_header(tag) {
+            return rest.first_chunk().copied().map(i64::from_be_bytes);
+        }
+        let length = u32::from_be_bytes(*header.last_chunk()?) as usize;
+        items = rest.get(length.checked_next_multiple_of(8)?..)?;
+    }
+}
+
+/// True if this CKA_KEYRAFT_KMIP_ATTRIBUTES is that of an object from Create, CreateKeyPair or Register: only they store
+/// an Initial Date, and they store it first.
+pub fn is_created_by_kmip(stored: &[u8]) -> bool {
+    stored.starts_with(&date_header(INITIAL_DATE))
+}
 
 /// The dates in CKA_KEYRAFT_KMIP_ATTRIBUTES, in seconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,13 +50,10 @@ fn has_come(date: Option<i64>, now: i64) -> bool {
 }
 
 impl Dates {
-    pub(crate) const TAGS: [Tag; 4] =
-        [Tag::ACTIVATION_DATE, Tag::PROCESS_START_DATE, Tag::PROTECT_STOP_DATE, Tag::DEACTIVATION_DATE];
-
     /// Takes the first of each, so nothing that a PKCS#11 application appends can lift a date.
     pub fn of(stored: &[u8]) -> Self {
         let [activation, process_start, protect_stop, deactivation] =
-            Self::TAGS.map(|tag| ttlv::first_date(stored, tag));
+            LIFE_CYCLE.map(|tag| first_date(stored, tag));
         Self { activation, process_start, protect_stop, deactivation }
     }
 
@@ -56,39 +85,14 @@ impl Dates {
 
     /// True if the stored attributes `new` still say when the object was created and compromised.
     pub fn keeps_history(old: &[u8], new: &[u8]) -> bool {
-        [Tag::INITIAL_DATE, Tag::COMPROMISE_DATE, Tag::COMPROMISE_OCCURRENCE_DATE]
+        HISTORY
             .into_iter()
-            .all(|tag| ttlv::first_date(old, tag).is_none_or(|date| ttlv::first_date(new, tag) == Some(date)))
+            .all(|tag| first_date(old, tag).is_none_or(|date| first_date(new, tag) == Some(date)))
     }
 
     /// True if they may replace `old`. An end that has come is as final as a revocation, and so needs CKA_DESTROYABLE.
     pub fn can_follow(&self, old: &Self, is_destroyable: bool, now: i64) -> bool {
         let ends = [(old.protect_stop, self.protect_stop), (old.deactivation, self.deactivation)];
         ends.into_iter().all(|(old, new)| old == new || is_destroyable && !has_come(old, now))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_date_takes_effect_at_its_second_whatever_is_appended() {
-        let items: Vec<_> =
-            Dates::TAGS.into_iter().zip([10, 20, 30, 40]).map(|(tag, date)| tag.date(date)).collect();
-        let later = ttlv::encode(&[Tag::PROTECT_STOP_DATE.date(99)]);
-        let dates = Dates::of(&[&ttlv::encode(&items)[..], &later, &[0xFF; 11]].concat());
-        let permits = |usage| {
-            [9, 10, 19, 20, 29, 30, 40].map(|now| dates.check_use(KeyState::PreActive, usage, now).is_ok())
-        };
-        assert_eq!(permits(A::ENCRYPT), [false, true, true, true, true, false, false]);
-        assert_eq!(permits(A::DECRYPT), [false, false, false, true, true, true, true]);
-        assert_eq!(
-            [39, 40].map(|now| dates.state(KeyState::Active, now)),
-            [KeyState::Active, KeyState::Deactivated]
-        );
-        assert_eq!(dates.state(KeyState::Compromised, 40), KeyState::Compromised);
-        assert_eq!([29, 30].map(|now| Dates::default().can_follow(&dates, true, now)), [true, false]);
-        assert!(!dates.can_follow(&Dates::default(), false, 0));
     }
 }

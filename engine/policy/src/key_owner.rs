@@ -1,6 +1,10 @@
-//! The owner of a registered key: the only client that gets its value, in clear or wrapped. It is identified by the key
-//! of its first certificate, because a name can be given to another client.
+//! The owner of a registered key: the only client that gets its value, in clear or wrapped.
+//!
+//! It is identified by the key of its first certificate, because a name can be given to another client. A caller without
+//! a certificate owns nothing, not even an operator. An operator can release a key, which gives its value to a client.
+//! That is safe only for keys whose values came from outside, so no other key may ever look registered.
 
+use crate::key_dates::is_created_by_kmip;
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID,
     CKR_KEY_FUNCTION_NOT_PERMITTED,
@@ -9,7 +13,6 @@ use keyraft_core::domain::{
     ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature,
     Fingerprint, ObjectClass, ObjectId, Principal,
 };
-use keyraft_kmip::is_created_by_kmip;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::State;
 
@@ -139,7 +142,3 @@ pub fn release(object: ObjectId, key: &AttributeRecord, owner: V) -> ApiResult<A
     released.attributes.extend([(A::SENSITIVE, V::Bool(false)), (A::EXTRACTABLE, V::Bool(true))]);
     Ok(released)
 }
-
-#[cfg(test)]
-#[path = "../../src/virtual_slot/tests/key_owner.rs"]
-mod tests;

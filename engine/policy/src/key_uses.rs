@@ -1,43 +1,22 @@
-//! Permissions for objects. Tokens enforce them inconsistently or not at all, so they are enforced here.
+//! What the attributes of an object permit. Tokens enforce them inconsistently or not at all, so they are enforced here,
+//! before a token is asked, and a call gets the same answer at every member.
+//!
+//! Each rule takes a [`Permit`], so it can only be asked for a caller whose grant and login were checked. A usage that the
+//! key does not have, and a mechanism that keyraft does not know, are refused. The rules for wrapping assume that the caller
+//! holds the wrapping key's counterpart, and ask what it could learn with it.
 
-use super::key_owner;
-use super::object_flags::ObjectFlags;
+use crate::{ObjectFlags, Permit, key_owner, usages};
 use cryptoki_sys::{
-    CKM_RSA_AES_KEY_WRAP, CKR_ACTION_PROHIBITED, CKR_KEY_FUNCTION_NOT_PERMITTED, CKR_KEY_HANDLE_INVALID,
-    CKR_KEY_NOT_WRAPPABLE, CKR_KEY_TYPE_INCONSISTENT, CKR_KEY_UNEXTRACTABLE, CKR_MECHANISM_INVALID,
-    CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT, CKR_USER_NOT_LOGGED_IN,
-    CKR_WRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_TYPE_INCONSISTENT,
+    CKM_RSA_AES_KEY_WRAP, CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_KEY_FUNCTION_NOT_PERMITTED,
+    CKR_KEY_HANDLE_INVALID, CKR_KEY_NOT_WRAPPABLE, CKR_KEY_TYPE_INCONSISTENT, CKR_KEY_UNEXTRACTABLE,
+    CKR_MECHANISM_INVALID, CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT,
+    CKR_USER_NOT_LOGGED_IN, CKR_WRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_TYPE_INCONSISTENT,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, Mechanism, MechanismError,
-    ObjectClass, PartitionId, Principal, SupportedMechanism, UseKind,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Mechanism, MechanismError,
+    ObjectClass, SupportedMechanism, UseKind,
 };
 use keyraft_protocol::{ApiError, ApiResult, Role};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-
-/// The caller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CallerContext {
-    /// Its role, if it is logged in.
-    pub role: Option<Role>,
-    /// True if another member has delegated the call, because its token may not or cannot execute it.
-    pub delegated: bool,
-    /// The key of its certificate, if it is a client that has one.
-    pub certificate: Option<Fingerprint>,
-    /// The only partition whose objects exist for it.
-    pub partition: PartitionId,
-    /// The time of its call, in seconds since 1970.
-    pub now: i64,
-    /// Its share of the token: see [`token_share`].
-    pub share: u64,
-    /// For calls that create or wrap a key: false if its role in the partition lets it change no token object.
-    pub may_change: bool,
-}
-
-/// The number under which a token shares its threads with a client. It is a hash, which is cheaper to pass than a name.
-pub fn token_share(client: &Principal) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(client)
-}
 
 /// The operation that a key is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,16 +95,16 @@ impl KeyUsage {
 ///
 /// # Errors
 /// USER_NOT_LOGGED_IN.
-pub fn may_see(traits: &ObjectFlags, role: Option<Role>) -> ApiResult<()> {
-    may_see_private(traits.flags.is_set(A::PRIVATE), role)
+pub fn may_see(traits: &ObjectFlags, permit: &Permit<'_>) -> ApiResult<()> {
+    may_see_private(traits.flags.is_set(A::PRIVATE), permit)
 }
 
 /// The same for an object that does not exist yet.
 ///
 /// # Errors
 /// USER_NOT_LOGGED_IN.
-pub fn may_see_private(private: bool, role: Option<Role>) -> ApiResult<()> {
-    if !private || role == Some(Role::User) {
+pub fn may_see_private(private: bool, permit: &Permit<'_>) -> ApiResult<()> {
+    if !private || permit.sees_private() {
         return Ok(());
     }
     Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, "a private object needs the user to be logged in"))
@@ -136,14 +115,9 @@ pub fn may_see_private(private: bool, role: Option<Role>) -> ApiResult<()> {
 ///
 /// # Errors
 /// The CKR_ constant with the reason.
-pub fn may_use(
-    traits: &ObjectFlags,
-    usage: KeyUsage,
-    mechanism: u64,
-    caller: CallerContext,
-) -> ApiResult<()> {
+pub fn may_use(traits: &ObjectFlags, usage: KeyUsage, mechanism: u64, permit: &Permit<'_>) -> ApiResult<()> {
     let Some(algorithm) = traits.algorithm else { return Err(usage.unknown()) };
-    may_see(traits, caller.role)?;
+    may_see(traits, permit)?;
     let Some(supported) = SupportedMechanism::find(mechanism) else {
         return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, MechanismError::NotSupported(mechanism)));
     };
@@ -162,7 +136,7 @@ pub fn may_use(
     }
     let dates = traits.dates.as_deref().copied().unwrap_or_default();
     dates
-        .check_use(traits.state, usage.flag(), caller.now)
+        .check_use(traits.state, usage.flag(), permit.now())
         .map_err(|why| ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, why))?;
     if !traits.allowed.is_empty() && !traits.allowed.contains(&Mechanism::standard_number(mechanism)) {
         return Err(ApiError::pkcs11(
@@ -181,20 +155,20 @@ pub fn may_wrap(
     wrapping: &AttributeRecord,
     key: &AttributeRecord,
     mechanism: u64,
-    caller: CallerContext,
+    permit: &Permit<'_>,
 ) -> ApiResult<()> {
-    may_use(&ObjectFlags::of(wrapping), KeyUsage::Wrap, mechanism, caller)?;
+    may_use(&ObjectFlags::of(wrapping), KeyUsage::Wrap, mechanism, permit)?;
     check_no_padding_oracle(wrapping, mechanism)?;
     let traits = ObjectFlags::of(key);
-    may_see(&traits, caller.role)?;
+    may_see(&traits, permit)?;
     if !matches!(key.class, ObjectClass::PrivateKey | ObjectClass::SecretKey) {
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, "only secret and private keys are wrapped"));
     }
-    key_owner::check_caller(key, caller.certificate, CKR_KEY_NOT_WRAPPABLE)?;
+    key_owner::check_caller(key, permit.certificate(), CKR_KEY_NOT_WRAPPABLE)?;
     if !key.flag(A::EXTRACTABLE) {
         return Err(ApiError::pkcs11(CKR_KEY_UNEXTRACTABLE, "the key is not extractable"));
     }
-    super::usages::check_wrap(wrapping, key)?;
+    usages::check_wrap(wrapping, key)?;
     if key.flag(A::WRAP_WITH_TRUSTED) && !wrapping.flag(A::TRUSTED) {
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, "only a trusted key may wrap this one"));
     }
@@ -222,8 +196,8 @@ pub fn may_wrap(
 ///
 /// # Errors
 /// The CKR_ constant with the reason.
-pub fn may_unwrap(unwrapping: &AttributeRecord, mechanism: u64, caller: CallerContext) -> ApiResult<()> {
-    may_use(&ObjectFlags::of(unwrapping), KeyUsage::Unwrap, mechanism, caller)?;
+pub fn may_unwrap(unwrapping: &AttributeRecord, mechanism: u64, permit: &Permit<'_>) -> ApiResult<()> {
+    may_use(&ObjectFlags::of(unwrapping), KeyUsage::Unwrap, mechanism, permit)?;
     check_no_padding_oracle(unwrapping, mechanism)
 }
 
@@ -254,14 +228,32 @@ fn check_no_padding_oracle(key: &AttributeRecord, mechanism: u64) -> ApiResult<(
 ///
 /// # Errors
 /// USER_NOT_LOGGED_IN, ACTION_PROHIBITED.
-pub fn may_touch(traits: &ObjectFlags, permission: A, role: Option<Role>) -> ApiResult<()> {
-    may_see(traits, role)?;
+pub fn may_touch(traits: &ObjectFlags, permission: A, permit: &Permit<'_>) -> ApiResult<()> {
+    may_see(traits, permit)?;
     if traits.flags.is_set(permission) {
         return Ok(());
     }
     Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, format!("the object has {permission} = false")))
 }
 
-#[cfg(test)]
-#[path = "../../src/virtual_slot/tests/policy.rs"]
-mod tests;
+/// Checks whether a token object may get these attributes. A caller that may destroy a key may also revoke it,
+/// regardless of CKA_MODIFIABLE.
+///
+/// # Errors
+/// USER_NOT_LOGGED_IN, ACTION_PROHIBITED.
+pub fn may_change(old: &AttributeRecord, change: &Attributes, permit: &Permit<'_>) -> ApiResult<()> {
+    let is_revocation = change.keys().eq([&A::STATE]) && old.flag(A::DESTROYABLE);
+    may_touch(&ObjectFlags::of(old), if is_revocation { A::DESTROYABLE } else { A::MODIFIABLE }, permit)?;
+    key_owner::check_change(old, change, permit.certificate())
+}
+
+/// Only the security officer may set CKA_TRUSTED=true for a new object.
+///
+/// # Errors
+/// ATTRIBUTE_READ_ONLY.
+pub fn check_trusted(template: &Attributes, permit: &Permit<'_>) -> ApiResult<()> {
+    if template.get(&A::TRUSTED) == Some(&V::Bool(true)) && permit.role() != Some(Role::SecurityOfficer) {
+        return Err(ApiError::pkcs11(CKR_ATTRIBUTE_READ_ONLY, "only the security officer sets CKA_TRUSTED"));
+    }
+    Ok(())
+}

@@ -1,14 +1,19 @@
 //! The values of keys in an answer of the virtual slot: which of them its caller gets, and which need an audit record.
-//! The member that the caller is connected to applies this to every answer, whichever member has made it. Pure.
+//!
+//! The member that the caller is connected to applies this to every answer, whichever member has made it. It looks at
+//! the records in the answer, and not at the request that should have caused them, so a new request cannot
+//! return a value unnoticed. Whether a caller is a KMIP client comes from its connection. A value that is removed is
+//! also wiped, because the answer's memory is used again.
 
-use crate::virtual_slot::{has_secret_value, key_owner, remove_secret_value};
+use crate::{Caller, key_owner};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, HmacHash, ObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, HmacHash, ObjectClass, ObjectId,
 };
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, CallerKind, ClientRequest, InDoubt, KeyRef, SlotAnswer, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, InDoubt, KeyRef, SlotAnswer, SlotRequest,
 };
+use zeroize::Zeroize;
 
 /// What a request has to do with the values in its answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,7 +30,7 @@ enum Purpose {
 
 /// What is remembered of a request until its answer is there.
 #[derive(Clone, Copy)]
-pub(super) struct ValueRequest {
+pub struct ValueRequest {
     purpose: Purpose,
     /// The object that is read or changed.
     object: Option<ObjectId>,
@@ -35,9 +40,9 @@ pub(super) struct ValueRequest {
 
 impl ValueRequest {
     /// None for a request that is no call to a slot.
-    pub fn of(request: &ClientRequest) -> Option<Self> {
+    pub fn of(caller: &Caller, request: &ClientRequest) -> Option<Self> {
         let (request, by_operator, by_kmip) = match request {
-            ClientRequest::Slot(call) => (&call.request, false, call.caller_kind() == CallerKind::Kmip),
+            ClientRequest::Slot(call) => (&call.request, false, matches!(caller, Caller::Kmip(_))),
             ClientRequest::Operator(call) => (&call.request, true, false),
             _ => return None,
         };
@@ -62,11 +67,16 @@ impl ValueRequest {
     }
 
     /// Removes the values that a caller with this certificate may not have, or does not need. Returns the keys whose
-    /// values it learns from the rest.
+    /// values it learns from the rest. `add_digest` adds KMIP's Digest of a value that is about to be removed.
     ///
     /// # Errors
     /// It is a Get of another client's key.
-    pub fn withhold(self, answer: &mut Answer, certificate: Option<Fingerprint>) -> ApiResult<Vec<KeyRef>> {
+    pub fn withhold(
+        self,
+        answer: &mut Answer,
+        certificate: Option<Fingerprint>,
+        add_digest: fn(&mut AttributeRecord),
+    ) -> ApiResult<Vec<KeyRef>> {
         let mut released = Vec::new();
         for (key, record) in self.records(answer) {
             let permitted = key_owner::check_caller(record, certificate, CKR_ACTION_PROHIBITED);
@@ -74,7 +84,7 @@ impl ValueRequest {
             let is_as_key = record.algorithm.is_some_and(|kind| kind.equals_its_digest(HmacHash::Sha256));
             if permitted.is_ok() && self.purpose == Purpose::Unused && has_secret_value(record) && !is_as_key
             {
-                keyraft_kmip::add_digest(record);
+                add_digest(record);
             }
             if permitted.is_err() || self.purpose == Purpose::Unused {
                 remove_secret_value(record);
@@ -132,4 +142,27 @@ impl ValueRequest {
             | SlotAnswer::Resealed(_) => Vec::new(),
         }
     }
+}
+
+/// True if a record contains the value of a secret or private key, or of a private data object: KMIP's Secret Data.
+pub fn has_secret_value(record: &AttributeRecord) -> bool {
+    let is_secret =
+        record.class.is_resident() || record.class == ObjectClass::Data && record.flag(A::PRIVATE);
+    is_secret && record.attributes.keys().any(|a| a.is_secret_part() && !record.bytes(*a).is_empty())
+}
+
+/// Removes and wipes such a value.
+pub fn remove_secret_value(record: &mut AttributeRecord) {
+    if has_secret_value(record) {
+        remove_secret_parts(record);
+    }
+}
+
+pub(crate) fn remove_secret_parts(record: &mut AttributeRecord) {
+    record.attributes.retain(|attribute, value| {
+        if let (true, V::Bytes(bytes)) = (attribute.is_secret_part(), value) {
+            bytes.zeroize();
+        }
+        !attribute.is_secret_part()
+    });
 }

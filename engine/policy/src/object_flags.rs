@@ -1,10 +1,12 @@
-//! The properties of an object that operations and searches need, small enough to be kept in memory for all
-//! objects.
+//! The properties of an object that operations and searches need, small enough to be kept in memory for all objects.
+//!
+//! They are computed from the authenticated record alone, never from what a token reports. An attribute that is missing
+//! or has another type counts as false, so a usage is only permitted if the record says so.
 
+use crate::key_dates::Dates;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState, ObjectClass,
 };
-use keyraft_kmip::Dates;
 
 /// The boolean attributes. Each is a bit of a mask.
 pub const FLAGS: [A; 24] = [

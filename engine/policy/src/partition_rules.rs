@@ -1,18 +1,22 @@
-//! What a call to a slot needs in its partition, and what its answer may contain. Pure. No match has a wildcard, so a
-//! new call or answer does not compile until it is listed here.
+//! What a call to a slot needs in its partition, and what its answer may contain.
+//!
+//! A partition is kept from the others twice. Objects are only looked up within the caller's partition, so a foreign
+//! handle gets the answer of an unused one, and shows nothing. And the answer is filtered afterwards, whichever code has
+//! made it, so that a mistake in one handler or a key that was moved during the call reveals nothing either. No match has
+//! a wildcard, so a new call or answer does not compile until it is listed here.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use crate::context::rejection_failure;
-use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
-use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal};
-use keyraft_protocol::{
-    ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest,
+use cryptoki_sys::{
+    CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT,
+    CKR_TOKEN_WRITE_PROTECTED,
 };
-use keyraft_state::State;
+use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotRequest};
+use keyraft_state::{PartitionRejection, Rejection, State};
 
 /// Who may make a call.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Needs {
     Nothing,
     Role(ClientRole),
@@ -20,32 +24,32 @@ enum Needs {
 }
 
 /// What is remembered of a call until its answer is there.
-pub(super) struct PartitionAccess {
-    who: Principal,
-    partition: PartitionId,
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartitionAccess {
+    pub partition: PartitionId,
     needs: Needs,
     /// The token objects that it names.
-    objects: Vec<ObjectId>,
+    objects: [Option<ObjectId>; 2],
     /// The one among them that it changes or deletes.
     changed: Option<ObjectId>,
     has_foreign_session_object: bool,
 }
 
 impl PartitionAccess {
-    pub fn of_call(call: &SlotCall) -> Self {
-        Self::new(call.who.clone(), call.partition(), &call.request)
-    }
-
-    pub fn new(who: Principal, partition: PartitionId, request: &SlotRequest) -> Self {
-        let needs = Needs::Role(ClientRole::User);
-        let user = Self {
-            who,
+    /// For a request that is no call to a slot.
+    pub fn of_operator(partition: PartitionId) -> Self {
+        Self {
             partition,
-            needs,
-            objects: Vec::new(),
+            needs: Needs::Operator,
+            objects: [None; 2],
             changed: None,
             has_foreign_session_object: false,
-        };
+        }
+    }
+
+    pub fn new(partition: PartitionId, request: &SlotRequest) -> Self {
+        let needs = Needs::Role(ClientRole::User);
+        let user = Self { needs, ..Self::of_operator(partition) };
         let officer = Needs::Role(ClientRole::Officer);
         match request {
             SlotRequest::Partitions => Self { needs: Needs::Nothing, ..user },
@@ -83,7 +87,7 @@ impl PartitionAccess {
 
     fn with(mut self, key: &KeyRef) -> Self {
         match key {
-            KeyRef::Object(object) => self.objects.push(*object),
+            KeyRef::Object(object) => self.objects[usize::from(self.objects[0].is_some())] = Some(*object),
             KeyRef::Session { name, .. } => {
                 self.has_foreign_session_object |= name.partition() != self.partition
             }
@@ -91,17 +95,15 @@ impl PartitionAccess {
         self
     }
 
-    pub fn is_by_operator(&self) -> bool {
-        self.who.is_operator()
+    pub fn needs_officer(&self) -> bool {
+        matches!(self.needs, Needs::Role(ClientRole::Officer) | Needs::Operator)
     }
 
     /// Refuses a call that no grant can permit.
-    pub fn check_form(&self) -> ApiResult<()> {
-        if self.needs == Needs::Operator && !self.who.is_operator() {
-            let text = format!(
-                "only operators protect, restore and force the deletion of keys, and {} is none",
-                self.who
-            );
+    pub fn check_form(&self, who: &Principal, is_operator: bool) -> ApiResult<()> {
+        if self.needs == Needs::Operator && !is_operator {
+            let text =
+                format!("only operators protect, restore and force the deletion of keys, and {who} is none");
             return Err(ApiError::new(FailureKind::Forbidden, text));
         }
         if self.has_foreign_session_object {
@@ -115,13 +117,13 @@ impl PartitionAccess {
 
     /// Refuses a call for which the caller lacks the role, or which changes a protected object. Handles of other
     /// partitions pass: [`State::content_in`] does not find them, so they get the very answer of an unused handle.
-    pub fn check_permission(&self, state: &State) -> ApiResult<()> {
+    pub fn check_permission(&self, state: &State, who: &Principal) -> ApiResult<()> {
         // Its connection is about to be closed with the same kind of error.
         let removal = || {
-            state.is_removed_client(&self.who).then(|| {
+            state.is_removed_client(who).then(|| {
                 ApiError::new(
                     FailureKind::Forbidden,
-                    format!("{} was removed with 'keyraft client remove'", self.who),
+                    format!("{who} was removed with 'keyraft client remove'"),
                 )
             })
         };
@@ -130,20 +132,27 @@ impl PartitionAccess {
             Needs::Role(role) => role,
             Needs::Operator => ClientRole::Officer,
         };
-        let checked = state.check_role(&self.who, self.partition, role).and_then(|()| {
+        let checked = state.check_role(who, self.partition, role).and_then(|()| {
             self.changed.map_or(Ok(()), |object| state.check_unprotected(self.partition, object))
         });
-        checked.map_err(|rejection| removal().unwrap_or_else(|| rejection_failure(&rejection)))
+        checked.map_err(|rejection| {
+            let kind = if let Rejection::Partition(why) = &rejection {
+                partition_failure_kind(why)
+            } else {
+                FailureKind::Refused
+            };
+            removal().unwrap_or_else(|| ApiError::new(kind, &rejection))
+        })
     }
 
     /// Takes out of an answer whatever belongs to another partition, whichever code has made it. This also ends calls
     /// during which the grant was revoked or the key was moved.
-    pub fn restrict(&self, state: &State, answer: &mut SlotAnswer) -> ApiResult<()> {
+    pub fn restrict(&self, state: &State, who: &Principal, answer: &mut SlotAnswer) -> ApiResult<()> {
         let is_foreign = |object: &ObjectId| state.is_foreign(self.partition, *object);
-        let foreign = self.objects.iter().find(|object| is_foreign(object));
+        let foreign = self.objects.iter().flatten().find(|object| is_foreign(object));
         // A change was checked when it was applied. It has happened, so it is not refused now.
         if self.needs == Needs::Role(ClientRole::User) {
-            self.check_permission(state)?;
+            self.check_permission(state, who)?;
             if let Some(object) = foreign {
                 return Err(ApiError::pkcs11(
                     CKR_OBJECT_HANDLE_INVALID,
@@ -174,5 +183,21 @@ impl PartitionAccess {
             | SlotAnswer::Deleted { .. } => {}
         }
         Ok(())
+    }
+}
+
+/// The kind of error that a caller gets, the same whether a member or the state machine has refused it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "every rejection is a refusal")]
+pub fn partition_failure_kind(rejection: &PartitionRejection) -> FailureKind {
+    match rejection {
+        PartitionRejection::NoSuchPartition(_) | PartitionRejection::NoSuchGrant(..) => FailureKind::NotFound,
+        PartitionRejection::NotGranted(_) => FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT },
+        PartitionRejection::NotAnOfficer(..) => FailureKind::Pkcs11 { code: CKR_TOKEN_WRITE_PROTECTED },
+        PartitionRejection::Protected(_) => FailureKind::Pkcs11 { code: CKR_ACTION_PROHIBITED },
+        PartitionRejection::NotKept(_) => FailureKind::NotFound,
+        PartitionRejection::Quota(..) | PartitionRejection::KeptFull(..) => {
+            FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY }
+        }
+        _ => FailureKind::Refused,
     }
 }

@@ -1,74 +1,113 @@
-//! Refuses the requests that the request table does not permit for a client, and gives the others its proven name.
+//! Which requests each kind of caller may send.
+//!
+//! Each row of the request table names its [`Senders`]. A row that names none is for full operators, so a new request
+//! is closed to all others until somebody opens it. An operator's entry in the list and its restriction are read from
+//! one state: with two reads, a read-only operator that is removed in between would pass as a full one. What a client
+//! may see of the answer is fixed at the same moment, for the same reason.
 
-use crate::transport::is_operator;
+use crate::Caller;
 use keyraft_core::domain::Principal;
-use keyraft_protocol::{ApiError, ApiResult, ClientRequest, FailureKind, Sender};
+use keyraft_protocol::{
+    ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, MemberRequest, Request, Senders,
+};
+use keyraft_state::State;
 
-/// Only root and the member's own user are operators at its socket.
-pub(super) fn kind_of_user(uid: u32) -> Sender {
-    if is_operator(uid) { Sender::LocalOperator } else { Sender::SocketUser }
+/// A client that may send its request.
+#[derive(Debug)]
+pub struct Admitted<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) who: Principal,
+    pub(crate) is_read_only: bool,
 }
 
-/// Checks a request, and replaces the name that its sender has claimed.
-pub(super) fn authorize(sender: Sender, who: &Principal, request: &mut ClientRequest) -> ApiResult<()> {
-    if !request.is_permitted_for(sender) {
-        return Err(ApiError::new(FailureKind::Forbidden, refusal(sender, who)));
+impl Admitted<'_> {
+    /// The client.
+    pub fn caller(&self) -> &Caller {
+        self.caller
     }
-    match request {
-        ClientRequest::Slot(call) => call.who.clone_from(who),
-        ClientRequest::Topology { application, .. } if sender == Sender::Application => {
-            *application = who.application()
+
+    /// Its name in records.
+    pub fn who(&self) -> &Principal {
+        &self.who
+    }
+
+    /// The same for the last record of the request.
+    pub fn into_who(self) -> Principal {
+        self.who
+    }
+}
+
+/// True if the transport may hand a request to the member. Operators and local users are left to [`admit`], whose
+/// errors tell them what to do.
+pub fn may_send(caller: &Caller, request: &Request) -> bool {
+    let is_comparison =
+        matches!(request, Request::Member(MemberRequest::Conflict(ConflictRequest::Compare { .. })));
+    match caller {
+        Caller::Member(_) => true,
+        Caller::Unproven => is_comparison || matches!(request, Request::Join(_)),
+        Caller::Recovering(_) => {
+            is_comparison || matches!(request, Request::Member(MemberRequest::RejoinWithNewToken(_)))
+        }
+        Caller::Application(_) | Caller::Kmip(_) => {
+            matches!(request, Request::Client(request) if is_among(caller, false, request.info().senders))
+        }
+        Caller::Local { .. } | Caller::Operator(..) => matches!(request, Request::Client(_)),
+        Caller::Program(_) | Caller::AnyOperator | Caller::SlotUser => false,
+    }
+}
+
+/// Checks a client's request against the request table, and replaces the name that the client has claimed in it.
+///
+/// # Errors
+/// [`FailureKind::Forbidden`].
+pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest) -> ApiResult<Admitted<'a>> {
+    let is_read_only = check_sender(state, caller, request.info().senders)?;
+    let who = caller.principal();
+    match (caller, request) {
+        (Caller::Program(_), _) => {}
+        (_, ClientRequest::Slot(call)) => caller.write_into(&who, call),
+        (Caller::Application(name) | Caller::Kmip(name), ClientRequest::Topology { application, .. }) => {
+            *application = Some(name.clone());
         }
         _ => {}
     }
-    Ok(())
+    Ok(Admitted { caller, who, is_read_only })
 }
 
-fn refusal(sender: Sender, who: &Principal) -> String {
-    let name = who.0.split_once(':').map_or(who.0.as_str(), |(_, name)| name);
-    match sender {
-        Sender::SocketUser => format!(
-            "user {name} may only use the virtual slot and read the status: run this as root or as the member's user"
+/// Refuses a caller that is not among the senders. Returns whether it is a read-only operator.
+pub(crate) fn check_sender(state: &State, caller: &Caller, senders: Senders) -> ApiResult<bool> {
+    let is_read_only = matches!(caller, Caller::Operator(name, _) if state.is_read_only_operator(name));
+    let text = match caller {
+        Caller::Operator(name, tls) if !state.access().has_operator(name, *tls) => {
+            format!("the operator '{name}' was removed with 'keyraft operator remove'")
+        }
+        _ if is_among(caller, is_read_only, senders) => return Ok(is_read_only),
+        Caller::Local { uid, .. } => format!(
+            "user {uid} may only use the virtual slot and read the status: run this as root or as the member's user"
         ),
-        Sender::Application => {
+        Caller::Application(name) | Caller::Kmip(name) => {
             format!("the client '{name}' may only use the virtual slot and read the status")
         }
-        Sender::ReadOnlyOperator => format!(
+        Caller::Operator(name, _) if is_read_only => format!(
             "the operator '{name}' is read-only, and may only read the status and lists: use the folder of an \
              operator for which 'keyraft operator add' ran without --read-only"
         ),
-        Sender::Operator | Sender::LocalOperator => {
+        Caller::Operator(..) => {
             "cloning domains are changed on the member's machine: run this there, without --operator".into()
         }
-    }
+        _ => "this connection may not send this request".into(),
+    };
+    Err(ApiError::new(FailureKind::Forbidden, text))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use keyraft_core::domain::LogIndex;
-    use keyraft_protocol::{OperatorCall, SlotCall, SlotRequest};
-
-    #[test]
-    fn application_requests_are_limited_and_use_the_proven_name() {
-        let web = Principal("client:web".into());
-        let send = |sender, mut request| authorize(sender, &web, &mut request).map(|()| request);
-        let who = Principal("uid:0".into());
-        let call = SlotCall { who, ..SlotCall::new(SlotRequest::Info) };
-        let result = send(Sender::Application, ClientRequest::Slot(Box::new(call)));
-        let Ok(ClientRequest::Slot(call)) = result else { panic!("{result:?}") };
-        assert_eq!(call.who, Principal("client:web".into()));
-        assert!(send(Sender::Application, ClientRequest::Status).is_ok());
-        let call =
-            OperatorCall { at: None.into(), seen: LogIndex(0), request: SlotRequest::Info, time_left_ms: 0 };
-        let call = ClientRequest::Operator(Box::new(call));
-        for request in [ClientRequest::Clients, ClientRequest::Activity, ClientRequest::CoverageGaps, call] {
-            let other_user = rustix::process::geteuid().as_raw() + 1;
-            for result in
-                [send(Sender::Application, request.clone()), send(kind_of_user(other_user), request.clone())]
-            {
-                assert_eq!(result.expect_err("only operators may send it").kind, FailureKind::Forbidden);
-            }
-        }
+fn is_among(caller: &Caller, is_read_only: bool, senders: Senders) -> bool {
+    use Senders::{All, AllButSocketUsers, AllOperators, LocalOperators, SlotClients};
+    match caller {
+        Caller::Local { is_operator: true, .. } | Caller::Program(_) => true,
+        Caller::Operator(..) if is_read_only => matches!(senders, AllOperators | AllButSocketUsers | All),
+        Caller::Operator(..) | Caller::AnyOperator => senders != LocalOperators,
+        Caller::Application(_) | Caller::Kmip(_) => matches!(senders, SlotClients | AllButSocketUsers | All),
+        Caller::Local { .. } | Caller::SlotUser => matches!(senders, SlotClients | All),
+        Caller::Member(_) | Caller::Recovering(_) | Caller::Unproven => false,
     }
 }

@@ -1,7 +1,9 @@
-//! Keeps a key that is made from another one from permitting more than its caller could have set on that one. Pure.
+//! Keeps a key that is made from another one from permitting more than its caller could have set on that one.
 //!
-//! Attributes do not show all of that: the caller's role, or the protection of the original, may forbid every change. So
-//! the functions here get the original with CKA_KEYRAFT_FIXED_PERMISSIONS in that case, and its copies inherit that.
+//! Otherwise every restriction could be lifted by a detour: a copy with another template, a wrap and an unwrap, or a
+//! derivation that computes what the key itself may not. Attributes do not show all restrictions: the caller's role, or
+//! the protection of the original, may forbid every change. So the functions here get the original with
+//! CKA_KEYRAFT_FIXED_PERMISSIONS in that case, and its copies inherit that.
 
 use cryptoki_sys::{
     CKM_AES_CBC_ENCRYPT_DATA, CKM_AES_ECB_ENCRYPT_DATA, CKM_HKDF_DATA, CKM_HKDF_DERIVE,

@@ -8,7 +8,6 @@ mod activity; // recent activity, for the dashboard
 mod addresses; // leases for virtual addresses
 mod audit; // the heads of audit logs
 mod backup; // reading a backup
-mod caller_kind; // who calls the virtual slot
 mod ceremony; // locked groups
 mod certificates; // the expiry of certificates, and the KMIP CA
 mod client; // requests of clients
@@ -21,6 +20,7 @@ mod key_adoption; // `key adopt`
 mod key_copy; // copies between groups
 mod key_management; // what only operators do with objects
 mod key_ref; // how requests refer to objects
+mod kmip_mark; // marks the calls of KMIP clients
 mod large_keys; // requests that may take minutes
 mod management; // host configurations and operators
 mod member; // requests between members
@@ -47,7 +47,6 @@ pub use backup::{
     BackupAnswer, BackupId, BackupPage, BackupRequest, BackupStatus, BackupSummary, KeyRestoreRequest,
     LeftOutObject, OpenedBackup, RestoreTarget,
 };
-pub use caller_kind::CallerKind;
 pub use ceremony::{
     BeginCeremony, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyRequest, CeremonyStatus,
     CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock,
@@ -77,7 +76,7 @@ pub use member::{
 pub use own_state::{FailedLookup, OwnList, OwnListRequest};
 pub use partition::{CallTarget, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
-pub use request_table::{RequestInfo, Route, Sender};
+pub use request_table::{RequestInfo, Route, Senders};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use scrub::{Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
 pub use secret_bytes::{SecretBytes, wipe};

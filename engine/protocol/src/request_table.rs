@@ -21,7 +21,7 @@ use std::fmt::Display;
 #[derive(Debug)]
 pub struct RequestInfo {
     /// Who may send it. Unless a row says otherwise, only operators that are not read-only.
-    pub senders: &'static [Sender],
+    pub senders: Senders,
     /// True if an operator with a certificate gets the answer although no quorum confirms that it is still listed.
     pub works_without_quorum: bool,
     /// True if a member answers it while its history conflicts with the group's.
@@ -42,25 +42,22 @@ pub struct RequestInfo {
     pub partition: PartitionId,
 }
 
-/// The kinds of clients. What one may do within a partition depends on its grant.
+/// To whom a request is open. What a client may do within a partition depends on its grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
-    /// Root or the member's own user at its socket, or the program that contains the member.
-    LocalOperator,
-    /// An operator with a certificate.
-    Operator,
-    /// One that was added with `--read-only`.
-    ReadOnlyOperator,
-    /// An application with a certificate.
-    Application,
-    /// Any other user of the member's socket.
-    SocketUser,
+pub enum Senders {
+    /// Root or the member's own user at its socket, and the program that contains the member.
+    LocalOperators,
+    /// These, and operators with a certificate that are not read-only.
+    FullOperators,
+    /// Read-only operators too.
+    AllOperators,
+    /// All clients but read-only operators.
+    SlotClients,
+    /// All operators, and applications with a certificate.
+    AllButSocketUsers,
+    /// All clients.
+    All,
 }
-
-use Sender::{Application, LocalOperator, Operator, ReadOnlyOperator, SocketUser};
-
-const FULL_OPERATORS: &[Sender] = &[LocalOperator, Operator];
-const ALL_OPERATORS: &[Sender] = &[LocalOperator, Operator, ReadOnlyOperator];
 
 /// Where a request is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,17 +76,17 @@ impl ClientRequest {
         let change = || row(Primary, Creation);
         let local_change = || row(Here, Creation);
         let read = || row(Here, Nothing);
-        let listing = || read().sent_by(ALL_OPERATORS);
+        let listing = || read().sent_by(Senders::AllOperators);
         let diagnostic = || listing().without_quorum();
         match self {
-            Self::Slot(call) => slot_row(call.slot, &call.request).sent_by(&[
-                LocalOperator,
-                Operator,
-                Application,
-                SocketUser,
-            ]),
-            Self::Operator(call) => slot_row(call.at.partition.into(), &call.request)
-                .sent_by(if is_listing(&call.request) { ALL_OPERATORS } else { FULL_OPERATORS }),
+            Self::Slot(call) => slot_row(call.slot, &call.request).sent_by(Senders::SlotClients),
+            Self::Operator(call) => {
+                slot_row(call.at.partition.into(), &call.request).sent_by(if is_listing(&call.request) {
+                    Senders::AllOperators
+                } else {
+                    Senders::FullOperators
+                })
+            }
             Self::CompareAndSet(_) => row(Primary, Modification),
 
             Self::Invite { life_seconds } => change().audited("invite", format!("for {life_seconds} s")),
@@ -180,7 +177,7 @@ impl ClientRequest {
                 DomainChange::Add { name, .. } => local_change().audited("domain add", name),
                 DomainChange::Remove(name) => local_change().audited("domain remove", name),
             }
-            .sent_by(&[LocalOperator]),
+            .sent_by(Senders::LocalOperators),
             Self::KeyAdoption(step) => key_adoption_row(step),
             Self::SetMemberAddress { member, address } => local_change()
                 .in_conflict(true)
@@ -213,24 +210,12 @@ impl ClientRequest {
             },
             Self::Backup(BackupRequest::Begin) => read().in_conflict(true).audited("backup create", ""),
 
-            Self::Status => {
-                diagnostic().sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application, SocketUser])
-            }
-            Self::Standing => diagnostic()
-                .during_upgrade()
-                .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application, SocketUser])
-                .since(FeatureLevel::EIGHTH),
+            Self::Status => diagnostic().sent_by(Senders::All),
+            Self::Standing => diagnostic().during_upgrade().sent_by(Senders::All).since(FeatureLevel::EIGHTH),
             Self::ConflictReport => diagnostic().during_upgrade().since(FeatureLevel::EIGHTH),
             // Applications would take that of a member in conflict for newer than the group's.
-            Self::Topology { .. } => diagnostic().in_conflict(false).sent_by(&[
-                LocalOperator,
-                Operator,
-                ReadOnlyOperator,
-                Application,
-            ]),
-            Self::FixedMember => read()
-                .sent_by(&[LocalOperator, Operator, ReadOnlyOperator, Application])
-                .since(FeatureLevel::THIRD),
+            Self::Topology { .. } => diagnostic().in_conflict(false).sent_by(Senders::AllButSocketUsers),
+            Self::FixedMember => read().sent_by(Senders::AllButSocketUsers).since(FeatureLevel::THIRD),
             Self::Copies | Self::DependentApplications => diagnostic().since(FeatureLevel::THIRD),
             Self::Lock(request) => lock_row(request).since(FeatureLevel::LOCKED_GROUPS),
             // An isolated member may have missed the removal of an operator, so those with a certificate need a quorum.
@@ -263,11 +248,6 @@ impl ClientRequest {
         }
     }
 
-    /// True if this kind of client may send it.
-    pub fn is_permitted_for(&self, sender: Sender) -> bool {
-        self.info().senders.contains(&sender)
-    }
-
     /// What is unknown if an attempt has no answer.
     pub fn in_doubt(&self) -> InDoubt {
         self.info().in_doubt
@@ -291,7 +271,7 @@ impl ClientRequest {
 
 fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
     RequestInfo {
-        senders: FULL_OPERATORS,
+        senders: Senders::FullOperators,
         works_without_quorum: false,
         works_in_conflict: false,
         works_during_upgrade: false,
@@ -336,7 +316,9 @@ fn key_copy_row(step: &KeyCopyRequest) -> RequestInfo {
 fn lock_row(request: &LockRequest) -> RequestInfo {
     let change = row(Route::Primary, InDoubt::Modification);
     match request {
-        LockRequest::Status => row(Route::Here, InDoubt::Nothing).sent_by(ALL_OPERATORS).without_quorum(),
+        LockRequest::Status => {
+            row(Route::Here, InDoubt::Nothing).sent_by(Senders::AllOperators).without_quorum()
+        }
         LockRequest::Begin(BeginCeremony { purpose, without, accept, .. }) => {
             let without = without.iter().map(|member| format!(", without {member}"));
             let accepted = accept.iter().map(|name| format!(", accepts the token of {name}"));
@@ -410,7 +392,7 @@ fn is_listing(request: &SlotRequest) -> bool {
 }
 
 impl RequestInfo {
-    fn sent_by(self, senders: &'static [Sender]) -> Self {
+    fn sent_by(self, senders: Senders) -> Self {
         Self { senders, ..self }
     }
 

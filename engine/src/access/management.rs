@@ -14,7 +14,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest,
-    NamedMember, Sender,
+    NamedMember,
 };
 use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State};
 use std::collections::BTreeMap;
@@ -26,18 +26,6 @@ type Sign = fn(&[u8], &[u8], &[u8], &Name, GroupId) -> Result<Vec<u8>, PkiError>
 impl Access {
     pub fn is_listed_operator(&self, operator: &OperatorSubject) -> bool {
         self.cx.state.read(|state| state.access().has_operator(&operator.name, operator.tls))
-    }
-
-    /// What an operator may send. None if it was removed.
-    pub fn kind_of_operator(&self, operator: &OperatorSubject) -> Option<Sender> {
-        self.cx.state.read(|state| {
-            let kind = if state.is_read_only_operator(&operator.name) {
-                Sender::ReadOnlyOperator
-            } else {
-                Sender::Operator
-            };
-            state.access().has_operator(&operator.name, operator.tls).then_some(kind)
-        })
     }
 
     pub async fn execute_management(&self, request: ManagementRequest) -> ApiResult<Answer> {

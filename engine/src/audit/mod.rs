@@ -6,8 +6,6 @@
 
 mod files; // names and reads the files
 mod heads; // the heads that this member holds for the others
-#[path = "../../policy/src/key_values.rs"]
-mod key_values; // withholds the values of keys in answers (pure)
 mod queue; // records that wait for the disk (pure)
 mod record; // a record and its line (pure)
 mod recording; // records requests

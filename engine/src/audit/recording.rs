@@ -1,6 +1,5 @@
 //! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
 
-use super::key_values::ValueRequest;
 use super::requests::{attempted_use, called_partition, partition_change};
 use super::{AuditLog, Class, Outcome, Record};
 use crate::audit;
@@ -10,6 +9,7 @@ use cryptoki_sys::CKR_TOKEN_NOT_PRESENT;
 use keyraft_core::domain::{AuditFull, GroupOption, MemberId, ObjectId, PartitionId, Principal};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
     SlotCall, SlotRequest,
@@ -30,12 +30,12 @@ impl AuditLog {
     /// Records that a client requests a change. An error if the request must not be executed.
     pub async fn begin_request(
         &self,
-        who: &Principal,
+        client: &Admitted<'_>,
         request: &mut ClientRequest,
     ) -> ApiResult<AuditedRequest> {
         let mut description = self.describe(request, self.records_uses());
         if let Some((class, record)) = &mut description {
-            record.who.clone_from(&who.0);
+            record.who.clone_from(&client.who().0);
             // An operator can always let the group continue. The records wait in the queue.
             let is_exempt = matches!(request, ClientRequest::SetOption(GroupOption::AuditFull(_)));
             if !is_exempt {
@@ -57,7 +57,7 @@ impl AuditLog {
         }
         Ok(AuditedRequest {
             description,
-            values: ValueRequest::of(request),
+            values: ValueRequest::of(client.caller(), request),
             partition: called_partition(request),
             attempted: attempted_use(request),
         })
@@ -66,11 +66,12 @@ impl AuditLog {
     /// Records the result that member `by` has given, and returns what the client may have of it.
     pub async fn finish_request(
         &self,
-        who: &Principal,
+        client: &Admitted<'_>,
         AuditedRequest { description, values, partition, attempted }: AuditedRequest,
         by: MemberId,
         result: ApiResult<Answer>,
     ) -> ApiResult<Answer> {
+        let who = client.who();
         let lacks_grant = result
             .as_ref()
             .is_err_and(|failure| failure.kind == FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
@@ -102,7 +103,7 @@ impl AuditLog {
         }
         let mut answer = result?;
         if let Some(values) = values {
-            self.release_values(who, partition, values, by, &mut answer).await?;
+            self.release_values(client, partition, values, by, &mut answer).await?;
         }
         Ok(answer)
     }
@@ -110,14 +111,14 @@ impl AuditLog {
     /// Takes the values that a caller does not get out of its answer, and records the others.
     async fn release_values(
         &self,
-        who: &Principal,
+        client: &Admitted<'_>,
         partition: PartitionId,
         request: ValueRequest,
         by: MemberId,
         answer: &mut Answer,
     ) -> ApiResult<()> {
         let enqueue = |class: Class, keys: &[KeyRef], failure: Option<&ApiError>| {
-            let mut record = Record { who: who.0.clone(), ..audit::describe_values(keys) };
+            let mut record = Record { who: client.who().0.clone(), ..audit::describe_values(keys) };
             record.partition = self.shown_partition(partition);
             if let Some(failure) = failure {
                 record.set_failure(failure);
@@ -126,7 +127,8 @@ impl AuditLog {
             self.add_label(&mut record);
             self.enqueue_record(class, record)
         };
-        let released = request.withhold(answer, self.cx.certificate_of(who));
+        let certificate = self.cx.state.read(|state| client.caller().certificate(state));
+        let released = request.withhold(answer, certificate, keyraft_kmip::add_digest);
         let keys = released
             .inspect_err(|failure| _ = enqueue(Class::Use, request.key().as_slice(), Some(failure)))?;
         if keys.is_empty() {
@@ -444,5 +446,5 @@ fn generates_key(request: &ClientRequest) -> bool {
 }
 
 fn member_principal(member: MemberId) -> String {
-    format!("member:{member}")
+    Caller::Member(member).principal().0
 }

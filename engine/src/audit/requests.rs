@@ -4,13 +4,13 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::record::{Class, Outcome, Record};
-use crate::virtual_slot::key_owner;
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, UseKind,
     pkcs11_names,
 };
 use keyraft_core::limits;
+use keyraft_policy::key_owner;
 use keyraft_protocol::{
     AdoptionOutcome, Answer, BackupAnswer, ClientRequest, CreateMethod, KeyAdoptionAnswer, KeyCopyAnswer,
     KeyCopyRequest, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotAnswer, SlotCall, SlotRequest,

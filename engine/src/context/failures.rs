@@ -6,7 +6,7 @@ use cryptoki_sys::*;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
-use keyraft_state::{CommandResult, ManagementRejection, PartitionRejection, Rejection};
+use keyraft_state::{CommandResult, ManagementRejection, Rejection};
 use keyraft_token::{TokenError, TokenErrorCause};
 
 /// Converts an error of Raft into an error for the caller.
@@ -115,19 +115,7 @@ pub(crate) fn rejection_failure(rejection: &Rejection) -> ApiError {
         Rejection::TooManyRequests | Rejection::PinChanged(_) => FailureKind::Busy,
         Rejection::StaleGeneration(_) | Rejection::RecipientChanged(_) => FailureKind::Busy,
         Rejection::Quota(_) => FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY },
-        Rejection::Partition(rejection) => match rejection {
-            PartitionRejection::NoSuchPartition(_) | PartitionRejection::NoSuchGrant(..) => {
-                FailureKind::NotFound
-            }
-            PartitionRejection::NotGranted(_) => FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT },
-            PartitionRejection::NotAnOfficer(..) => FailureKind::Pkcs11 { code: CKR_TOKEN_WRITE_PROTECTED },
-            PartitionRejection::Protected(_) => FailureKind::Pkcs11 { code: CKR_ACTION_PROHIBITED },
-            PartitionRejection::NotKept(_) => FailureKind::NotFound,
-            PartitionRejection::Quota(..) | PartitionRejection::KeptFull(..) => {
-                FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY }
-            }
-            _ => FailureKind::Refused,
-        },
+        Rejection::Partition(rejection) => keyraft_policy::partition_failure_kind(rejection),
         Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },
         Rejection::PinNotSet(_) => FailureKind::Pkcs11 { code: CKR_USER_PIN_NOT_INITIALIZED },
         _ => FailureKind::Refused,

@@ -23,8 +23,8 @@ use crate::raft::{AppliedState, Consensus};
 use crate::transport::{Peers, random_bytes};
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{
-    ClientId, ClusterEpoch, ContentKey, Fingerprint, GroupId, LogIndex, LoginMethod, MemberId, ObjectId,
-    PartitionId, Principal, RequestId, Role,
+    ClientId, ClusterEpoch, ContentKey, GroupId, LogIndex, MemberId, ObjectId, PartitionId, Principal,
+    RequestId, Role,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Roster, RosterRow};
@@ -70,16 +70,9 @@ impl Context {
         self.state.read(roster_of)
     }
 
-    /// The key of a client's first certificate, which identifies an owner. None for users of the socket and for operators.
-    pub fn certificate_of(&self, who: &Principal) -> Option<Fingerprint> {
-        let name = who.application()?;
-        self.state.read(|state| state.first_key_of(&name))
-    }
-
     /// True if the client's connection is sufficient for this role.
     pub fn logs_in_by_certificate(&self, who: &Principal, role: Role) -> bool {
-        role == Role::User
-            && self.state.read(|state| state.access().login_method(who)) == LoginMethod::Certificate
+        self.state.read(|state| keyraft_policy::logs_in_by_certificate(state, who, role))
     }
 
     /// The envelope name of a finalized object of a partition.

@@ -13,7 +13,8 @@ use keyraft_client::failover::{AttemptEnd, ClientOptions, GroupClient};
 use keyraft_client::health::{CallClass, HealthState};
 use keyraft_core::domain::{Distribution, MemberId, ServiceMode, ServingRole};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiResult, CallerKind, FailureKind, RetryAdvice, SlotCall};
+use keyraft_policy::Caller;
+use keyraft_protocol::{Answer, ApiResult, FailureKind, RetryAdvice, SlotCall};
 use keyraft_state::{State, SyncState};
 use std::sync::Arc;
 
@@ -27,9 +28,10 @@ pub(super) struct Pool {
 impl Distributor {
     /// Executes a call that changes nothing. `by` is set to the member that executed it.
     pub async fn execute_by_service_mode(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
+        let caller = Caller::of_call(&call);
         // Trying the members beyond a cut takes seconds. An application on another machine reaches them sooner by its
         // list, its load balancer or its virtual address.
-        let is_remote_use = call.is_use_by_application() && call.caller_kind() != CallerKind::Local;
+        let is_remote_use = call.is_use_by_application() && caller.application().is_some();
         if is_remote_use
             && let Err(failure) = self.serving.check_lease()
             && !self.cx.has_primary_contact()
@@ -40,12 +42,12 @@ impl Distributor {
             || self.serving.check_may_use_keys().is_err_and(|failure| failure.kind == FailureKind::Standby);
         // A sender that knows other members is refused once, so that it avoids the detour from then on.
         let tries_others = call.ranked && call.tries == 1;
-        let is_kmip = call.caller_kind() == CallerKind::Kmip;
+        let is_kmip = matches!(caller, Caller::Kmip(_));
         match self.cx.state.read(|state| state.options().service_mode) {
-            mode if call.is_distributed_in(mode) => self.distribute(call, by).boxed().await,
+            mode if call.is_distributed_in(mode) => self.distribute(call, is_kmip, by).boxed().await,
             // A KMIP client cannot select members, so this one does it in its place.
             ServiceMode::Balanced if is_kmip && call.is_distributed_in(ServiceMode::Distributed) => {
-                self.distribute(call, by).boxed().await
+                self.distribute(call, is_kmip, by).boxed().await
             }
             ServiceMode::ActivePassive if call.is_use_by_application() && !tries_others && is_passive() => {
                 self.relay_to_serving_member(&call, by).boxed().await
@@ -54,13 +56,11 @@ impl Distributor {
         }
     }
 
-    async fn distribute(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
+    async fn distribute(&self, call: SlotCall, is_kmip: bool, by: &mut MemberId) -> ApiResult<Answer> {
         let pool = self.cx.state.read(|state| self.pool(state));
         let first = match pool.algorithm {
             // All processes of a KMIP client would be one source.
-            Distribution::Source if call.caller_kind() != CallerKind::Kmip => {
-                self.member_of_source(&pool, &call)
-            }
+            Distribution::Source if !is_kmip => self.member_of_source(&pool, &call),
             Distribution::Source | Distribution::FewestConnections | Distribution::RoundRobin => None,
         };
         // In a task of its own, because a call that is dropped would count as in progress for ever.

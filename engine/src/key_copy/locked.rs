@@ -70,7 +70,7 @@ impl KeyCopies {
         change: Change,
         answer: &CopyAnswer,
         part: u8,
-        to: &Destination,
+        to: &Destination<'_>,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         let _importing = self.importing.lock().await;

@@ -16,7 +16,7 @@ use crate::envelope::EnvelopeKeys;
 use crate::telemetry::LogThrottle;
 use crate::transport::random_bytes;
 use crate::virtual_slot::index::EntryHasher;
-use crate::virtual_slot::{Entry, key_owner, sealed};
+use crate::virtual_slot::{Entry, sealed};
 use exclusions::check_record_level;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, ContentKey, Envelope, EnvelopeContent, Generation, ObjectId,
@@ -24,6 +24,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::events::Event;
 use keyraft_custody::envelope;
+use keyraft_policy::key_owner;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Sealed};
 use keyraft_state::KeptObject;
 use keyraft_state::command::RequestContext;

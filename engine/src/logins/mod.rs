@@ -23,11 +23,12 @@ use cryptoki_sys::{CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN};
 use keyraft_core::domain::{IsolatedService, PartitionId, Principal, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_policy::{Caller, login_role};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer,
     SlotCall, SlotReply, SlotRequest, Ticket,
 };
-use keyraft_state::{Author, Command, CommandResult, Pin, PinChange, PinId, Rejection};
+use keyraft_state::{Author, Command, CommandResult, Pin, PinChange, PinId, Rejection, State};
 use parking_lot::Mutex;
 use pins::{pin_failure, refused};
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,48 +224,52 @@ impl Logins {
         }
     }
 
-    /// The role in which the caller is logged in. Without a ticket None, except for operators.
-    /// CKR_USER_NOT_LOGGED_IN if the ticket is invalid.
-    pub fn ticket_role(&self, call: &SlotCall) -> ApiResult<Option<Role>> {
-        let Some(ticket) = &call.ticket else { return Ok(call.who.is_operator().then_some(Role::User)) };
-        if ticket.pin.is_none() && self.cx.logs_in_by_certificate(&call.who, ticket.role) {
-            return Ok(Some(ticket.role));
-        }
-        let checked = self.check_ticket(call, ticket, true);
+    /// See [`login_role`].
+    fn ticket_role(&self, call: &SlotCall) -> ApiResult<Option<Role>> {
+        self.cx.state.read(|state| {
+            login_role(state, &Caller::of_call(call), call, &|call, ticket| {
+                self.verify_ticket(state, call, ticket)
+            })
+        })
+    }
+
+    /// CKR_USER_NOT_LOGGED_IN if the ticket does not prove a valid PIN.
+    pub fn verify_ticket(&self, state: &State, call: &SlotCall, ticket: &Ticket) -> ApiResult<()> {
+        let checked = self.check_ticket(state, call, ticket, true);
         if let Err(error @ (TicketError::Forged | TicketError::UnknownPin | TicketError::PinRequired)) =
             checked
         {
             self.quotas.warn_about_client(Event::TicketNotVerified, &call.who, &error);
         }
         if matches!(checked, Err(TicketError::OldPin | TicketError::PinRequired))
-            && self.may_be_behind(call, ticket)
+            && self.may_be_behind(state, call, ticket)
         {
             let text =
                 format!("{} is not up to date, and cannot check this login", self.cx.named(self.cx.me));
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
-        checked.map(|()| Some(ticket.role)).map_err(not_logged_in)
+        checked.map_err(not_logged_in)
     }
 
-    fn check_ticket(&self, call: &SlotCall, ticket: &Ticket, accepts_old: bool) -> Result<(), TicketError> {
-        self.cx.state.read(|state| {
-            let (exposed, id) = (state.rotation().exposed, (call.partition(), ticket.role));
-            let check =
-                |pin| ticket::check(&self.keys, exposed, self.cx.epoch, (id.0, pin), ticket, &call.who);
-            match check(state.pin(id)) {
-                Err(TicketError::OldPin) if accepts_old => {
-                    check(state.old_pin(id).ok_or(TicketError::OldPin)?)
-                }
-                checked => checked,
-            }
-        })
+    fn check_ticket(
+        &self,
+        state: &State,
+        call: &SlotCall,
+        ticket: &Ticket,
+        accepts_old: bool,
+    ) -> Result<(), TicketError> {
+        let (exposed, id) = (state.rotation().exposed, (call.partition(), ticket.role));
+        let check = |pin| ticket::check(&self.keys, exposed, self.cx.epoch, (id.0, pin), ticket, &call.who);
+        match check(state.pin(id)) {
+            Err(TicketError::OldPin) if accepts_old => check(state.old_pin(id).ok_or(TicketError::OldPin)?),
+            checked => checked,
+        }
     }
 
     /// True if a ticket may have been issued under a PIN or a login method that this member does not know yet.
-    fn may_be_behind(&self, call: &SlotCall, ticket: &Ticket) -> bool {
+    fn may_be_behind(&self, state: &State, call: &SlotCall, ticket: &Ticket) -> bool {
         // Before its own admission, a new member's state may be as old as the epoch, or empty.
-        let (is_admitted, applied) =
-            self.cx.state.read(|state| (state.member(self.cx.me).is_some(), state.applied()));
+        let (is_admitted, applied) = (state.member(self.cx.me).is_some(), state.applied());
         match &ticket.pin {
             None => !is_admitted || applied < call.seen,
             Some(proof) => {
@@ -504,7 +509,7 @@ impl Logins {
     fn unconfirmed_refusal(&self, call: &SlotCall, refusal: ApiError) -> ApiError {
         let members = self.cx.state.read(|state| state.members().count());
         // Behind a single address there may be a load balancer, or members from the group's list.
-        let may_know_others = call.ranked || call.who.application().is_some();
+        let may_know_others = call.ranked || Caller::of_call(call).application().is_some();
         match refusal.retry_advice() {
             RetryAdvice::Fail if may_know_others && (1..=members).contains(&usize::from(call.tries)) => {
                 ApiError::new(FailureKind::NoQuorum, refusal.unconfirmed())

@@ -88,7 +88,9 @@ impl Logins {
             // A login with an old PIN sets no PIN.
             call.ticket
                 .iter()
-                .try_for_each(|ticket| self.check_ticket(call, ticket, false))
+                .try_for_each(|ticket| {
+                    self.cx.state.read(|state| self.check_ticket(state, call, ticket, false))
+                })
                 .map_err(not_logged_in)?;
             let until = self.cx.clock.now() + call.time_left();
             let hash = self.cx.run_until(until, Box::pin(self.hash_pin(id, new))).await?;

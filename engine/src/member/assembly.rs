@@ -177,19 +177,8 @@ pub(super) fn assemble(
             this.clone(),
         )
     });
-    let own_slot = feature!(
-        OwnSlot,
-        cx,
-        token,
-        index,
-        local_changes,
-        quorum,
-        keyring,
-        serving,
-        logins,
-        objects,
-        comparisons
-    );
+    let own_slot =
+        feature!(OwnSlot, cx, token, index, local_changes, quorum, keyring, serving, objects, comparisons);
     let key_restores = feature!(KeyRestores, cx, quorum, keyring, objects);
     let key_copies =
         feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects, ceremonies);

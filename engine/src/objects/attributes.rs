@@ -2,19 +2,20 @@
 
 use super::{Objects, SlotError, SlotResult};
 use crate::context::{rejection_failure, unexpected};
-use crate::virtual_slot::policy::{CallerContext, may_touch};
-use crate::virtual_slot::{ObjectFlags, key_lock, key_owner, kmip_change, template, usages, visible};
+use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, Feature, ObjectId, Version,
     WrapAlgorithm,
 };
 use keyraft_core::limits;
+use keyraft_policy::key_uses::{may_change, may_touch};
+use keyraft_policy::{ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Change, CompareAndSet, Condition, CreatedObject, FailureKind, KeyRef, Role,
+    Answer, ApiError, ApiResult, Change, CompareAndSet, Condition, CreatedObject, FailureKind, KeyRef,
     SlotAnswer,
 };
-use keyraft_state::{Author, Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState};
+use keyraft_state::{Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -25,8 +26,6 @@ struct Swap<'a> {
     attributes: &'a Attributes,
     /// The expected current value of an attribute.
     expected: Option<(A, Option<&'a AttributeValue>)>,
-    /// A client owns the object if this change enlarges it.
-    author: &'a Author,
     /// The client to which an operator releases the key.
     release_to: Option<ApplicationName>,
     /// When the caller stops waiting.
@@ -46,17 +45,17 @@ impl Objects {
         &self,
         key: &KeyRef,
         attributes: &Attributes,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
-        let old = self.open_object(caller.partition, key, CKR_OBJECT_HANDLE_INVALID).await?;
+        let old = self.open_object(permit, key, CKR_OBJECT_HANDLE_INVALID).await?;
         let record = &old.content.record;
-        may_touch(&ObjectFlags::of(record), A::MODIFIABLE, caller.role)?;
-        let record = template::change(record, attributes, caller.role)?;
+        may_touch(&ObjectFlags::of(record), A::MODIFIABLE, permit)?;
+        let record = template::change(record, attributes, permit.role())?;
         let generation = self.keyring.writable_generation().await?;
         let content = self.change_local_object(&old.content, record, old.generation, generation).await?;
         let record = Some(visible(&content.record));
         // A token finds a session object by its name, so a changed object needs a new name.
-        let key = self.seal_session(self.new_session_name(caller.partition)?, generation, content)?;
+        let key = self.seal_session(self.new_session_name(permit.partition())?, generation, content)?;
         Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
     }
 
@@ -66,20 +65,19 @@ impl Objects {
         change: Change,
         object: ObjectId,
         attributes: &Attributes,
-        caller: CallerContext,
-        author: &Author,
+        permit: &Permit<'_>,
         until: Instant,
     ) -> SlotResult {
         let request =
             self.keyring.request_context(change.request, change.watermark, &(object, attributes))?;
         // For everybody but operators, CKA_KEYRAFT_OWNER is read-only.
-        let release_to = key_owner::released_to(attributes).filter(|_| author.who.is_operator());
-        let swap = Swap { request, object, attributes, expected: None, author, release_to, until };
-        match self.swap(&swap, caller).await? {
+        let release_to = key_owner::released_to(attributes).filter(|_| permit.is_operator());
+        let swap = Swap { request, object, attributes, expected: None, release_to, until };
+        match self.swap(&swap, permit).await? {
             RequestState::Replaced(object) => {
                 self.primary.wait_until_applied(object).await?;
                 // It was changed, but may have been deleted since.
-                let Some(name) = self.cx.active_content(caller.partition, object) else {
+                let Some(name) = self.cx.active_content(permit.partition(), object) else {
                     return Ok(SlotAnswer::Done);
                 };
                 Ok(SlotAnswer::Record(Box::new(visible(&self.keyring.record(name)?))))
@@ -97,28 +95,17 @@ impl Objects {
         if self.cx.state.read(|state| state.object(object).is_none()) {
             self.cx.run_until(until, Box::pin(self.quorum.wait_read_index_with_retry())).await?;
         }
-        let partition = self.cx.state.read(|state| state.placement(object).partition);
+        let permit = &self.operator_permit(self.cx.state.read(|state| state.placement(object).partition))?;
         let attributes = &Attributes::from([(attribute, value)]);
         let swap = Swap {
             request,
             object,
             attributes,
             expected: Some((attribute, expected.as_ref())),
-            author: &Author::operator(partition),
             release_to: None,
             until,
         };
-        // Callers of this request have the permissions of a logged-in user.
-        let caller = CallerContext {
-            role: Some(Role::User),
-            delegated: false,
-            certificate: None,
-            partition,
-            now: self.unix_seconds(),
-            share: 0,
-            may_change: true,
-        };
-        match self.swap(&swap, caller).await? {
+        match self.swap(&swap, permit).await? {
             RequestState::Replaced(object) => {
                 self.primary.wait_until_applied(object).await?;
                 Ok(Answer::ComparedAndSet(true))
@@ -143,7 +130,11 @@ impl Objects {
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
             let content = self.rotation.rewrap_content(content, name.generation, generation).await?;
             let replace = ObjectChange::Replace(self.seal(next, &content, &BTreeMap::new())?);
-            match self.cx.propose(Command::of_objects(request, Author::operator(partition), replace)).await? {
+            match self
+                .cx
+                .propose(Command::of_objects(request, self.operator_permit(partition)?.author(), replace))
+                .await?
+            {
                 CommandResult::Request(RequestState::Replaced(_)) => {
                     self.primary.wait_until_applied(object).await
                 }
@@ -156,12 +147,12 @@ impl Objects {
     }
 
     /// The result of a change, now or from an earlier attempt.
-    async fn swap(&self, swap: &Swap<'_>, caller: CallerContext) -> ApiResult<RequestState> {
+    async fn swap(&self, swap: &Swap<'_>, permit: &Permit<'_>) -> ApiResult<RequestState> {
         if let Some(known) = self.cx.repeated(&swap.request)? {
             return Ok(known);
         }
         for _ in 0..limits::SUPERSEDED_TRIES {
-            if let Some(state) = self.swap_once(swap, caller).await? {
+            if let Some(state) = self.swap_once(swap, permit).await? {
                 return Ok(state);
             }
         }
@@ -170,46 +161,42 @@ impl Objects {
     }
 
     /// The condition of a change by which a KMIP client gives an object another Name.
-    fn unique_name(&self, swap: &Swap<'_>, old: &[u8]) -> Option<Condition> {
+    fn unique_name(&self, swap: &Swap<'_>, old: &[u8], permit: &Permit<'_>) -> Option<Condition> {
         swap.attributes.get(&A::KMIP_PREVIOUS)?;
         let AttributeValue::Bytes(name) = swap.attributes.get(&A::LABEL)? else { return None };
-        let client = swap.author.who.application_name()?.parse().ok()?;
+        let client = permit.caller().application()?;
         let is_unique =
-            keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(&client)));
+            keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(client)));
         (is_unique && name != old)
             .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), except: [swap.object].into() })
     }
 
     /// Proposes one replacement, or the result that the comparison failed. None if another change came first.
     /// Both are only valid for the version that was read here.
-    async fn swap_once(&self, swap: &Swap<'_>, caller: CallerContext) -> ApiResult<Option<RequestState>> {
+    async fn swap_once(&self, swap: &Swap<'_>, permit: &Permit<'_>) -> ApiResult<Option<RequestState>> {
         let Swap { request, object, .. } = *swap;
-        let found = Box::pin(self.linearizable_lookup(caller.partition, object, CKR_OBJECT_HANDLE_INVALID));
+        let found = Box::pin(self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID));
         let name = self.cx.run_until(swap.until, found).await?;
         let old = self.keyring.content(name)?;
-        // A caller that may destroy a key may also revoke it, regardless of CKA_MODIFIABLE and of quotas.
-        let is_state_only = swap.attributes.keys().eq([&A::STATE]);
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
         let (before, was_locked) = (old.record.clone(), old.locked_smk().is_some());
-        let condition = self.unique_name(swap, old.record.bytes(A::LABEL));
+        let condition = self.unique_name(swap, old.record.bytes(A::LABEL), permit);
         let (content, grows) = if let Some(client) = &swap.release_to {
             let change = Change { request: request.id, watermark: request.watermark };
-            let released =
-                Box::pin(self.release_key(caller.partition, change, name, old, client, swap.until));
+            let released = Box::pin(self.release_key(permit, change, name, old, client, swap.until));
             (self.cx.run_until(swap.until, released).await?, false)
         } else {
-            let permission =
-                if is_state_only && old.record.flag(A::DESTROYABLE) { A::DESTROYABLE } else { A::MODIFIABLE };
-            may_touch(&ObjectFlags::of(&old.record), permission, caller.role)?;
-            key_owner::check_change(&old.record, swap.attributes, caller.certificate)?;
+            may_change(&old.record, swap.attributes, permit)?;
             let record = kmip_change::apply(
                 &old.record,
                 swap.attributes,
-                caller.role,
+                permit.role(),
                 self.cx.supports(Feature::KmipAttributes),
-                caller.now,
+                permit.now(),
             )?;
-            let grows = !is_state_only && record.value_bytes() > old.record.value_bytes();
+            // No quota prevents a revocation.
+            let grows =
+                !swap.attributes.keys().eq([&A::STATE]) && record.value_bytes() > old.record.value_bytes();
             (key_lock::with_record(&old, record)?, grows)
         };
         if grows {
@@ -226,18 +213,18 @@ impl Objects {
             let mut object = self.seal(next, &content, &BTreeMap::new())?;
             // Otherwise a client could store its data in the objects of others.
             if grows {
-                self.quotas.assign_owner(std::slice::from_mut(&mut object), swap.author)?;
+                self.quotas.assign_owner(std::slice::from_mut(&mut object), &permit.author())?;
             }
             let locks = !was_locked && content.locked_smk().is_some();
             let change = match locks || usages::permits_less(&before, &content.record) {
                 true => ObjectChange::Restrict { object, locks },
                 false => ObjectChange::Replace(object),
             };
-            Command::of_objects(request, swap.author.clone(), change)
+            Command::of_objects(request, permit.author(), change)
         };
         let result = match condition {
             Some(condition) => {
-                Box::pin(self.propose_if(&(condition, caller), &request, command, swap.until)).await?
+                Box::pin(self.propose_if(&condition, permit, &request, command, swap.until)).await?
             }
             None => self.cx.propose(command).await?,
         };

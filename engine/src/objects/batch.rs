@@ -5,14 +5,14 @@
 
 use super::Objects;
 use crate::context::{consensus_failure, internal};
-use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::template::{self, ImportedObject};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
     ObjectId,
 };
 use keyraft_core::limits;
-use keyraft_protocol::{ApiResult, Batch, BatchPart, Condition, Role};
+use keyraft_policy::Permit;
+use keyraft_protocol::{ApiResult, Batch, BatchPart, Condition};
 use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState};
 use std::time::Instant;
 
@@ -20,7 +20,8 @@ impl Objects {
     /// Proposes a creation or a new name if its condition holds. Otherwise the result is that no objects were created.
     pub(super) async fn propose_if(
         &self,
-        (condition, caller): &(Condition, CallerContext),
+        condition: &Condition,
+        permit: &Permit<'_>,
         context: &RequestContext,
         creation: Command,
         until: Instant,
@@ -39,7 +40,7 @@ impl Objects {
         if let Some(state) = self.cx.repeated(context)? {
             return Ok(CommandResult::Request(state));
         }
-        let Some((object, phase)) = self.find_obstacle(condition, *caller) else {
+        let Some((object, phase)) = self.find_obstacle(condition, permit) else {
             return Ok(propose(creation).await?.1);
         };
         drop(turn);
@@ -51,16 +52,16 @@ impl Objects {
     }
 
     /// An object that violates a condition. Those that are still being created count.
-    fn find_obstacle(&self, condition: &Condition, caller: CallerContext) -> Option<(ObjectId, Phase)> {
+    fn find_obstacle(&self, condition: &Condition, permit: &Permit<'_>) -> Option<(ObjectId, Phase)> {
         self.cx.state.read(|state| {
             let counts = |id| {
                 state.object(id).is_some_and(|row| !matches!(row.phase, Phase::Deleting(_)))
-                    && !state.is_foreign(caller.partition, id)
+                    && !state.is_foreign(permit.partition(), id)
                     && !condition.except.contains(&id)
             };
             let object = condition.unused.iter().find_map(|(attribute, value)| {
                 let template = [(*attribute, V::Bytes(value.clone()))].into();
-                self.index.search(&template, caller.role == Some(Role::User), None, 1, counts).objects.pop()
+                self.index.search(&template, permit.sees_private(), None, 1, counts).objects.pop()
             })?;
             Some((object, state.object(object)?.phase.clone()))
         })

@@ -3,16 +3,13 @@
 
 use super::batch::{check_form, public_key_of};
 use super::source::{ObjectSource, PartSource, set_storage_attributes, templates_of};
-use super::{Destination, Objects, OpenedObject, SlotError, author_of};
+use super::{Destination, Objects, OpenedObject, SlotError};
 use crate::context::{internal, token_failure};
 use crate::keyring::may_pass_by_value;
 use crate::transport::random_bytes;
 use crate::virtual_slot::mechanisms::unusable_hmac_warning;
-use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see_private, may_touch, may_unwrap, may_use};
 use crate::virtual_slot::template::{ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
-use crate::virtual_slot::{
-    ObjectFlags, certificate, check_usable, inputs, key_lock, key_owner, template, usages, visible_to_creator,
-};
+use crate::virtual_slot::{certificate, check_usable, inputs, key_lock, template, visible_to_creator};
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID,
     CKR_UNWRAPPING_KEY_HANDLE_INVALID,
@@ -21,6 +18,8 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
     FipsMixed, Generation, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, SessionObjectId,
 };
+use keyraft_policy::key_uses::{KeyUsage, check_trusted, may_see_private, may_touch, may_unwrap, may_use};
+use keyraft_policy::{ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{
     ApiError, ApiResult, Batch, BatchPart, Change, CreateMethod, CreatedObject, FailureKind, KeyRef,
     Persistence, Role, SlotAnswer, SlotCall,
@@ -36,11 +35,11 @@ impl Objects {
         change: Change,
         keep: Persistence,
         by: &CreateMethod,
-        caller: CallerContext,
+        permit: &Permit<'_>,
         until: Instant,
     ) -> Result<SlotAnswer, SlotError> {
         if keep == Persistence::Session {
-            return Ok(SlotAnswer::Created(self.slot_create_in_session(by, caller).await?));
+            return Ok(SlotAnswer::Created(self.slot_create_in_session(by, permit).await?));
         }
         // The template may contain a secret, whose MAC a former member must not be able to test.
         self.keyring.writable_generation().await?;
@@ -51,16 +50,12 @@ impl Objects {
             None => {
                 let (source, condition) = match by {
                     CreateMethod::Batch(batch) => (
-                        self.cx.run_until(until, Box::pin(self.plan_batch(batch, caller))).await?,
-                        (!batch.condition.unused.is_empty()).then(|| (batch.condition.clone(), caller)),
+                        self.cx.run_until(until, Box::pin(self.plan_batch(batch, permit))).await?,
+                        (!batch.condition.unused.is_empty()).then_some(&batch.condition),
                     ),
-                    _ => (self.cx.run_until(until, Box::pin(self.plan_create(by, caller))).await?, None),
+                    _ => (self.cx.run_until(until, Box::pin(self.plan_create(by, permit))).await?, None),
                 };
-                let to = Destination {
-                    author: author_of(call),
-                    protected: keep == Persistence::Protected,
-                    condition,
-                };
+                let to = Destination { permit, protected: keep == Persistence::Protected, condition };
                 let created = match self.check_own_abilities(call) {
                     Ok(()) => self.create_and_replicate(context, &source, &to, until).await,
                     Err(refusal) => Err(refusal),
@@ -75,8 +70,10 @@ impl Objects {
                 }
             }
         };
-        let created =
-            ids.into_iter().map(|id| self.created_object(caller.partition, id)).collect::<Result<_, _>>()?;
+        let created = ids
+            .into_iter()
+            .map(|id| self.created_object(permit.partition(), id))
+            .collect::<Result<_, _>>()?;
         Ok(SlotAnswer::Created(created))
     }
 
@@ -84,19 +81,19 @@ impl Objects {
     pub(super) async fn slot_create_in_session(
         &self,
         by: &CreateMethod,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<Vec<CreatedObject>, SlotError> {
-        self.check_may_serve(caller)?;
+        self.check_may_serve(permit)?;
         let source = match by {
             // The primary checks the condition.
-            CreateMethod::Batch(batch) if caller.delegated => {
-                Box::pin(self.plan_batch(batch, caller)).await?
+            CreateMethod::Batch(batch) if permit.is_delegated() => {
+                Box::pin(self.plan_batch(batch, permit)).await?
             }
-            _ => self.plan_create(by, caller).await?,
+            _ => self.plan_create(by, permit).await?,
         };
-        let created = self.create_session_objects(&source, caller).await?;
+        let created = self.create_session_objects(&source, permit).await?;
         self.serving.check_lease()?;
-        self.check_source_exists(caller.partition, by)?;
+        self.check_source_exists(permit.partition(), by)?;
         Ok(created)
     }
 
@@ -130,7 +127,7 @@ impl Objects {
     pub async fn create_local_objects(
         &self,
         source: &ObjectSource,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> ApiResult<(Generation, Vec<EnvelopeContent>)> {
         let generation = self.keyring.writable_generation().await?;
         let limit = if source.has_large_rsa() {
@@ -138,7 +135,7 @@ impl Objects {
         } else {
             self.token.timeouts().generate
         };
-        let creation = tokio::time::timeout(limit, self.create_on_token(source, generation, caller.share));
+        let creation = tokio::time::timeout(limit, self.create_on_token(source, generation, permit));
         Ok((generation, creation.await.map_err(|_| self.timeout_error(limit))??))
     }
 
@@ -146,18 +143,18 @@ impl Objects {
     async fn create_session_objects(
         &self,
         source: &ObjectSource,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> ApiResult<Vec<CreatedObject>> {
         let is_readable = matches!(source, ObjectSource::Key { plan, .. } | ObjectSource::Value { plan, .. }
             if plan.attributes.get(&A::SENSITIVE) == Some(&V::Bool(false)));
         self.check_session_key_type(source.key_algorithm(), is_readable)?;
-        let (generation, contents) = self.create_local_objects(source, caller).await?;
+        let (generation, contents) = self.create_local_objects(source, permit).await?;
         // The type of an unwrapped or derived key is only known now.
         for content in contents.iter().filter(|content| content.record.class.is_resident()) {
             self.check_session_key_type(content.record.algorithm, content.wrapped.is_none())?;
         }
         let seal = |mut content: EnvelopeContent| {
-            let unique = self.new_session_name(caller.partition)?;
+            let unique = self.new_session_name(permit.partition())?;
             set_storage_attributes(&mut content.record, false, data_encoding::HEXLOWER.encode(&unique.0));
             let record = visible_to_creator(&content.record);
             Ok(CreatedObject {
@@ -199,18 +196,16 @@ impl Objects {
     pub async fn plan_create(
         &self,
         by: &CreateMethod,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<ObjectSource, SlotError> {
-        templates_of(by)
-            .into_iter()
-            .try_for_each(|template| template::check_trusted(template, caller.role))?;
+        templates_of(by).into_iter().try_for_each(|template| check_trusted(template, permit))?;
         let source = match by {
             CreateMethod::Create { template }
             | CreateMethod::Generate { template, .. }
             | CreateMethod::GeneratePair { private: template, .. }
                 if key_owner::is_requested(template) =>
             {
-                self.plan_owned_key(by, template, caller)?
+                self.plan_owned_key(by, template, permit)?
             }
             CreateMethod::Generate { mechanism, template } => {
                 let plan = template::generate(mechanism.number, template)?;
@@ -233,18 +228,17 @@ impl Objects {
                 }
             },
             CreateMethod::Copy { of, template } => {
-                let original = self.open_object(caller.partition, of, CKR_OBJECT_HANDLE_INVALID).await?;
-                may_touch(&ObjectFlags::of(&original.content.record), A::COPYABLE, caller.role)?;
-                copy(&original, &self.record_for(&original, caller), template, caller.role)?
+                let original = self.open_object(permit, of, CKR_OBJECT_HANDLE_INVALID).await?;
+                may_touch(&ObjectFlags::of(&original.content.record), A::COPYABLE, permit)?;
+                copy(&original, &self.record_for(&original, permit), template, permit.role())?
             }
             CreateMethod::Unwrap { mechanism, unwrapping, wrapped, template } => {
-                let by =
-                    self.open_object(caller.partition, unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID).await?;
+                let by = self.open_object(permit, unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID).await?;
                 let record = &by.content.record;
-                may_unwrap(record, mechanism.number, caller)?;
+                may_unwrap(record, mechanism.number, permit)?;
                 let required = record.attributes.get(&A::UNWRAP_TEMPLATE);
                 let plan = template::unwrap_or_derive_template(template, required, None)?;
-                template::check_trusted(&plan.attributes, caller.role)?;
+                check_trusted(&plan.attributes, permit)?;
                 inputs::check_unwrap(record.algorithm, mechanism, wrapped)?;
                 ObjectSource::Unwrapped {
                     plan,
@@ -254,33 +248,33 @@ impl Objects {
                 }
             }
             CreateMethod::Derive { mechanism, base, template } => {
-                self.plan_derive(mechanism, base, template, caller).await?
+                self.plan_derive(mechanism, base, template, permit).await?
             }
             CreateMethod::Encapsulate { mechanism, public, template } => {
-                self.plan_encapsulation(mechanism, public, None, template, caller).await?
+                self.plan_encapsulation(mechanism, public, None, template, permit).await?
             }
             CreateMethod::Decapsulate { mechanism, private, ciphertext, template } => {
-                self.plan_encapsulation(mechanism, private, Some(ciphertext), template, caller).await?
+                self.plan_encapsulation(mechanism, private, Some(ciphertext), template, permit).await?
             }
             CreateMethod::Batch(_) => {
                 let text = "only token objects of the group can be created together";
                 return Err(ApiError::new(FailureKind::BadRequest, text).into());
             }
         };
-        Ok(self.complete_plan(source, by, caller)?)
+        Ok(self.complete_plan(source, by, permit)?)
     }
 
     /// Checks each part like a request of its own.
-    async fn plan_batch(&self, batch: &Batch, caller: CallerContext) -> Result<ObjectSource, SlotError> {
+    async fn plan_batch(&self, batch: &Batch, permit: &Permit<'_>) -> Result<ObjectSource, SlotError> {
         check_form(batch).map_err(|why| ApiError::new(FailureKind::BadRequest, why))?;
         let mut parts = Vec::new();
         for part in &batch.parts {
-            let source = self.plan_create(&part.method(), caller).await?;
+            let source = self.plan_create(&part.method(), permit).await?;
             let public =
                 if let BatchPart::CreatePair { public, .. } = part { Some(public.clone()) } else { None };
             if let Some(public) = &public {
-                template::check_trusted(public, caller.role)?;
-                may_see_private(public.get(&A::PRIVATE) == Some(&V::Bool(true)), caller.role)?;
+                check_trusted(public, permit)?;
+                may_see_private(public.get(&A::PRIVATE) == Some(&V::Bool(true)), permit)?;
             }
             parts.push(PartSource { source, public });
         }
@@ -292,7 +286,7 @@ impl Objects {
         &self,
         mut source: ObjectSource,
         by: &CreateMethod,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> ApiResult<ObjectSource> {
         if self.cx.state.read(State::is_locked) {
             source.remove_default_derive(by);
@@ -303,7 +297,7 @@ impl Objects {
         {
             key_owner::check_not_registered(&plan.attributes)?;
         }
-        may_see_private(source.is_private(), caller.role)?;
+        may_see_private(source.is_private(), permit)?;
         Ok(source)
     }
 
@@ -313,13 +307,13 @@ impl Objects {
         mechanism: &Mechanism,
         base: &KeyRef,
         template: &Attributes,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<ObjectSource, SlotError> {
-        let opened = self.open_object(caller.partition, base, CKR_KEY_HANDLE_INVALID).await?;
+        let opened = self.open_object(permit, base, CKR_KEY_HANDLE_INVALID).await?;
         let (record, base) = (&opened.content.record, opened.used_key());
-        may_use(&ObjectFlags::of(record), KeyUsage::Derive, mechanism.number, caller)?;
-        key_owner::check_derive(record, caller.certificate)?;
-        let demanded = usages::check_derive(&self.record_for(&opened, caller), mechanism.number)?;
+        may_use(&ObjectFlags::of(record), KeyUsage::Derive, mechanism.number, permit)?;
+        key_owner::check_derive(record, permit.certificate())?;
+        let demanded = usages::check_derive(&self.record_for(&opened, permit), mechanism.number)?;
         let mechanism = mechanism.clone();
         if mechanism.number == CKM_HKDF_DATA {
             let (data, length) = template::derived_data(template, record)?;
@@ -334,7 +328,7 @@ impl Objects {
         };
         let template = template::with_required(template, Some(&V::Template(demanded)))?;
         let plan = template::unwrap_or_derive_template(&template, required, default)?;
-        template::check_trusted(&plan.attributes, caller.role)?;
+        check_trusted(&plan.attributes, permit)?;
         inputs::check_derive(record.algorithm, &mechanism, plan.value_len)?;
         Ok(ObjectSource::Derived { plan, mechanism, base, provenance })
     }
@@ -344,13 +338,13 @@ impl Objects {
         &self,
         parts: &[PartSource],
         generation: Generation,
-        share: u64,
+        permit: &Permit<'_>,
     ) -> ApiResult<Vec<EnvelopeContent>> {
         parts.iter().try_for_each(|part| self.check_key_type(part.source.key_algorithm()).map(drop))?;
         let mut contents = Vec::new();
         for PartSource { source, public } in parts {
             contents
-                .extend(Box::pin(self.create_on_token(source, generation, share)).await?.into_iter().rev());
+                .extend(Box::pin(self.create_on_token(source, generation, permit)).await?.into_iter().rev());
             if let (Some(public), Some(private)) = (public, contents.last()) {
                 contents.extend(public_key_of(&private.record, public)?);
             }
@@ -363,10 +357,11 @@ impl Objects {
         &self,
         source: &ObjectSource,
         generation: Generation,
-        share: u64,
+        permit: &Permit<'_>,
     ) -> ApiResult<Vec<EnvelopeContent>> {
         let token_error = |error| token_failure(self.cx.me, &error);
-        let (token, mut mode) = (self.token.for_client(share), self.keyring.transfer_mode(generation)?);
+        let (token, mut mode) =
+            (self.token.for_client(permit.token_share()), self.keyring.transfer_mode(generation)?);
         let key_content = |plan: KeyPlan, created: WrappedNewKey, provenance| EnvelopeContent {
             record: template::key_record(plan, &created.public_attributes, provenance),
             wrapped: created.wrapped,
@@ -406,7 +401,7 @@ impl Objects {
                 };
                 futures::future::try_join_all(kept.iter().cloned().map(rewrap)).await
             }
-            ObjectSource::Batch(parts) => self.create_parts(parts, generation, share).await,
+            ObjectSource::Batch(parts) => self.create_parts(parts, generation, permit).await,
             ObjectSource::Delegated(contents) => of_generation(contents, generation),
             ObjectSource::Unwrapped { plan, mechanism, unwrapping, wrapped } => {
                 let ImportPlan { class, key_type, attributes, .. } = plan;

@@ -2,16 +2,17 @@
 
 use super::{ObjectRef, Objects, OpenedObject, SlotError, SlotResult, to_slot_result, use_limit};
 use crate::context::token_failure;
-use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use, may_wrap};
-use crate::virtual_slot::{ObjectFlags, inputs};
+use crate::virtual_slot::inputs;
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{
     ContentKey, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, UseKind, is_slow_signature,
 };
 use keyraft_core::limits;
+use keyraft_policy::key_uses::{KeyUsage, may_use, may_wrap};
+use keyraft_policy::{Action, Caller, ObjectFlags, Permit, Refusal};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall,
-    SlotRequest,
+    SlotRequest, StreamAction, StreamStep,
 };
 use keyraft_token::{Pace, TokenError, UsedKey};
 use std::sync::Arc;
@@ -25,52 +26,80 @@ impl Objects {
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
         let usage = KeyUsage::from(kind);
-        if let KeyRef::Object(object) = key {
-            self.linearizable_lookup(caller.partition, *object, usage.bad_handle()).await?;
-        }
-        let (used, pace) = self.permitted_key(key, kind, mechanism, data, caller)?;
-        let before = self.version_of(caller.partition, key);
-        let token = self.token.for_client(caller.share).at_pace(pace);
+        let before = self.used_version(key, usage, permit).await?;
+        let (used, pace) = self.permitted_key((key, before), kind, mechanism, data, permit)?;
+        let token = self.token.for_client(permit.token_share()).at_pace(pace);
         let output = self
             .with_timeout(
                 use_limit(kind, mechanism, self.token.timeouts()),
                 token.operate(used, kind, mechanism, data),
             )
             .await?;
-        self.check_still_allowed(key, before, usage, mechanism, caller)?;
+        self.check_still_allowed(key, before, usage, mechanism, permit)?;
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
 
-    /// The same on the calling thread. None if something has to be waited for, or if another member has to be
-    /// asked.
-    pub fn try_slot_call_inline(&self, call: &SlotCall) -> Option<ApiResult<Answer>> {
-        let SlotRequest::Use { key, kind, mechanism, data } = &call.request else {
-            return self.try_update_stream_inline(call).map(Ok);
-        };
-        if call.is_to_member_slot()
-            || is_slow_signature(kind, mechanism)
-            || call.is_distributed_in(self.cx.state.read(|state| state.options().service_mode))
-        {
-            return None;
-        }
-        let index = self.cx.state.read(|state| state.applied());
-        if index < call.seen {
-            return None;
-        }
-        match to_slot_result(self.try_use_key_inline(call, key, kind, mechanism, &data.0)) {
-            Ok(answer) => Some(Ok(Answer::Slot(Box::new(self.slot_reply(index, answer))))),
-            // This may require waiting.
-            Err(failure) if failure.is_not_found() && self.cx.needs_lease() => None,
-            Err(failure) if failure.kind == FailureKind::Unsupported => None,
-            Err(failure) if failure.is_token_limit() && self.has_other_kind_of_token() => None,
-            Err(failure) if failure.retry_advice() == RetryAdvice::Fail && !failure.is_doubtful() => {
-                Some(Err(failure))
+    /// The version of the key that a call uses. One that the permit lacks is searched at the read index.
+    pub(super) async fn used_version(
+        &self,
+        key: &KeyRef,
+        usage: KeyUsage,
+        permit: &Permit<'_>,
+    ) -> ApiResult<Option<ContentKey>> {
+        match (key, permit.version_of(key)) {
+            (KeyRef::Object(object), None) => {
+                self.linearizable_lookup(permit.partition(), *object, usage.bad_handle()).await.map(Some)
             }
-            Err(_) => None,
+            (_, version) => Ok(version),
         }
+    }
+
+    /// Uses a key, or adds a part to a stream, on the calling thread. None if something has to be waited for, or if
+    /// another member has to be asked.
+    pub fn try_slot_call_inline(&self, caller: &Caller, call: &SlotCall) -> Option<ApiResult<Answer>> {
+        let is_use = match &call.request {
+            _ if call.is_to_member_slot() => return None,
+            SlotRequest::Use { kind, mechanism, .. } if !is_slow_signature(kind, mechanism) => true,
+            SlotRequest::Stream {
+                step: StreamStep::Continue { id, action: StreamAction::Update(_), .. },
+                ..
+            } if id.member == self.cx.me => false,
+            _ => return None,
+        };
+        let (index, decision) = self.cx.state.read(|state| {
+            let must_wait =
+                state.applied() < call.seen || is_use && call.is_distributed_in(state.options().service_mode);
+            (!must_wait).then(|| (state.applied(), self.authorize(state, caller, Action::Call(call), false)))
+        })?;
+        let permit = &match decision {
+            Ok(permit) => permit,
+            Err(Refusal::Call(failure)) if is_use => return self.final_inline(failure).map(Err),
+            // A refusal in the partition is final only at the read index.
+            Err(_) => return None,
+        };
+        let mut answer = if let SlotRequest::Use { key, kind, mechanism, data } = &call.request {
+            match to_slot_result(self.try_use_key_inline(call, key, kind, mechanism, &data.0, permit)) {
+                Ok(answer) => answer,
+                Err(failure) => return self.final_inline(failure).map(Err),
+            }
+        } else {
+            self.try_update_stream_inline(call, permit)?
+        };
+        let restricted = self.cx.state.read(|state| permit.restrict(state, &mut answer));
+        Some(restricted.map(|()| Answer::Slot(Box::new(self.slot_reply(index, answer)))))
+    }
+
+    /// None for an error after which the other path waits, or asks another member.
+    fn final_inline(&self, failure: ApiError) -> Option<ApiError> {
+        let goes_on = failure.is_not_found() && self.cx.needs_lease()
+            || failure.kind == FailureKind::Unsupported
+            || failure.is_token_limit() && self.has_other_kind_of_token()
+            || failure.retry_advice() != RetryAdvice::Fail
+            || failure.is_doubtful();
+        (!goes_on).then_some(failure)
     }
 
     fn try_use_key_inline(
@@ -80,26 +109,26 @@ impl Objects {
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
+        permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
-        let usage = KeyUsage::from(kind);
-        let caller = self.check_call(call)?;
+        let (usage, before) = (KeyUsage::from(kind), permit.version_of(key));
         self.check_own_abilities(call)?;
-        if let KeyRef::Object(object) = key
-            && self.cx.active_content(caller.partition, *object).is_none()
-        {
+        if let (KeyRef::Object(object), None) = (key, before) {
             let text = format!("{} does not know object {object} yet", self.cx.me);
             return Err(ApiError::new(FailureKind::NotInSync, text).into());
         }
         let (used, pace @ (Pace::Quick | Pace::Moderate)) =
-            self.permitted_key(key, kind, mechanism, data, caller)?
+            self.permitted_key((key, before), kind, mechanism, data, permit)?
         else {
             return Err(ApiError::new(FailureKind::Busy, "the operation has to wait for its turn").into());
         };
-        let before = self.version_of(caller.partition, key);
-        let output =
-            self.token.for_client(caller.share).at_pace(pace).operate_blocking(&used, kind, mechanism, data);
+        let output = self
+            .token
+            .for_client(permit.token_share())
+            .at_pace(pace)
+            .operate_blocking(&used, kind, mechanism, data);
         let output = output.map_err(|error| token_failure(self.cx.me, &error))?;
-        self.check_still_allowed(key, before, usage, mechanism, caller)?;
+        self.check_still_allowed(key, before, usage, mechanism, permit)?;
         self.operation_log.record_caller(call);
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
@@ -107,16 +136,16 @@ impl Objects {
     /// The key for the token and how long it takes, if the operation is permitted and its inputs fit.
     pub(super) fn permitted_key(
         &self,
-        key: &KeyRef,
+        (key, version): (&KeyRef, Option<ContentKey>),
         kind: &UseKind,
         mechanism: &Mechanism,
         data: &[u8],
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<(UsedKey, Pace), SlotError> {
-        self.check_may_serve(caller)?;
+        self.check_may_serve(permit)?;
         let usage = KeyUsage::from(kind);
         let check = |traits: &ObjectFlags| {
-            may_use(traits, usage, mechanism.number, caller)?;
+            may_use(traits, usage, mechanism.number, permit)?;
             inputs::check_use(traits.algorithm, kind, mechanism, data)?;
             let is_private = matches!(usage, KeyUsage::Sign | KeyUsage::SignRecover | KeyUsage::Decrypt);
             ApiResult::Ok(match traits.algorithm.filter(|_| is_private) {
@@ -127,9 +156,7 @@ impl Objects {
         };
         match key {
             KeyRef::Object(object) => {
-                let name =
-                    self.cx.active_content(caller.partition, *object).ok_or_else(|| usage.unknown())?;
-                let (traits, used) = self.known_key(*object, name)?;
+                let (traits, used) = self.known_key(*object, version.ok_or_else(|| usage.unknown())?)?;
                 Ok((used, check(&traits)?))
             }
             KeyRef::Session { name, sealed } => {
@@ -167,37 +194,39 @@ impl Objects {
         mechanism: &Mechanism,
         wrapping: &KeyRef,
         key: &KeyRef,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
-        self.check_may_serve(caller)?;
-        let before = (self.version_of(caller.partition, wrapping), self.version_of(caller.partition, key));
-        let by = self.open_object(caller.partition, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
-        let target = self.open_object(caller.partition, key, CKR_KEY_HANDLE_INVALID).await?;
-        may_wrap(&by.content.record, &self.record_for(&target, caller), mechanism.number, caller)?;
+        self.check_may_serve(permit)?;
+        let before =
+            (self.version_of(permit.partition(), wrapping), self.version_of(permit.partition(), key));
+        let by = self.open_object(permit, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
+        let target = self.open_object(permit, key, CKR_KEY_HANDLE_INVALID).await?;
+        may_wrap(&by.content.record, &self.record_for(&target, permit), mechanism.number, permit)?;
         let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
         inputs::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
-        let token = self.token.for_client(caller.share);
+        let token = self.token.for_client(permit.token_share());
         let wrap = token.wrap_key(mechanism, by.used_key(), target.used_key());
         let wrapped = self.with_timeout(self.token.timeouts().use_key, wrap).await?;
         self.serving.check_lease()?;
-        self.check_still_exists(caller.partition, wrapping, KeyUsage::Wrap)?;
-        self.check_still_exists(caller.partition, key, KeyUsage::Sign)?;
-        if before != (self.version_of(caller.partition, wrapping), self.version_of(caller.partition, key)) {
-            let by = self.open_object(caller.partition, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
-            let target = self.open_object(caller.partition, key, CKR_KEY_HANDLE_INVALID).await?;
-            may_wrap(&by.content.record, &self.record_for(&target, caller), mechanism.number, caller)?;
+        self.check_still_exists(permit.partition(), wrapping, KeyUsage::Wrap)?;
+        self.check_still_exists(permit.partition(), key, KeyUsage::Sign)?;
+        if before != (self.version_of(permit.partition(), wrapping), self.version_of(permit.partition(), key))
+        {
+            let by = self.open_object(permit, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
+            let target = self.open_object(permit, key, CKR_KEY_HANDLE_INVALID).await?;
+            may_wrap(&by.content.record, &self.record_for(&target, permit), mechanism.number, permit)?;
         }
         Ok(SlotAnswer::Output(SecretBytes(Zeroizing::new(wrapped))))
     }
 
-    pub(super) async fn slot_random(&self, bytes: u32, caller: CallerContext) -> SlotResult {
+    pub(super) async fn slot_random(&self, bytes: u32, permit: &Permit<'_>) -> SlotResult {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         if bytes > limits::RANDOM_MAX_BYTES {
             let text = format!("more than {} random bytes in one call", limits::RANDOM_MAX_BYTES);
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }
         self.serving.check_may_answer()?;
-        let token = self.token.for_client(caller.share);
+        let token = self.token.for_client(permit.token_share());
         let random = self.with_timeout(token.timeouts().use_key, token.random(bytes)).await;
         let output = random.map_err(|failure| match failure.kind {
             // The request is valid: another member's token can execute what this one cannot.
@@ -244,14 +273,14 @@ impl Objects {
         before: Option<ContentKey>,
         usage: KeyUsage,
         mechanism: &Mechanism,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> ApiResult<()> {
         self.serving.check_lease()?;
-        self.check_still_exists(caller.partition, key, usage)?;
-        match (key, self.version_of(caller.partition, key)) {
+        match (key, self.version_of(permit.partition(), key)) {
+            (KeyRef::Object(_), None) => Err(usage.unknown()),
             (KeyRef::Object(object), Some(now)) if Some(now) != before => {
                 let (traits, _) = self.known_key(*object, now)?;
-                may_use(&traits, usage, mechanism.number, caller)
+                may_use(&traits, usage, mechanism.number, permit)
             }
             _ => Ok(()),
         }

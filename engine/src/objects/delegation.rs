@@ -5,10 +5,10 @@ use super::delegates::Delegates;
 use super::{Objects, SlotError, attempt_limit, to_slot_result};
 use crate::context::{calls, internal, unexpected_answer};
 use crate::router::Losses;
-use crate::virtual_slot::policy::CallerContext;
 use crate::virtual_slot::sealed;
 use keyraft_core::domain::{EnvelopeContent, Generation, MemberId};
 use keyraft_core::limits;
+use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CreateMethod, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall,
     SlotReply, SlotRequest,
@@ -170,18 +170,19 @@ impl Objects {
 
     async fn delegated_answer(&self, call: &SlotCall) -> Result<SlotAnswer, SlotError> {
         self.wait_for_seen_index(call).await?;
-        let caller = CallerContext { delegated: true, ..self.check_call(call)? };
+        let caller = Caller::of_call(call);
+        let permit = &self.permit(&caller, call, true)?;
         self.check_own_abilities(call)?;
         match &call.request {
             SlotRequest::Use { key, kind, mechanism, data } => {
-                self.slot_use(key, kind, mechanism, &data.0, caller).await
+                self.slot_use(key, kind, mechanism, &data.0, permit).await
             }
-            SlotRequest::Stream { .. } => Box::pin(self.slot_stream(call, caller)).await,
+            SlotRequest::Stream { .. } => Box::pin(self.slot_stream(call, permit)).await,
             SlotRequest::Wrap { mechanism, wrapping, key } => {
-                self.slot_wrap(mechanism, wrapping, key, caller).await
+                self.slot_wrap(mechanism, wrapping, key, permit).await
             }
             SlotRequest::Create { keep, by, .. } => {
-                let created = self.slot_create_in_session(by, caller).await?;
+                let created = self.slot_create_in_session(by, permit).await?;
                 // A copy under the temporary name would outlive the deletion of the key.
                 for object in created.iter().filter(|_| *keep != Persistence::Session) {
                     if let KeyRef::Session { name, .. } = object.key {
@@ -191,11 +192,9 @@ impl Objects {
                 Ok(SlotAnswer::Created(created))
             }
             SlotRequest::SetAttributes { key: KeyRef::Object(object), attributes, .. }
-                if call.who.is_operator() =>
+                if permit.is_operator() =>
             {
-                Ok(SlotAnswer::Created(vec![
-                    self.release_for_primary(caller.partition, *object, attributes).await?,
-                ]))
+                Ok(SlotAnswer::Created(vec![self.release_for_primary(permit, *object, attributes).await?]))
             }
             _ => {
                 Err(ApiError::new(FailureKind::BadRequest, "only the work of a token can be delegated")
@@ -206,8 +205,12 @@ impl Objects {
 
     /// Checks whether this member may use keys for a caller. A standby member executes delegated calls, because
     /// no active member could.
-    pub(super) fn check_may_serve(&self, caller: CallerContext) -> ApiResult<()> {
-        if caller.delegated { self.serving.check_may_answer() } else { self.serving.check_may_use_keys() }
+    pub(super) fn check_may_serve(&self, permit: &Permit<'_>) -> ApiResult<()> {
+        if permit.is_delegated() {
+            self.serving.check_may_answer()
+        } else {
+            self.serving.check_may_use_keys()
+        }
     }
 }
 

@@ -4,15 +4,14 @@ use super::{Objects, SlotResult};
 use crate::blocking::spawn_blocking;
 use crate::context::{failpoints, internal, rejection_failure, unexpected};
 use crate::transport::random_bytes;
-use crate::virtual_slot::policy::{CallerContext, may_touch};
 use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_OBJECT_HANDLE_INVALID};
 use futures::{StreamExt, stream};
 use keyraft_core::domain::{AttributeType as A, ClientId, ObjectId, RequestId};
 use keyraft_core::limits;
+use keyraft_policy::Permit;
+use keyraft_policy::key_uses::may_touch;
 use keyraft_protocol::{ApiError, ApiResult, Change, FailureKind, SlotAnswer};
-use keyraft_state::{
-    Author, Command, CommandResult, DeletionKind, ObjectChange, Rejection, RequestState, State,
-};
+use keyraft_state::{Command, CommandResult, DeletionKind, ObjectChange, Rejection, RequestState, State};
 use std::time::Instant;
 
 impl Objects {
@@ -21,14 +20,14 @@ impl Objects {
         &self,
         change: Change,
         object: ObjectId,
-        author: &Author,
+        permit: &Permit<'_>,
         kind: DeletionKind,
     ) -> SlotResult {
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
         let remove = Command::of_objects(
             request,
-            author.clone(),
+            permit.author(),
             ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
         );
         failpoints::point("delete.checked").await;
@@ -54,8 +53,9 @@ impl Objects {
     }
 
     /// Deletes all finalized objects of a partition. Repeating it continues with the remaining ones.
-    pub(super) async fn delete_everything(&self, author: &Author) -> ApiResult<()> {
-        if let Some(object) = self.cx.state.read(|state| state.protected_after(author.partition, None).next())
+    pub(super) async fn delete_everything(&self, permit: &Permit<'_>) -> ApiResult<()> {
+        if let Some(object) =
+            self.cx.state.read(|state| state.protected_after(permit.partition(), None).next())
         {
             let text = format!(
                 "nothing was deleted, because object {object} is protected: see 'keyraft key unprotect'"
@@ -64,12 +64,13 @@ impl Objects {
         }
         let nonce = random_bytes().map_err(internal)?;
         let (objects, client) = self.cx.state.read(|state| {
-            let active = state.objects().filter(|(id, _)| state.content_in(author.partition, *id).is_some());
+            let active =
+                state.objects().filter(|(id, _)| state.content_in(permit.partition(), *id).is_some());
             let objects: Vec<ObjectId> = active.map(|(id, _)| id).collect();
             (objects, ClientId { born: state.applied(), nonce: u64::from_be_bytes(nonce) })
         });
         // A token must not end up half empty because the rest cannot be kept.
-        let (state, by, all) = (self.cx.state.read(State::clone), author.clone(), objects.clone());
+        let (state, by, all) = (self.cx.state.read(State::clone), permit.author(), objects.clone());
         let room = spawn_blocking(move || state.check_room_to_keep(&by, &all)).await.map_err(internal)?;
         room.map_err(|rejection| rejection_failure(&rejection))?;
         let deletions = objects.into_iter().zip(1u64..).map(|(object, sequence)| {
@@ -77,7 +78,7 @@ impl Objects {
             // window before it is complete.
             let watermark = sequence.saturating_sub(limits::CLEARING_DELETIONS_MAX as u64);
             let change = Change { request: RequestId { client, sequence }, watermark };
-            self.delete(change, object, author, DeletionKind::Ordinary)
+            self.delete(change, object, permit, DeletionKind::Ordinary)
         });
         let mut ends = stream::iter(deletions).buffered(limits::CLEARING_DELETIONS_MAX);
         while let Some(end) = ends.next().await {
@@ -94,18 +95,17 @@ impl Objects {
         &self,
         change: Change,
         object: ObjectId,
-        caller: CallerContext,
-        author: &Author,
+        permit: &Permit<'_>,
         kind: DeletionKind,
         until: Instant,
     ) -> SlotResult {
         if self.cx.state.read(|state| state.request(change.request)).is_none() {
             let found =
-                Box::pin(self.linearizable_lookup(caller.partition, object, CKR_OBJECT_HANDLE_INVALID));
+                Box::pin(self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID));
             let name = self.cx.run_until(until, found).await?;
             let (traits, _) = self.known_key(object, name)?;
-            may_touch(&traits, A::DESTROYABLE, caller.role)?;
+            may_touch(&traits, A::DESTROYABLE, permit)?;
         }
-        self.delete(change, object, author, kind).await
+        self.delete(change, object, permit, kind).await
     }
 }

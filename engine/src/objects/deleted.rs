@@ -3,10 +3,12 @@
 use super::{Destination, ObjectSource, Objects, SlotResult};
 use crate::context::{Tasks, rejection_failure};
 use crate::timer::next_tick;
-use crate::virtual_slot::{remove_secret_value, visible};
+use crate::virtual_slot::visible;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, PartitionId};
 use keyraft_core::{codec, limits};
+use keyraft_policy::Permit;
+use keyraft_policy::key_values::remove_secret_value;
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreatedObject, DeletedObject, FailureKind, KeyRef, SlotAnswer,
 };
@@ -19,7 +21,8 @@ use tracing::debug;
 
 impl Objects {
     /// Without a quorum, this member answers from its own state.
-    pub(super) async fn list_deleted(&self, partition: PartitionId, after: Option<ObjectId>) -> SlotResult {
+    pub(super) async fn list_deleted(&self, permit: &Permit<'_>, after: Option<ObjectId>) -> SlotResult {
+        let partition = permit.partition();
         self.quorum.catch_up(limits::FIND_WAIT).await;
         let pinned = self.cx.consensus.pin_applied();
         let (mut objects, mut bytes) = (Vec::new(), 0);
@@ -48,9 +51,10 @@ impl Objects {
         &self,
         change: Change,
         deleted: &[ObjectId],
-        partition: PartitionId,
+        permit: &Permit<'_>,
         until: Instant,
     ) -> SlotResult {
+        let partition = permit.partition();
         if !(1..=limits::OBJECTS_PER_REQUEST_MAX).contains(&deleted.len()) {
             return Err(not_a_pair());
         }
@@ -68,7 +72,7 @@ impl Objects {
             None => {
                 let kept = kept?;
                 self.cx.run_until(until, Box::pin(self.check_not_restored(&kept))).await?;
-                let (source, to) = (ObjectSource::Kept(kept), Destination::of_operator(partition));
+                let (source, to) = (ObjectSource::Kept(kept), Destination::new(permit));
                 self.create_and_replicate(context, &source, &to, until).await?
             }
         };

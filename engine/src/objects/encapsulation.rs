@@ -2,12 +2,13 @@
 
 use super::source::ObjectSource;
 use super::{Objects, SlotError};
-use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_use};
-use crate::virtual_slot::{ObjectFlags, template};
+use crate::virtual_slot::template;
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKR_KEY_SIZE_RANGE, CKR_TEMPLATE_INCONSISTENT, CKR_WRAPPED_KEY_LEN_RANGE,
 };
 use keyraft_core::domain::{AttributeType as A, Attributes, KeyAlgorithm, Mechanism, MlKem, ObjectClass};
+use keyraft_policy::key_uses::{KeyUsage, check_trusted, may_use};
+use keyraft_policy::{ObjectFlags, Permit};
 use keyraft_protocol::{ApiError, KeyRef};
 
 impl Objects {
@@ -18,15 +19,15 @@ impl Objects {
         key: &KeyRef,
         ciphertext: Option<&[u8]>,
         template: &Attributes,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<ObjectSource, SlotError> {
         let (usage, required) = match ciphertext {
             Some(_) => (KeyUsage::Decapsulate, A::DECAPSULATE_TEMPLATE),
             None => (KeyUsage::Encapsulate, A::ENCAPSULATE_TEMPLATE),
         };
-        let opened = self.open_object(caller.partition, key, usage.bad_handle()).await?;
+        let opened = self.open_object(permit, key, usage.bad_handle()).await?;
         let record = &opened.content.record;
-        may_use(&ObjectFlags::of(record), usage, mechanism.number, caller)?;
+        may_use(&ObjectFlags::of(record), usage, mechanism.number, permit)?;
         let expected =
             record.algorithm.and_then(KeyAlgorithm::parameter_set).map_or(0, |set| set.output_bytes);
         if let Some(ciphertext) = ciphertext.filter(|ciphertext| ciphertext.len() != expected) {
@@ -36,7 +37,7 @@ impl Objects {
         }
         let default = Some((ObjectClass::SecretKey, CKK_GENERIC_SECRET));
         let plan = template::unwrap_or_derive_template(template, record.attributes.get(&required), default)?;
-        template::check_trusted(&plan.attributes, caller.role)?;
+        check_trusted(&plan.attributes, permit)?;
         if plan.class != ObjectClass::SecretKey {
             return Err(
                 ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, "the mechanism creates secret keys").into()

@@ -2,19 +2,20 @@
 
 use super::{Objects, SlotResult};
 use crate::keyring::may_pass_by_value;
-use crate::virtual_slot::policy::{CallerContext, may_see};
-use crate::virtual_slot::{ObjectFlags, mechanisms, visible};
+use crate::virtual_slot::{mechanisms, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, Attributes, ClientRole, ContentKey, IsolatedService, LogIndex, ObjectId,
-    PartitionId, Principal,
+    PartitionId,
 };
 use keyraft_core::limits;
+use keyraft_policy::key_uses::may_see;
+use keyraft_policy::{Caller, ObjectFlags, Permit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, CallerKind, ClientRequest, FailureKind, GrantedPartition, RetryAdvice, Role,
-    SlotAnswer, SlotCall, SlotInfo, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, GrantedPartition, RetryAdvice, SlotAnswer,
+    SlotCall, SlotInfo,
 };
 
 /// The index of a search that no primary has confirmed, and whether it has found nothing.
@@ -25,18 +26,18 @@ fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
 }
 
 impl Objects {
-    pub fn slot_info(&self, call: &SlotCall) -> ApiResult<Box<SlotInfo>> {
-        let (user_pin, so_pin) = self.logins.pin_states(&call.who, call.partition());
+    pub fn slot_info(&self, permit: &Permit<'_>, partition: PartitionId) -> ApiResult<Box<SlotInfo>> {
+        let (user_pin, so_pin) = self.logins.pin_states(permit.who(), partition);
         let info = self.cx.state.read(|state| {
             let group = state.group()?;
             let by_value = |key| may_pass_by_value(state, key);
             Some(SlotInfo {
                 group: group.id,
-                label: state.token_label(call.partition())?,
+                label: state.token_label(partition)?,
                 applied: state.applied(),
                 mechanisms: mechanisms::of_group(state, &mechanisms::KeyRules::new(state, &by_value)),
                 fences: state.options().isolated_service == IsolatedService::Fence,
-                login: state.access().login_method(&call.who),
+                login: state.access().login_method(permit.who()),
                 user_pin,
                 so_pin,
                 member: None,
@@ -48,26 +49,25 @@ impl Objects {
     }
 
     /// A caller's partitions, and whether this member may have missed a change of them.
-    pub(super) async fn slot_partitions(&self, who: &Principal) -> ApiResult<(SlotAnswer, bool)> {
+    pub(super) async fn slot_partitions(&self, permit: &Permit<'_>) -> ApiResult<(SlotAnswer, bool)> {
         // Changes of grants wait for the members that serve, so these spare a new process the read index.
         // Without a primary, programs start without waiting for one, and ask the other members.
         let is_current = self.cx.has_primary_contact()
             && (self.serving.check_may_answer().is_ok() || self.quorum.catch_up(limits::FIND_WAIT).await);
         let mut partitions: Vec<GrantedPartition> = self.cx.state.read(|state| {
-            let roles = match who.is_operator() {
+            let roles = match permit.is_operator() {
                 true => state.partitions().map(|(id, _)| (id, ClientRole::Officer)).collect(),
-                false => state.grants().of(who),
+                false => state.grants().of(permit.who()),
             };
             let granted = |(id, role)| {
                 Some(GrantedPartition { id, name: state.partition(id)?.name.clone(), role, token: None })
             };
             roles.into_iter().filter_map(granted).collect()
         });
-        if !who.is_operator() {
-            let mut default =
-                *self.slot_info(&SlotCall { who: who.clone(), ..SlotCall::new(SlotRequest::Info) })?;
+        if !permit.is_operator() {
+            let mut default = *self.slot_info(permit, PartitionId::DEFAULT)?;
             for GrantedPartition { id, name, token, .. } in &mut partitions {
-                let (user_pin, so_pin) = self.logins.pin_states(who, *id);
+                let (user_pin, so_pin) = self.logins.pin_states(permit.who(), *id);
                 let label = if id.is_default() { default.label.clone() } else { name.to_string() };
                 let mechanisms = std::mem::take(&mut default.mechanisms);
                 *token = Some(SlotInfo { label, mechanisms, user_pin, so_pin, member: None, ..default });
@@ -76,10 +76,10 @@ impl Objects {
         Ok((SlotAnswer::Partitions(partitions), !is_current))
     }
 
-    pub(super) async fn list_protected(&self, partition: PartitionId, after: Option<ObjectId>) -> SlotAnswer {
+    pub(super) async fn list_protected(&self, permit: &Permit<'_>, after: Option<ObjectId>) -> SlotAnswer {
         self.quorum.catch_up(limits::FIND_WAIT).await;
         self.cx.state.read(|state| {
-            let mut protected = state.protected_after(partition, after);
+            let mut protected = state.protected_after(permit.partition(), after);
             let objects = protected.by_ref().take(limits::FOUND_MAX).collect();
             SlotAnswer::Found { objects, more: protected.next().is_some() }
         })
@@ -94,7 +94,7 @@ impl Objects {
         call: &SlotCall,
         template: &Attributes,
         after: Option<ObjectId>,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> ApiResult<(SlotAnswer, bool)> {
         let no_quorum = || ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable");
         let patience = self.quorum.quorum_patience(limits::FIND_WAIT);
@@ -111,22 +111,20 @@ impl Objects {
                 false
             }
         };
-        let private = caller.role == Some(Role::User);
+        let private = permit.sees_private();
         let page = self.cx.state.read(|state| {
-            let active = |id| state.content_in(caller.partition, id).is_some();
+            let active = |id| state.content_in(permit.partition(), id).is_some();
             self.index.search(template, private, after, limits::FOUND_MAX, active)
         });
-        let needs_confirmation = match call.caller_kind() {
-            CallerKind::Operator => template.is_empty() || page.objects.is_empty(),
-            CallerKind::Kmip => {
+        let needs_confirmation = match permit.caller() {
+            Caller::AnyOperator => template.is_empty() || page.objects.is_empty(),
+            Caller::Kmip(_) => {
                 // GetAttributes finds the Link within a pair by its public key, which must work without a quorum.
                 let names = [AttributeType::LABEL, AttributeType::PUBLIC_KEY_INFO];
                 !names.iter().any(|name| template.contains_key(name)) || page.objects.is_empty()
             }
             // Modules of level 2 ask other members only after an error.
-            CallerKind::Application | CallerKind::Local => {
-                page.objects.is_empty() && call.ranked && call.tries == 1
-            }
+            _ => page.objects.is_empty() && call.ranked && call.tries == 1,
         };
         if needs_confirmation && !is_confirmed {
             return Err(no_quorum());
@@ -164,12 +162,12 @@ impl Objects {
         busy.filter(|_| is_empty).map_or(Ok(best), Err)
     }
 
-    pub async fn slot_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {
+    pub async fn slot_read(&self, object: ObjectId, permit: &Permit<'_>) -> SlotResult {
         self.serving.wait_read_index_if_fenced().await?;
-        let name = self.linearizable_lookup(caller.partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
+        let name = self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID).await?;
         let record = self.keyring.record(name)?;
         self.serving.check_lease()?;
-        may_see(&ObjectFlags::of(&record), caller.role)?;
+        may_see(&ObjectFlags::of(&record), permit)?;
         Ok(SlotAnswer::Record(Box::new(visible(&record))))
     }
 
@@ -178,19 +176,19 @@ impl Objects {
         &self,
         object: ObjectId,
         next: &[ObjectId],
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> SlotResult {
-        let first = self.slot_read(object, caller).await?;
+        let first = self.slot_read(object, permit).await?;
         Ok(self.with_next((object, first), next, |id| {
-            self.read_along(self.cx.active_content(caller.partition, id)?, caller)
+            self.read_along(self.cx.active_content(permit.partition(), id)?, permit)
         }))
     }
 
     /// The attributes of an object that the caller may read but has not requested yet. None in case of any
     /// error.
-    pub fn read_along(&self, name: ContentKey, caller: CallerContext) -> Option<AttributeRecord> {
+    pub fn read_along(&self, name: ContentKey, permit: &Permit<'_>) -> Option<AttributeRecord> {
         let record = self.keyring.record(name).ok()?;
-        may_see(&ObjectFlags::of(&record), caller.role).ok()?;
+        may_see(&ObjectFlags::of(&record), permit).ok()?;
         Some(visible(&record))
     }
 

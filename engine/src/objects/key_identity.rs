@@ -9,6 +9,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
+use keyraft_policy::Permit;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, RetryAdvice, SlotAnswer};
 use keyraft_state::Phase;
 use keyraft_token::{clear_secret, fingerprint_without_token};
@@ -17,7 +18,8 @@ use subtle::ConstantTimeEq;
 
 impl Objects {
     /// Answers for as many of the objects as a slow token manages in time, and at least for the first.
-    pub(super) async fn list_fingerprints(&self, partition: PartitionId, objects: &[ObjectId]) -> SlotResult {
+    pub(super) async fn list_fingerprints(&self, permit: &Permit<'_>, objects: &[ObjectId]) -> SlotResult {
+        let partition = permit.partition();
         if objects.len() > limits::FINGERPRINTS_PER_REQUEST_MAX {
             return Err(ApiError::new(FailureKind::BadRequest, "too many objects are named in one request"));
         }

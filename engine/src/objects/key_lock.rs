@@ -6,6 +6,7 @@ use keyraft_core::domain::{
     AttributeRecord, EnvelopeContent, Generation, KeyLock, LockedSmk, ObjectId, PartitionId, Unlocked,
 };
 use keyraft_core::limits;
+use keyraft_policy::Permit;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyLocks, SlotAnswer};
 
 impl Objects {
@@ -41,7 +42,8 @@ impl Objects {
     }
 
     /// Leaves out the objects that are no keys, or not in this partition.
-    pub(super) fn list_locks(&self, partition: PartitionId, objects: &[ObjectId]) -> SlotResult {
+    pub(super) fn list_locks(&self, permit: &Permit<'_>, objects: &[ObjectId]) -> SlotResult {
+        let partition = permit.partition();
         if objects.len() > limits::READ_AHEAD_MAX {
             return Err(ApiError::new(FailureKind::BadRequest, "too many objects are named in one request"));
         }

@@ -3,14 +3,14 @@
 use super::source::ObjectSource;
 use super::{Objects, SlotError, by_operator};
 use crate::context::{token_failure, unexpected_answer};
-use crate::virtual_slot::policy::CallerContext;
+use crate::virtual_slot::template;
 use crate::virtual_slot::template::ImportedObject;
-use crate::virtual_slot::{key_owner, template};
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::domain::{
     ApplicationName, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    ObjectId, PartitionId, WrapAlgorithm,
+    ObjectId, WrapAlgorithm,
 };
+use keyraft_policy::{Permit, key_owner};
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreateMethod, CreatedObject, FailureKind, KeyRef, SlotRequest,
 };
@@ -22,15 +22,14 @@ impl Objects {
         &self,
         by: &CreateMethod,
         template: &Attributes,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> ApiResult<ObjectSource> {
         self.cx.state.read(key_owner::check_supported)?;
-        let owner = self.cx.state.read(|state| {
-            let tls = caller.certificate?;
-            let (name, _) =
-                state.applications().all().find(|(name, _)| state.first_key_of(name) == Some(tls))?;
-            Some(key_owner::value(name, tls))
-        });
+        let owner = permit
+            .caller()
+            .application()
+            .zip(permit.certificate())
+            .map(|(name, tls)| key_owner::value(name, tls));
         let mut template = template.clone();
         template.remove(&A::OWNER);
         let refusal = || {
@@ -63,7 +62,7 @@ impl Objects {
     /// The next version of a key that an operator releases to a client. Runs at the primary.
     pub(super) async fn release_key(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         change: Change,
         name: ContentKey,
         old: EnvelopeContent,
@@ -76,7 +75,7 @@ impl Objects {
         };
         let attributes = [(A::OWNER, V::Bytes(client.to_string().into_bytes()))].into();
         let call = by_operator(
-            partition,
+            permit.partition(),
             SlotRequest::SetAttributes { change, key: KeyRef::Object(name.object), attributes },
         );
         // If that member has read a later version, the log rejects the replacement of this one.
@@ -90,10 +89,11 @@ impl Objects {
     /// The same for a primary whose token cannot read the key, encrypted like a session object.
     pub(super) async fn release_for_primary(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         object: ObjectId,
         change: &Attributes,
     ) -> ApiResult<CreatedObject> {
+        let partition = permit.partition();
         let client = key_owner::released_to(change).ok_or_else(|| {
             ApiError::new(FailureKind::BadRequest, "of all changes, only a release can be delegated")
         })?;

@@ -18,6 +18,7 @@ mod forwarding; // calls that this member cannot execute
 mod key_identity; // fingerprints, and whether a key exists
 mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
+mod permits; // asks for the permit of a call
 mod replication; // replicates new objects
 mod source; // how objects are created (pure)
 mod stream_table; // the limits and lifetimes of streams (pure)
@@ -41,23 +42,21 @@ use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::serving::Serving;
 use crate::transport::random_bytes;
-use crate::virtual_slot::policy::{CallerContext, token_share};
+use crate::virtual_slot::sealed;
 use crate::virtual_slot::sealed::{DecryptedSessionObjects, Opened};
-use crate::virtual_slot::{sealed, usages};
-use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use futures::FutureExt;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, ClientRole, ContentKey, EnvelopeContent, Generation,
-    IsolatedService, LogIndex, LoginForChanges, Mechanism, ObjectId, PartitionId, Principal, SessionObjectId,
-    SupportedMechanism, UseKind, is_slow_signature,
+    AttributeRecord, ContentKey, EnvelopeContent, Generation, IsolatedService, LogIndex, Mechanism, ObjectId,
+    PartitionId, SessionObjectId, UseKind, is_slow_signature,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyManagement, KeyRef, Sealed, SlotAnswer, SlotCall,
     SlotReply, SlotRequest, StreamAction, StreamStep,
 };
-use keyraft_state::{Author, DeletionKind};
+use keyraft_state::DeletionKind;
 use keyraft_token::{Token, TokenStream, TokenTimeouts};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -169,13 +168,16 @@ impl Objects {
 
     async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> ApiResult<Answer> {
         self.wait_for_seen_index(call).await?;
+        let caller = Caller::of_call(call);
+        let permit =
+            &self.permit(&caller, call, false).map_err(|failure| self.explain_missing_key(call, failure))?;
         let answer = match &call.request {
             SlotRequest::Find { template, after } => {
-                let found = self.slot_find(call, template, *after, self.check_call(call)?).await;
+                let found = self.slot_find(call, template, *after, permit).await;
                 found.map(|(answer, is_confirmed)| (answer, !is_confirmed))
             }
-            SlotRequest::Partitions => Box::pin(self.slot_partitions(&call.who)).await,
-            _ => self.slot_answer(call, until).await.map(|answer| (answer, false)),
+            SlotRequest::Partitions => Box::pin(self.slot_partitions(permit)).await,
+            _ => self.slot_answer(call, permit, until).await.map(|answer| (answer, false)),
         };
         let (answer, may_be_stale) = answer.map_err(|failure| self.explain_missing_key(call, failure))?;
         self.operation_log.record_caller(call);
@@ -189,7 +191,7 @@ impl Objects {
     }
 
     /// `until` is the time at which the caller stops waiting.
-    pub async fn slot_answer(&self, call: &SlotCall, until: Instant) -> SlotResult {
+    pub async fn slot_answer(&self, call: &SlotCall, permit: &Permit<'_>, until: Instant) -> SlotResult {
         match &call.request {
             SlotRequest::Login { .. }
             | SlotRequest::Renew
@@ -198,64 +200,58 @@ impl Objects {
             SlotRequest::InitToken { change, pin } => {
                 return self
                     .logins
-                    .slot_init_token(call, *change, pin, self.delete_everything(&author_of(call)).boxed())
+                    .slot_init_token(call, *change, pin, self.delete_everything(permit).boxed())
                     .await;
             }
-            SlotRequest::Info => return self.slot_info(call).map(SlotAnswer::Info),
+            SlotRequest::Info => return self.slot_info(permit, permit.partition()).map(SlotAnswer::Info),
             _ => {}
         }
-        let caller = self.check_call(call)?;
         // The primary finishes a change itself, and delegates only the work of the token.
         if !is_change(&call.request) {
             self.check_own_abilities(call)?;
         }
         match &call.request {
-            SlotRequest::Read(object) => self.slot_read(*object, caller).await,
-            SlotRequest::ReadAhead { object, next } => self.slot_read_ahead(*object, next, caller).await,
+            SlotRequest::Read(object) => self.slot_read(*object, permit).await,
+            SlotRequest::ReadAhead { object, next } => self.slot_read_ahead(*object, next, permit).await,
             SlotRequest::Create { change, keep, by } => {
-                to_slot_result(self.slot_create(call, *change, *keep, by, caller, until).await)
+                to_slot_result(self.slot_create(call, *change, *keep, by, permit, until).await)
             }
             SlotRequest::SetAttributes { change, key: KeyRef::Object(object), attributes } => {
-                self.set_object_attributes(*change, *object, attributes, caller, &author_of(call), until)
-                    .await
+                self.set_object_attributes(*change, *object, attributes, permit, until).await
             }
             SlotRequest::SetAttributes { key, attributes, .. } => {
-                to_slot_result(self.set_session_attributes(key, attributes, caller).await)
+                to_slot_result(self.set_session_attributes(key, attributes, permit).await)
             }
             SlotRequest::Destroy { change, object } => {
-                self.slot_destroy(*change, *object, caller, &author_of(call), DeletionKind::Ordinary, until)
-                    .await
+                self.slot_destroy(*change, *object, permit, DeletionKind::Ordinary, until).await
             }
             SlotRequest::Manage(request) => match request {
                 KeyManagement::Destroy(change, object) => {
-                    let (author, kind) = (author_of(call), DeletionKind::Manual);
-                    Box::pin(self.slot_destroy(*change, *object, caller, &author, kind, until)).await
+                    Box::pin(self.slot_destroy(*change, *object, permit, DeletionKind::Manual, until)).await
                 }
                 KeyManagement::ListProtected(after) => {
-                    Ok(Box::pin(self.list_protected(caller.partition, *after)).await)
+                    Ok(Box::pin(self.list_protected(permit, *after)).await)
                 }
-                KeyManagement::ListLocks(objects) => self.list_locks(caller.partition, objects),
+                KeyManagement::ListLocks(objects) => self.list_locks(permit, objects),
                 KeyManagement::ListFingerprints(objects) => {
-                    Box::pin(self.list_fingerprints(caller.partition, objects)).await
+                    Box::pin(self.list_fingerprints(permit, objects)).await
                 }
                 KeyManagement::ForceDestroy(change, object) => {
-                    Box::pin(self.delete(*change, *object, &author_of(call), DeletionKind::Forced)).await
+                    Box::pin(self.delete(*change, *object, permit, DeletionKind::Forced)).await
                 }
-                KeyManagement::ListDeleted(after) => {
-                    Box::pin(self.list_deleted(caller.partition, *after)).await
-                }
+                KeyManagement::ListDeleted(after) => Box::pin(self.list_deleted(permit, *after)).await,
                 KeyManagement::Restore(change, deleted) => {
-                    Box::pin(self.restore_deleted(*change, deleted, caller.partition, until)).await
+                    Box::pin(self.restore_deleted(*change, deleted, permit, until)).await
                 }
             },
             SlotRequest::Use { key, kind, mechanism, data } => {
-                to_slot_result(self.slot_use(key, kind, mechanism, &data.0, caller).await)
+                to_slot_result(self.slot_use(key, kind, mechanism, &data.0, permit).await)
             }
             SlotRequest::Wrap { mechanism, wrapping, key } => {
-                to_slot_result(self.slot_wrap(mechanism, wrapping, key, caller).await)
+                to_slot_result(self.slot_wrap(mechanism, wrapping, key, permit).await)
             }
-            SlotRequest::Stream { .. } => to_slot_result(Box::pin(self.slot_stream(call, caller)).await),
-            SlotRequest::Random { bytes } => self.slot_random(*bytes, caller).await,
+            SlotRequest::Stream { .. } => to_slot_result(Box::pin(self.slot_stream(call, permit)).await),
+            SlotRequest::Random { bytes } => self.slot_random(*bytes, permit).await,
             SlotRequest::Reseal { name, sealed } => {
                 Box::pin(self.rotation.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)
             }
@@ -270,53 +266,6 @@ impl Objects {
         }
     }
 
-    /// Checks a call before it is executed, and determines the role of the caller. The common rules for all
-    /// calls are enforced here: changes of token objects need a login, and the slot must support the
-    /// mechanism. An operator may also use a mechanism that no token lists.
-    pub fn check_call(&self, call: &SlotCall) -> ApiResult<CallerContext> {
-        let role = self.logins.ticket_role(call)?;
-        if role.is_none()
-            && call.request.in_doubt() != InDoubt::Nothing
-            && self.cx.state.read(|state| state.options().login_for_changes) == LoginForChanges::Required
-        {
-            let text = "only applications that are logged in can create, change and destroy token objects";
-            self.quotas.warn_about_client(Event::ChangeWithoutLogin, &call.who, &text);
-            return Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, text));
-        }
-        if let Some((&Mechanism { number, .. }, function)) =
-            call.request.key_use().filter(|_| !call.who.is_operator())
-        {
-            let is_listed = self.cx.state.read(|state| {
-                let mut members =
-                    state.members().filter(|(id, _)| !call.is_to_member_slot() || *id == self.cx.me);
-                members.any(|(_, row)| row.info.profile.lists(number, function))
-            });
-            if !is_listed || SupportedMechanism::find(number).is_none_or(|row| row.functions & function == 0)
-            {
-                let text = format!("mechanism {number:#x} is not supported for this function");
-                return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, text));
-            }
-        }
-        Ok(CallerContext {
-            role,
-            delegated: false,
-            certificate: self.cx.certificate_of(&call.who),
-            partition: call.partition(),
-            now: self.unix_seconds(),
-            share: token_share(&call.who),
-            may_change: !matches!(call.request, SlotRequest::Create { .. } | SlotRequest::Wrap { .. })
-                || self
-                    .cx
-                    .state
-                    .read(|state| state.check_role(&call.who, call.partition(), ClientRole::Officer))
-                    .is_ok(),
-        })
-    }
-
-    fn unix_seconds(&self) -> i64 {
-        (self.cx.clock.unix().0 / 1000).cast_signed()
-    }
-
     /// Waits until this member has applied everything that the application has already seen.
     async fn wait_for_seen_index(&self, call: &SlotCall) -> ApiResult<()> {
         let (applied, serves) = self
@@ -325,7 +274,7 @@ impl Objects {
             .read(|state| (state.applied(), state.options().isolated_service == IsolatedService::Serve));
         // An isolated member will not receive further entries. It answers applications from its own state if
         // the group allows that.
-        let serves_isolated = || serves && !call.who.is_operator() && !self.cx.has_primary_contact();
+        let serves_isolated = || serves && !Caller::is_operator_of(call) && !self.cx.has_primary_contact();
         if applied >= call.seen || serves_isolated() {
             return Ok(());
         }
@@ -343,13 +292,13 @@ impl Objects {
     /// repeated at the read index. An invalid handle is reported with `code`.
     async fn open_object(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         key: &KeyRef,
         code: u64,
     ) -> Result<OpenedObject, SlotError> {
         match key {
             KeyRef::Object(object) => {
-                let name = self.linearizable_lookup(partition, *object, code).await?;
+                let name = self.linearizable_lookup(permit.partition(), *object, code).await?;
                 let content = Arc::new(self.keyring.content(name)?);
                 Ok(OpenedObject {
                     which: ObjectRef::Replicated(*object),
@@ -365,16 +314,10 @@ impl Objects {
         }
     }
 
-    /// The record of a key from which a caller makes another one: see [`usages`].
-    fn record_for(&self, opened: &OpenedObject, caller: CallerContext) -> AttributeRecord {
-        let mut record = opened.content.record.clone();
-        let is_protected = matches!(opened.which,
-            ObjectRef::Replicated(object) if self.cx.state.read(|state| state.placement(object).protected));
-        // The creator of a session object could have chosen any attributes.
-        if is_protected || record.flag(A::TOKEN) && !(caller.may_change && record.flag(A::MODIFIABLE)) {
-            usages::fix_permissions(&mut record);
-        }
-        record
+    /// See [`Permit::source_record`].
+    fn record_for(&self, opened: &OpenedObject, permit: &Permit<'_>) -> AttributeRecord {
+        let id = if let ObjectRef::Replicated(object) = opened.which { Some(object) } else { None };
+        self.cx.state.read(|state| permit.source_record(state, id, &opened.content.record))
     }
 
     /// The envelope name of a finalized object. The error has the given code.
@@ -456,9 +399,5 @@ impl Objects {
 
 /// A call with the permissions of an operator.
 pub(crate) fn by_operator(partition: PartitionId, request: SlotRequest) -> SlotCall {
-    SlotCall { slot: partition.into(), who: Principal::operator(), ..SlotCall::new(request) }
-}
-
-fn author_of(call: &SlotCall) -> Author {
-    Author { who: call.who.clone(), partition: call.partition() }
+    SlotCall { slot: partition.into(), who: Caller::AnyOperator.principal(), ..SlotCall::new(request) }
 }

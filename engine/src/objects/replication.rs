@@ -6,7 +6,6 @@ use super::source::{ObjectSource, set_storage_attributes};
 use crate::context::{failpoints, rejection_failure, unexpected};
 use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
-use crate::virtual_slot::policy::{CallerContext, token_share};
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
     ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId, PartitionId, RequestId, WeakKeys, fips,
@@ -15,25 +14,24 @@ use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_custody::envelope;
+use keyraft_policy::Permit;
 use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, Condition, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
-use keyraft_state::{
-    Author, Command, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState,
-};
+use keyraft_state::{Command, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 /// Where new objects go, and whose quotas they count against.
-pub(crate) struct Destination {
-    pub author: Author,
+pub(crate) struct Destination<'a> {
+    pub permit: &'a Permit<'a>,
     pub protected: bool,
-    /// If it does not hold for what this caller can see, no objects are created.
-    pub condition: Option<(Condition, CallerContext)>,
+    /// If it does not hold for what the caller can see, no objects are created.
+    pub condition: Option<&'a Condition>,
 }
 
-impl Destination {
-    pub fn of_operator(partition: PartitionId) -> Self {
-        Self { author: Author::operator(partition), protected: false, condition: None }
+impl<'a> Destination<'a> {
+    pub fn new(permit: &'a Permit<'a>) -> Self {
+        Self { permit, protected: false, condition: None }
     }
 }
 
@@ -44,19 +42,19 @@ impl Objects {
         &self,
         context: RequestContext,
         source: &ObjectSource,
-        to: &Destination,
+        to: &Destination<'_>,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
+        let author = to.permit.author();
         for _ in 0..limits::STALE_GENERATION_TRIES {
             if let Some(state) = self.cx.repeated(&context)? {
                 return self.created(self.wait_finished(context.id, state).await?);
             }
-            self.quotas.check_object_quota(&to.author, source.count())?;
+            self.quotas.check_object_quota(&author, source.count())?;
             let expected = self.cx.consensus.expect_proposal();
-            let mut objects =
-                self.cx.run_until(until, Box::pin(self.new_objects(source, &to.author))).await?;
+            let mut objects = self.cx.run_until(until, Box::pin(self.new_objects(source, to.permit))).await?;
             drop(expected);
-            self.quotas.assign_owner(&mut objects, &to.author)?;
+            self.quotas.assign_owner(&mut objects, &author)?;
             step_ended("generate");
             let change = match source {
                 ObjectSource::Kept(kept) => ObjectChange::Restore {
@@ -65,9 +63,11 @@ impl Objects {
                 },
                 _ => ObjectChange::Create { objects, protected: to.protected },
             };
-            let put = Command::of_objects(context, to.author.clone(), change);
-            let outcome = match &to.condition {
-                Some(condition) => Box::pin(self.propose_if(condition, &context, put, until)).await?,
+            let put = Command::of_objects(context, author.clone(), change);
+            let outcome = match to.condition {
+                Some(condition) => {
+                    Box::pin(self.propose_if(condition, to.permit, &context, put, until)).await?
+                }
                 None => self.cx.propose(put).await?,
             };
             step_ended("commit");
@@ -95,7 +95,7 @@ impl Objects {
     }
 
     /// Generates the objects in the token, and encrypts them.
-    async fn new_objects(&self, source: &ObjectSource, author: &Author) -> ApiResult<Vec<NewObject>> {
+    async fn new_objects(&self, source: &ObjectSource, permit: &Permit<'_>) -> ApiResult<Vec<NewObject>> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
         if source.needs_token() {
@@ -105,14 +105,14 @@ impl Objects {
         let generation = self.keyring.writable_generation().await?;
         failpoints::point("create.checked").await;
         let ids = self.primary.take_ids(source.count()).await?;
-        let mut created = self.create_on_token(source, generation, token_share(&author.who)).await?;
+        let mut created = self.create_on_token(source, generation, permit).await?;
         self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
         let sealed = ids.iter().zip(&mut created).map(|(id, content)| {
             // The type of an unwrapped or derived key is only known now.
             let record = &content.record;
             let excluded = self.check_key_type(record.algorithm.filter(|_| record.class.is_resident()))?;
-            self.check_lock(author.partition, generation, content)?;
+            self.check_lock(permit.partition(), generation, content)?;
             set_storage_attributes(&mut content.record, true, format!("{:016x}", id.0));
             let name = ContentKey { object: *id, version: FIRST_VERSION, generation };
             self.seal(name, content, &excluded)
@@ -228,7 +228,8 @@ impl Objects {
         self.keyring.check_not_forged(&content, name.generation, cryptoki_sys::CKR_ACTION_PROHIBITED)?;
         let generation = content.wrapped.is_some().then_some(name.generation);
         let source = ObjectSource::Record { generation, content: Box::new(content) };
-        self.create_and_replicate(context, &source, &Destination::of_operator(partition), until).await?;
+        let permit = self.operator_permit(partition)?;
+        self.create_and_replicate(context, &source, &Destination::new(&permit), until).await?;
         Ok(Answer::Done)
     }
 }

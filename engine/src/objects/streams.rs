@@ -5,14 +5,15 @@ use super::stream_table::StreamUse;
 use super::{Objects, SlotError, attempt_limit};
 use crate::context::internal;
 use crate::transport::{ConnectionId, random_bytes};
-use crate::virtual_slot::policy::{CallerContext, KeyUsage};
 use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_ENCRYPTED_DATA_LEN_RANGE};
 use keyraft_core::domain::input_lengths::can_stream;
 use keyraft_core::domain::{Mechanism, MemberId, UseKind};
 use keyraft_core::limits;
+use keyraft_policy::key_uses::KeyUsage;
+use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, CallerKind, FailureKind, KeyRef, Request, RetryAdvice, SecretBytes,
-    SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamId, StreamStep,
+    Answer, ApiError, ApiResult, FailureKind, KeyRef, Request, RetryAdvice, SecretBytes, SlotAnswer,
+    SlotCall, SlotRequest, StreamAction, StreamId, StreamStep,
 };
 use std::sync::Arc;
 
@@ -46,7 +47,7 @@ impl Objects {
     pub(super) async fn slot_stream(
         &self,
         call: &SlotCall,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
         let SlotRequest::Stream { key, kind, mechanism, step } = &call.request else {
             return Err(internal("the call is no step of a stream").into());
@@ -55,12 +56,12 @@ impl Objects {
         let (id, offset, action) = match step {
             StreamStep::Begin { ciphertext_bytes } => {
                 // KMIP's requests have no room for the ciphertext of their longest data.
-                if !can_stream(mechanism) || call.caller_kind() == CallerKind::Kmip {
+                if !can_stream(mechanism) || matches!(permit.caller(), Caller::Kmip(_)) {
                     let text =
                         format!("more than {} bytes in one operation", limits::OPERATION_DATA_MAX_BYTES);
                     return Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text).into());
                 }
-                return self.begin_stream(of, key, kind, *ciphertext_bytes as usize, caller).await;
+                return self.begin_stream(of, key, kind, *ciphertext_bytes as usize, permit).await;
             }
             StreamStep::Close(id) => {
                 self.streams.lock().remove(*id, &call.who);
@@ -68,8 +69,8 @@ impl Objects {
             }
             StreamStep::Continue { id, offset, action, .. } => (*id, *offset, action),
         };
-        let (used, _) = self.permitted_key(key, kind, mechanism, &SOME_DATA, caller)?;
-        let before = self.version_of(caller.partition, key);
+        let before = permit.version_of(key);
+        let (used, _) = self.permitted_key((key, before), kind, mechanism, &SOME_DATA, permit)?;
         let stream = self.streams.lock().get(id, &of, self.cx.clock.now()).ok_or_else(|| {
             ApiError::stream_lost(format!(
                 "{} was restarted, or has waited too long",
@@ -90,30 +91,29 @@ impl Objects {
                 self.with_timeout(limit, stream.finish(used, kind.clone(), offset, *from)).await?
             }
         };
-        self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, caller)?;
+        self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, permit)?;
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
 
     /// Adds a part to a stream of this member on the calling thread. None for other calls, and after any error: a part
     /// may be repeated, so [`Objects::continue_stream`] decides what the error means.
-    pub(super) fn try_update_stream_inline(&self, call: &SlotCall) -> Option<Answer> {
+    pub(super) fn try_update_stream_inline(
+        &self,
+        call: &SlotCall,
+        permit: &Permit<'_>,
+    ) -> Option<SlotAnswer> {
         let SlotRequest::Stream { key, kind, mechanism, step } = &call.request else { return None };
         let StreamStep::Continue { id, offset, action: StreamAction::Update(part), .. } = step else {
             return None;
         };
-        let index = self.cx.state.read(|state| state.applied());
-        if call.is_to_member_slot() || id.member != self.cx.me || index < call.seen {
-            return None;
-        }
-        let caller = self.check_call(call).ok()?;
-        self.permitted_key(key, kind, mechanism, &SOME_DATA, caller).ok()?;
-        let before = self.version_of(caller.partition, key);
+        let before = permit.version_of(key);
+        self.permitted_key((key, before), kind, mechanism, &SOME_DATA, permit).ok()?;
         let stream =
             self.streams.lock().get(*id, &stream_use(call, key, kind, mechanism), self.cx.clock.now())?;
         let output = stream.update_blocking(kind, *offset, &part.0).ok()?;
-        self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, caller).ok()?;
+        self.check_still_allowed(key, before, KeyUsage::from(kind), mechanism, permit).ok()?;
         self.operation_log.record_caller(call);
-        Some(Answer::Slot(Box::new(self.slot_reply(index, SlotAnswer::Output(SecretBytes(output))))))
+        Some(SlotAnswer::Output(SecretBytes(output)))
     }
 
     async fn begin_stream(
@@ -122,17 +122,15 @@ impl Objects {
         key: &KeyRef,
         kind: &UseKind,
         ciphertext_bytes: usize,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
         if ciphertext_bytes > limits::WHOLE_CIPHERTEXT_MAX_BYTES {
             let text = format!("one decryption returns at most {} bytes", limits::WHOLE_MESSAGE_MAX_BYTES);
             return Err(ApiError::pkcs11(CKR_ENCRYPTED_DATA_LEN_RANGE, text).into());
         }
-        if let KeyRef::Object(object) = key {
-            self.linearizable_lookup(caller.partition, *object, KeyUsage::from(kind).bad_handle()).await?;
-        }
-        let (used, _) = self.permitted_key(key, kind, &of.mechanism, &SOME_DATA, caller)?;
-        let token = self.token.for_client(caller.share);
+        let version = self.used_version(key, KeyUsage::from(kind), permit).await?;
+        let (used, _) = self.permitted_key((key, version), kind, &of.mechanism, &SOME_DATA, permit)?;
+        let token = self.token.for_client(permit.token_share());
         let begin = token.begin_stream(used, kind.clone(), of.mechanism.clone(), ciphertext_bytes);
         let stream = Arc::new(self.with_timeout(self.token.timeouts().use_key, begin).await?);
         let id = StreamId { member: self.cx.me, name: random_bytes().map_err(internal)? };

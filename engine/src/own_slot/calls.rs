@@ -9,7 +9,6 @@ use crate::context::internal;
 use crate::keyring::may_pass_by_value;
 use crate::local_changes::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
 use crate::objects::{SlotError, SlotResult, is_change, set_storage_attributes, to_slot_result};
-use crate::virtual_slot::policy::{CallerContext, KeyUsage, may_see, may_touch};
 use crate::virtual_slot::{mechanisms, template, visible, visible_to_creator};
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
@@ -19,8 +18,10 @@ use keyraft_core::domain::{
     AttributeType as A, Attributes, ContentKey, EnvelopeContent, ObjectId, PartitionId, RequestId, Version,
 };
 use keyraft_core::limits;
+use keyraft_policy::key_uses::{KeyUsage, may_see, may_touch};
+use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, Persistence, Role, SlotAnswer,
+    Answer, ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, Persistence, SlotAnswer,
     SlotCall, SlotName, SlotRequest,
 };
 use keyraft_state::State;
@@ -83,8 +84,7 @@ impl OwnSlot {
 
     async fn direct_answer(&self, call: &SlotCall, until: Instant) -> SlotResult {
         match &call.request {
-            SlotRequest::Info => return self.direct_info(call),
-            SlotRequest::Login { .. } | SlotRequest::Renew => return self.logins.slot_login(call).await,
+            SlotRequest::Info | SlotRequest::Renew => {}
             SlotRequest::SetPin { .. } | SlotRequest::InitPin { .. } => {
                 return Err(not_on_own_slot("the PINs belong to the group: change them"));
             }
@@ -93,23 +93,25 @@ impl OwnSlot {
             }
             _ => self.serving.check_may_use_keys()?,
         }
-        let caller = self.objects.check_call(call)?;
+        let caller = Caller::of_call(call);
+        let permit = &self.objects.permit(&caller, call, false)?;
         match &call.request {
-            SlotRequest::Find { template, after } => self.direct_find(template, *after, caller).await,
-            SlotRequest::Read(object) => self.direct_read(*object, caller).await,
-            SlotRequest::ReadAhead { object, next } => self.direct_read_ahead(*object, next, caller).await,
+            SlotRequest::Info => self.direct_info(permit),
+            SlotRequest::Find { template, after } => self.direct_find(template, *after, permit).await,
+            SlotRequest::Read(object) => self.direct_read(*object, permit).await,
+            SlotRequest::ReadAhead { object, next } => self.direct_read_ahead(*object, next, permit).await,
             SlotRequest::Destroy { change, object } => {
-                self.direct_destroy(*change, *object, caller, until).await
+                self.direct_destroy(*change, *object, permit, until).await
             }
             SlotRequest::SetAttributes { key: KeyRef::Object(object), attributes, .. } => {
-                self.direct_set_attributes(*object, attributes, caller, until).await
+                self.direct_set_attributes(*object, attributes, permit, until).await
             }
             request @ SlotRequest::Create { change, keep: Persistence::Replicated, .. } => {
-                to_slot_result(self.direct_create(*change, request, caller, until).await)
+                to_slot_result(self.direct_create(*change, request, permit, until).await)
             }
             request => {
                 let local = SlotCall { request: self.with_local_keys(request)?, ..call.clone() };
-                let answer = self.objects.slot_answer(&local, until).await?;
+                let answer = self.objects.slot_answer(&local, permit, until).await?;
                 // If the key was deleted while the token was working, the result must not be returned after
                 // the deletion.
                 self.with_local_keys(request)?;
@@ -118,8 +120,8 @@ impl OwnSlot {
         }
     }
 
-    fn direct_info(&self, call: &SlotCall) -> SlotResult {
-        let mut info = self.objects.slot_info(call)?;
+    fn direct_info(&self, permit: &Permit<'_>) -> SlotResult {
+        let mut info = self.objects.slot_info(permit, permit.partition())?;
         self.cx.state.read(|state| {
             if let Some(row) = state.member(self.cx.me) {
                 let by_value = |key| may_pass_by_value(state, key);
@@ -194,12 +196,12 @@ impl OwnSlot {
         &self,
         template: &Attributes,
         after: Option<ObjectId>,
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> SlotResult {
         // Waits for what the group acknowledged before, if the group can be reached. This member answers in
         // any case.
         let _ = tokio::time::timeout(limits::FIND_WAIT, self.quorum.wait_read_index()).await;
-        let private = caller.role == Some(Role::User);
+        let private = permit.sees_private();
         let mut objects = Vec::new();
         if !after.is_some_and(is_direct) {
             let page = self.cx.state.read(|state| {
@@ -217,29 +219,29 @@ impl OwnSlot {
         Ok(SlotAnswer::Found { objects, more: own_objects.more })
     }
 
-    async fn direct_read(&self, object: ObjectId, caller: CallerContext) -> SlotResult {
+    async fn direct_read(&self, object: ObjectId, permit: &Permit<'_>) -> SlotResult {
         if let Some((_, opened)) = self.local_changes.get(object) {
-            may_see(&opened.traits, caller.role)?;
+            may_see(&opened.traits, permit)?;
             return Ok(SlotAnswer::Record(Box::new(visible(&opened.content.record))));
         }
         self.find_local_content(object, CKR_OBJECT_HANDLE_INVALID)?;
-        self.objects.slot_read(object, caller).await
+        self.objects.slot_read(object, permit).await
     }
 
     async fn direct_read_ahead(
         &self,
         object: ObjectId,
         next: &[ObjectId],
-        caller: CallerContext,
+        permit: &Permit<'_>,
     ) -> SlotResult {
-        let first = self.direct_read(object, caller).await?;
+        let first = self.direct_read(object, permit).await?;
         let read = |id| match self.local_changes.get(id) {
             Some((_, opened)) => {
-                may_see(&opened.traits, caller.role).ok()?;
+                may_see(&opened.traits, permit).ok()?;
                 Some(visible(&opened.content.record))
             }
             None => {
-                self.objects.read_along(self.find_local_content(id, CKR_OBJECT_HANDLE_INVALID).ok()?, caller)
+                self.objects.read_along(self.find_local_content(id, CKR_OBJECT_HANDLE_INVALID).ok()?, permit)
             }
         };
         Ok(self.objects.with_next((object, first), next, read))
@@ -262,7 +264,7 @@ impl OwnSlot {
         &self,
         change: Change,
         request: &SlotRequest,
-        caller: CallerContext,
+        permit: &Permit<'_>,
         until: Instant,
     ) -> Result<SlotAnswer, SlotError> {
         let _lock = self.lock_changes(until).await?;
@@ -273,10 +275,10 @@ impl OwnSlot {
             let SlotRequest::Create { by, .. } = self.with_local_keys(request)? else {
                 return Err(internal("a call became another one").into());
             };
-            let source = self.cx.run_until(until, Box::pin(self.objects.plan_create(&by, caller))).await?;
+            let source = self.cx.run_until(until, Box::pin(self.objects.plan_create(&by, permit))).await?;
             let (generation, contents) = self
                 .cx
-                .run_until(until, Box::pin(self.objects.create_local_objects(&source, caller)))
+                .run_until(until, Box::pin(self.objects.create_local_objects(&source, permit)))
                 .await?;
             // A source key may have been deleted, or this member isolated, while the token was working.
             self.serving.check_lease()?;
@@ -284,7 +286,7 @@ impl OwnSlot {
             ids = list.next_ids(contents.len() as u64).map_err(ApiError::from)?;
             let mut new_objects = Vec::new();
             for (object, mut content) in ids.iter().zip(contents) {
-                self.objects.check_lock(caller.partition, generation, &content)?;
+                self.objects.check_lock(permit.partition(), generation, &content)?;
                 set_storage_attributes(&mut content.record, true, format!("{:016x}", object.0));
                 let content_key = ContentKey { object: *object, version: FIRST_VERSION, generation };
                 new_objects.push(self.seal_direct(content_key, &content, change.request)?);
@@ -326,7 +328,7 @@ impl OwnSlot {
         &self,
         object: ObjectId,
         attributes: &Attributes,
-        caller: CallerContext,
+        permit: &Permit<'_>,
         until: Instant,
     ) -> SlotResult {
         if !is_direct(object) {
@@ -340,8 +342,8 @@ impl OwnSlot {
         let not_found =
             || ApiError::pkcs11(CKR_OBJECT_HANDLE_INVALID, format!("there is no object {object}"));
         let (old, opened) = self.local_changes.get(object).ok_or_else(not_found)?;
-        may_touch(&opened.traits, A::MODIFIABLE, caller.role)?;
-        let record = template::change(&opened.content.record, attributes, caller.role)?;
+        may_touch(&opened.traits, A::MODIFIABLE, permit)?;
+        let record = template::change(&opened.content.record, attributes, permit.role())?;
         let changed =
             self.objects.change_local_object(&opened.content, record, old.generation, old.generation);
         let body = self.cx.run_until(until, Box::pin(changed)).await?;
@@ -358,7 +360,7 @@ impl OwnSlot {
         &self,
         change: Change,
         object: ObjectId,
-        caller: CallerContext,
+        permit: &Permit<'_>,
         until: Instant,
     ) -> SlotResult {
         let _lock = self.lock_changes(until).await?;
@@ -368,7 +370,7 @@ impl OwnSlot {
             return Ok(SlotAnswer::Done);
         }
         if let Some((content, opened)) = self.local_changes.get(object) {
-            may_touch(&opened.traits, A::DESTROYABLE, caller.role)?;
+            may_touch(&opened.traits, A::DESTROYABLE, permit)?;
             list.remove(object, change.request);
             self.local_changes.replace(&before, list).await?;
             self.objects.forget_member_object(content).await;
@@ -376,7 +378,7 @@ impl OwnSlot {
         }
         let name = self.find_local_content(object, CKR_OBJECT_HANDLE_INVALID)?;
         let (traits, _) = self.objects.known_key(object, name)?;
-        may_touch(&traits, A::DESTROYABLE, caller.role)?;
+        may_touch(&traits, A::DESTROYABLE, permit)?;
         list.delete(object, change.request)?;
         self.local_changes.replace(&before, list).await?;
         self.drop_directly(object).await?;

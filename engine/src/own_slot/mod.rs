@@ -8,7 +8,6 @@ mod synchronize; // compares the replicated state with all tokens
 use crate::context::Context;
 use crate::keyring::Keyring;
 use crate::local_changes::LocalChanges;
-use crate::logins::Logins;
 use crate::objects::Objects;
 use crate::quorum::Quorum;
 use crate::reconciler::ObjectIndex;
@@ -29,7 +28,6 @@ pub(crate) struct OwnSlot {
     quorum: Arc<Quorum>,
     keyring: Arc<Keyring>,
     serving: Arc<Serving>,
-    logins: Arc<Logins>,
     objects: Arc<Objects>,
     /// Requests a full comparison from the reconciler.
     comparisons: mpsc::Sender<oneshot::Sender<Comparison>>,

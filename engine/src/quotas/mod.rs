@@ -7,11 +7,11 @@ mod call_rates; // the calls per second of each client (pure)
 use crate::context::{Context, rejection_failure};
 use crate::quorum::Quorum;
 use crate::telemetry::LogThrottle;
-use crate::transport::{Caller, is_operator};
 use call_rates::CallRates;
 use keyraft_core::domain::{Name, PartitionId, Principal, QuotaUsage, Resource, UNLIMITED};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_policy::Caller;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, FailureKind, QuotaRow, Request, SlotCall,
 };
@@ -23,11 +23,8 @@ use tracing::warn;
 
 /// The name under which a caller's quotas are kept. None for callers that have none.
 fn client_of(caller: &Caller) -> Option<Principal> {
-    match caller {
-        Caller::Application(name) => Some(Principal::of_application(name)),
-        Caller::Local { uid, .. } => Some(Principal::of_user(*uid)),
-        _ => None,
-    }
+    matches!(caller, Caller::Application(_) | Caller::Kmip(_) | Caller::Local { .. })
+        .then(|| caller.principal())
 }
 
 /// What a member remembers to limit its clients.
@@ -76,7 +73,7 @@ impl Quotas {
         let of_partition = match request {
             ClientRequest::Slot(call) => self.partition_call_quota(&client, call.partition()),
             // A program that an operator runs on the virtual slot counts as an application. Commands do not.
-            _ if matches!(caller, Caller::Local { uid, .. } if is_operator(*uid)) => return Ok(()),
+            _ if matches!(caller, Caller::Local { is_operator: true, .. }) => return Ok(()),
             _ => None,
         };
         if let Some(quota) = self.call_quota(&client) {

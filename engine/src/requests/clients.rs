@@ -1,18 +1,15 @@
 //! Records the requests of applications and operators, and hands them to their features.
 
 use super::Dispatcher;
-use super::answer_view::AnswerView;
-use super::authorization::authorize;
-use super::partition_guard::Guarded;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
-use crate::transport::pki::OperatorSubject;
 use futures::FutureExt;
-use keyraft_core::domain::{MemberId, PartitionId, Principal, ServingRole};
+use keyraft_core::domain::{Fingerprint, MemberId, Name, PartitionId, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_policy::{Admitted, Caller, Guard, admit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, FailureKind, Route, Sender, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, Route, SlotCall, SlotRequest,
 };
 use keyraft_state::Command;
 use tracing::info;
@@ -21,7 +18,7 @@ impl Dispatcher {
     /// Executes a client's request at the right member. `by` is set to the member that executed it.
     async fn client(
         &self,
-        view: AnswerView<'_>,
+        client: &Admitted<'_>,
         request: ClientRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
@@ -29,8 +26,10 @@ impl Dispatcher {
         self.cx.check_history_permits(&request)?;
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.is_to_member_slot());
-        let result = self.guard(Guarded::of(&request), || self.route_request(request, by)).await;
-        let result = result.map(|answer| self.restrict_to_view(view, answer));
+        let mut result = self.guard(Guard::of(&request), || self.route_request(request, by)).await;
+        if let Ok(answer) = &mut result {
+            self.cx.state.read(|state| client.restrict(state, answer));
+        }
         if is_for_member_slot { result } else { self.quorum.wait_for_deletions(result).await }
     }
 
@@ -201,7 +200,8 @@ impl Dispatcher {
     /// so the list is checked at the read index. Diagnostics are the exception: they must work without a quorum.
     pub(super) async fn execute_for_operator(
         &self,
-        operator: &OperatorSubject,
+        name: Name,
+        tls: Fingerprint,
         mut request: ClientRequest,
     ) -> ApiResult<Answer> {
         // The operator's folder may still list this member, whose diagnostics would say that all others are down.
@@ -213,58 +213,53 @@ impl Dispatcher {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
             // executed, also after a timeout.
             self.quorum.wait_read_index().await.map_err(|failure| {
-                let text = format!("no quorum confirms the operator '{}': {failure}", operator.name);
+                let text = format!("no quorum confirms the operator '{name}': {failure}");
                 ApiError::new(FailureKind::NotPrimary { primary: None }, text)
             })?;
         }
-        let Some(sender) = self.access.kind_of_operator(operator) else {
-            let text = format!("the operator '{}' was removed with 'keyraft operator remove'", operator.name);
-            return Err(ApiError::new(FailureKind::Forbidden, text));
-        };
-        let who = Principal::of_operator(&operator.name);
-        if let Err(refusal) = authorize(sender, &who, &mut request) {
-            if sender == Sender::Operator {
-                info!(code = Event::ConnectionRefused.code(), operator = %operator.name, "{refusal}");
-            }
-            self.audit.record_forbidden(who, &request, &refusal);
-            return Err(refusal);
-        }
-        self.execute_and_record(sender, who, request)
-            .await
-            .map(|answer| self.access.with_topology_hint(answer))
+        let caller = Caller::Operator(name.clone(), tls);
+        let client = self.cx.state.read(|state| {
+            admit(state, &caller, &mut request).inspect_err(|refusal| {
+                if state.access().has_operator(&name, tls) {
+                    if !state.is_read_only_operator(&name) {
+                        info!(code = Event::ConnectionRefused.code(), operator = %name, "{refusal}");
+                    }
+                    self.audit.record_forbidden(caller.principal(), &request, refusal);
+                }
+            })
+        })?;
+        self.execute_and_record(client, request).await.map(|answer| self.access.with_topology_hint(answer))
     }
 
     /// Executes a client's request and records it.
     pub(super) async fn execute_and_record(
         &self,
-        sender: Sender,
-        client: Principal,
+        client: Admitted<'_>,
         request: ClientRequest,
     ) -> ApiResult<Answer> {
         let mut by = self.cx.me;
         if let ClientRequest::Slot(call) = &request {
-            self.operation_log.warn_if_repeated_after_loss(&client, call);
+            self.operation_log.warn_if_repeated_after_loss(client.who(), call);
         }
         let Some(info) = operation_info(&request) else {
-            return self.execute_audited(sender, &client, request, &mut by).await;
+            return self.execute_audited(&client, request, &mut by).await;
         };
         let running = self.operation_log.start_operation(info);
-        let result = self.execute_audited(sender, &client, request, &mut by).await;
+        let result = self.execute_audited(&client, request, &mut by).await;
 
-        self.operation_log.finish_operation(running, client, by, &result);
+        self.operation_log.finish_operation(running, client.into_who(), by, &result);
         result
     }
 
     async fn execute_audited(
         &self,
-        sender: Sender,
-        who: &Principal,
+        client: &Admitted<'_>,
         mut request: ClientRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
-        let audited = self.audit.begin_request(who, &mut request).await?;
+        let audited = self.audit.begin_request(client, &mut request).await?;
         // Boxed, because the type of this future would be too deep for the compiler.
-        let result = self.client(AnswerView { sender, who }, request, by).boxed().await;
-        self.audit.finish_request(who, audited, *by, result).await
+        let result = self.client(client, request, by).boxed().await;
+        self.audit.finish_request(client, audited, *by, result).await
     }
 }

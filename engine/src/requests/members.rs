@@ -1,11 +1,11 @@
 //! Hands the requests of other members to their features.
 
 use super::Dispatcher;
-use super::partition_guard::Guarded;
 use crate::context::consensus_failure;
 use crate::transport::ConnectionId;
 use futures::FutureExt;
 use keyraft_core::domain::MemberId;
+use keyraft_policy::Guard;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, MemberAnswer, MemberRequest, ProcessRequest};
 
 impl Dispatcher {
@@ -61,7 +61,7 @@ impl Dispatcher {
             }
             MemberRequest::Forward(request) => {
                 let execute =
-                    |request| self.guard(Guarded::of(&request), || self.execute_locally(request)).boxed();
+                    |request| self.guard(Guard::of(&request), || self.execute_locally(request)).boxed();
                 let result = self.audit.execute_forwarded(from, *request, execute).await;
                 let answer = self.quorum.wait_for_deletions(result).await?;
                 MemberAnswer::Forwarded(Box::new(answer))
@@ -100,11 +100,11 @@ impl Dispatcher {
             }
             MemberRequest::ServiceState => MemberAnswer::ServiceState(self.serving.service_state()),
             MemberRequest::Relay(call) => {
-                let answer = self.guard(Guarded::of_call(&call), || self.distributor.execute_relayed(*call));
+                let answer = self.guard(Guard::of_call(&call), || self.distributor.execute_relayed(*call));
                 MemberAnswer::Forwarded(Box::new(answer.await?))
             }
             MemberRequest::Delegate(call) => {
-                let answer = self.guard(Guarded::of_call(&call), || self.objects.execute_delegated(&call));
+                let answer = self.guard(Guard::of_call(&call), || self.objects.execute_delegated(&call));
                 MemberAnswer::Forwarded(Box::new(answer.await?))
             }
             MemberRequest::Sources(batch) => self.distributor.store_sources(&batch)?,

@@ -1,18 +1,12 @@
 //! Checks who may send a request, and hands it to its feature. Any member accepts any request, and forwards those
 //! that only the primary or another in-sync member can execute.
 
-#[path = "../../policy/src/answer_view.rs"]
-mod answer_view; // what each kind of client sees of an answer (pure)
-#[path = "../../policy/src/senders.rs"]
-mod authorization; // what each kind of client may do
 mod clients; // requests of applications and operators
 mod kmip_clients; // finds the client that connects to the KMIP port
 mod members; // requests of other members
 mod operator_calls; // calls of operators to the virtual slot
 mod own_lists; // lists without a quorum
 mod partition_guard; // applies the rules of partitions to every request
-#[path = "../../policy/src/partition_rules.rs"]
-mod partition_rules; // what a call needs in its partition (pure)
 
 use crate::access::Access;
 use crate::addresses::Addresses;
@@ -39,13 +33,13 @@ use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
-use authorization::{authorize, kind_of_user};
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId, Principal};
+use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId};
 use keyraft_core::limits;
+use keyraft_policy::{Admitted, admit};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, MemberAnswer, MemberRequest,
-    Request, Response, Sender,
+    Request, Response,
 };
 use keyraft_state::{State, SyncState};
 use keyraft_token::Token;
@@ -58,9 +52,15 @@ pub struct Service(pub(crate) Arc<Dispatcher>);
 impl Service {
     /// Executes a client's request, here or at another member. Unboxed, the future would be compiled again, with all
     /// handlers, in every crate that awaits it.
-    pub fn call(&self, request: ClientRequest) -> BoxFuture<'_, ApiResult<Answer>> {
-        let client = Principal::of_user(rustix::process::geteuid().as_raw());
-        Box::pin(self.0.execute_and_record(Sender::LocalOperator, client, request))
+    pub fn call(&self, mut request: ClientRequest) -> BoxFuture<'_, ApiResult<Answer>> {
+        Box::pin(async move {
+            let caller = Caller::Program(rustix::process::geteuid().as_raw());
+            self.0.execute_and_record(self.admit(&caller, &mut request)?, request).await
+        })
+    }
+
+    fn admit<'a>(&self, caller: &'a Caller, request: &mut ClientRequest) -> ApiResult<Admitted<'a>> {
+        self.0.cx.state.read(|state| admit(state, caller, request))
     }
 
     async fn respond(
@@ -93,23 +93,20 @@ impl Service {
                 self.0.processes.note_older_process(from);
                 self.0.handle_member_request(connection, from, request).await.map(Response::Member)
             }
-            (Caller::Application(name), Request::Client(mut request)) => {
-                let who = Principal::of_application(&name);
-                authorize(Sender::Application, &who, &mut request)?;
+            (caller @ (Caller::Application(_) | Caller::Kmip(_)), Request::Client(mut request)) => {
+                let client = self.admit(&caller, &mut request)?;
                 self.0.audit.record_certificate_login(connection, &request);
-                let answer = self.0.execute_and_record(Sender::Application, who, request).await?;
+                let answer = self.0.execute_and_record(client, request).await?;
                 Ok(Response::Client(self.0.access.with_topology_hint(answer)))
             }
-            (Caller::Local { uid, .. }, Request::Client(mut request)) => {
-                let (sender, who) = (kind_of_user(uid), Principal::of_user(uid));
-                if let Err(refusal) = authorize(sender, &who, &mut request) {
-                    self.0.audit.record_forbidden_change(who, &request, &refusal);
-                    return Err(refusal);
-                }
-                self.0.execute_and_record(sender, who, request).await.map(Response::Client)
+            (caller @ Caller::Local { .. }, Request::Client(mut request)) => {
+                let client = self.admit(&caller, &mut request).inspect_err(|refusal| {
+                    self.0.audit.record_forbidden_change(caller.principal(), &request, refusal);
+                })?;
+                self.0.execute_and_record(client, request).await.map(Response::Client)
             }
-            (Caller::Operator(operator), Request::Client(request)) => {
-                self.0.execute_for_operator(&operator, request).await.map(Response::Client)
+            (Caller::Operator(name, tls), Request::Client(request)) => {
+                self.0.execute_for_operator(name, tls, request).await.map(Response::Client)
             }
             (_, Request::Join(request)) => {
                 let step = |request| self.0.admission.join(connection, request);
@@ -119,20 +116,20 @@ impl Service {
         }
     }
 
-    /// The steps of [`Service::respond`] for a use of a key that waits for nothing but the token.
+    /// Answers a use of a key that waits for nothing but the token. It needs the same permit as on the other path.
     fn respond_inline(
         &self,
         connection: Option<ConnectionId>,
         caller: &Caller,
         request: Request,
     ) -> Result<Response, Box<Request>> {
-        let (who, remote) = match (caller, connection) {
-            (Caller::Local { uid, .. }, _) => (Principal::of_user(*uid), None),
-            (Caller::Application(name), Some(_)) => (Principal::of_application(name), connection),
+        let remote = match (caller, connection) {
+            (Caller::Local { .. }, _) => None,
+            (Caller::Application(_), Some(_)) => connection,
             _ => return Err(Box::new(request)),
         };
         let Request::Client(mut request) = request else { return Err(Box::new(request)) };
-        let Some(result) = self.execute_inline(who, remote, &mut request) else {
+        let Some(result) = self.execute_inline(caller, remote, &mut request) else {
             return Err(Box::new(Request::Client(request)));
         };
         Ok(match result {
@@ -144,12 +141,13 @@ impl Service {
     /// `remote` is the connection of an application with a certificate.
     fn execute_inline(
         &self,
-        who: Principal,
+        caller: &Caller,
         remote: Option<ConnectionId>,
         request: &mut ClientRequest,
     ) -> Option<ApiResult<Answer>> {
+        let ClientRequest::Slot(_) = request else { return None };
+        let client = self.admit(caller, request).ok()?;
         let ClientRequest::Slot(call) = request else { return None };
-        call.who = who;
         // A call under which a member was lost takes the path that logs it. One with a quota may have to wait.
         if call.members_lost > 0
             || self.0.processes.check_not_copy().is_err()
@@ -160,9 +158,9 @@ impl Service {
         remote.inspect(|connection| self.0.audit.record_certificate_login(*connection, request));
         let ClientRequest::Slot(call) = request else { return None };
         let running = self.0.operation_log.start_operation(slot_call_info(call));
-        let execute = || self.0.guard_inline(call, || self.0.objects.try_slot_call_inline(call));
+        let execute = || self.0.objects.try_slot_call_inline(caller, call);
         let result = self.0.audit.try_audited_inline(call, execute)?;
-        self.0.operation_log.finish_operation(running, call.who.clone(), self.0.cx.me, &result);
+        self.0.operation_log.finish_operation(running, client.into_who(), self.0.cx.me, &result);
         call.request.wipe_data();
         Some(result)
     }
@@ -199,8 +197,8 @@ impl Handler for Service {
     }
 
     fn record_forbidden(&self, caller: &Caller, request: &Request, failure: &ApiError) {
-        if let (Caller::Application(name), Request::Client(request)) = (caller, request) {
-            self.0.audit.record_forbidden(Principal::of_application(name), request, failure);
+        if let (Caller::Application(_), Request::Client(request)) = (caller, request) {
+            self.0.audit.record_forbidden(caller.principal(), request, failure);
         }
     }
 
@@ -236,7 +234,7 @@ impl Handler for Service {
 
     fn kmip_settings<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Option<keyraft_kmip::Settings>> {
         Box::pin(async move {
-            let Caller::Application(name) = caller else { return None };
+            let name = caller.application()?;
             self.0.quorum.catch_up(limits::FIND_WAIT).await.then(|| {
                 self.0.cx.state.read(|state| keyraft_kmip::Settings {
                     level: state.feature_level(),

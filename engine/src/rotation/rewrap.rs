@@ -2,13 +2,14 @@
 
 use super::Rotation;
 use crate::context::{failpoints, token_failure, unexpected_answer};
-use crate::virtual_slot::{key_lock, key_owner};
+use crate::virtual_slot::key_lock;
 use keyraft_core::domain::{
     AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyLock, LockedSmk, Unlocked,
     WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_policy::key_owner;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, RotationAnswer, RotationRequest};
 use keyraft_state::{RotationChange, State};
 use tracing::info;

@@ -3,7 +3,8 @@
 use keyraft_client::health::LostMembers;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, ApiResult, CallerKind, ClientRequest, FailureKind, SlotCall};
+use keyraft_policy::Caller;
+use keyraft_protocol::{ApiError, ApiResult, ClientRequest, FailureKind, SlotCall};
 
 /// The members that were lost while they executed one request. The default is for a member's own request.
 #[derive(Default)]
@@ -15,10 +16,7 @@ pub struct Losses {
 
 impl Losses {
     pub fn of_call(call: &SlotCall) -> Self {
-        Self {
-            lost: call.members_lost.into(),
-            is_counted_by_caller: call.caller_kind() != CallerKind::Operator,
-        }
+        Self { lost: call.members_lost.into(), is_counted_by_caller: !Caller::is_operator_of(call) }
     }
 
     pub(super) fn of_request(request: &ClientRequest) -> Self {

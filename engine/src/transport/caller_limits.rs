@@ -2,7 +2,6 @@
 
 use super::Caller;
 use super::connection_limits::{ConnectionLimits, Shares};
-use super::permissions::is_operator;
 use keyraft_core::limits;
 
 /// The limits of connections for each kind of caller.
@@ -39,11 +38,11 @@ impl CallerLimits {
 /// The number of requests that a caller may have in flight on one connection.
 pub(super) fn in_flight_max(caller: &Caller) -> usize {
     match caller {
-        Caller::Application(_) | Caller::Operator(_) => limits::IN_FLIGHT_APPLICATION_MAX,
-        Caller::Local { uid, .. } if !is_operator(*uid) => limits::IN_FLIGHT_APPLICATION_MAX,
-        Caller::Member(_) | Caller::Unproven | Caller::Recovering(_) | Caller::Local { .. } => {
-            limits::IN_FLIGHT_MAX
-        }
+        Caller::Member(_)
+        | Caller::Unproven
+        | Caller::Recovering(_)
+        | Caller::Local { is_operator: true, .. } => limits::IN_FLIGHT_MAX,
+        _ => limits::IN_FLIGHT_APPLICATION_MAX,
     }
 }
 
@@ -53,7 +52,7 @@ mod tests {
 
     #[test]
     fn application_users_have_a_lower_limit_than_operators() {
-        let local = |uid| in_flight_max(&Caller::Local { uid, pid: None });
+        let local = |uid| in_flight_max(&Caller::Local { uid, pid: None, is_operator: uid == 0 });
         assert_eq!(local(u32::MAX - 1), limits::IN_FLIGHT_APPLICATION_MAX);
         assert_eq!(local(0), limits::IN_FLIGHT_MAX, "operators");
     }

@@ -55,7 +55,7 @@ pub(super) fn check_caller(
         CertSubject::Operator(_) if theirs.member.is_some() => {
             return Err(forbidden("the certificate is an operator's, not a member's".into()));
         }
-        CertSubject::Operator(identity) => Caller::Operator(identity.clone().into()),
+        CertSubject::Operator(identity) => Caller::Operator(identity.name.clone(), identity.tls),
         CertSubject::Application(identity) => {
             if theirs.member.is_some() {
                 let message = format!(
@@ -79,10 +79,10 @@ pub(super) fn check_kmip_caller(
     certificate: Option<&CertSubject>,
     admits: impl Fn(&CertSubject) -> bool,
 ) -> ApiResult<Caller> {
-    if !matches!(certificate, Some(CertSubject::Application(_))) {
+    let Some(CertSubject::Application(client)) = certificate else {
         return Err(forbidden("a KMIP client needs a certificate from 'keyraft client add'".into()));
-    }
-    check_caller(ours, &Hello::application(), certificate, admits)
+    };
+    check_caller(ours, &Hello::application(), certificate, admits).map(|_| Caller::Kmip(client.name.clone()))
 }
 
 /// The error for a member that is not in the member list, and for an application or operator that is not listed.

@@ -18,7 +18,7 @@ mod keepalive; // tells applications that a long call is still in progress
 mod listener; // sources of connections
 mod monitored_stream; // reads and writes frames
 mod peer_links; // connections to other members
-mod permissions; // which requests each kind of caller may send
+mod permissions; // who may use a member's socket
 pub mod pki; // certificates
 mod random; // random bytes
 mod refusals; // logs refused callers
@@ -34,8 +34,8 @@ mod unix; // creates the Unix socket
 
 pub use join::{JoinClient, Pinned};
 pub use keyraft_client::tls::Renewed;
+pub use keyraft_policy::Caller;
 pub use peer_links::Links;
-pub use permissions::is_operator;
 pub use random::random_bytes;
 pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
@@ -45,9 +45,7 @@ pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{
-    ApplicationName, ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId,
-};
+use keyraft_core::domain::{ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId};
 use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
@@ -89,31 +87,6 @@ impl fmt::Debug for Identity {
 /// An accepted connection, unique in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
-
-/// The caller, as far as the connection proves its identity.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Caller {
-    /// A member: its certificate, its hello and the member list agree, and its token has decrypted the
-    /// envelope key. May send any request.
-    Member(MemberId),
-    /// A member that has not proved that it has the envelope key: its token is new, or somebody has a copy of
-    /// its disk. May only compare histories, and ask to be readmitted, which requires the cloning domain's secret.
-    Recovering(MemberId),
-    /// A caller without a listed certificate. May only join, and compare a history that began as this member's.
-    Unproven,
-    /// An application whose certificate is in the replicated list. May use the virtual slot and ask for the
-    /// status.
-    Application(ApplicationName),
-    /// An operator whose certificate is in the replicated list. May only send client requests.
-    Operator(Arc<pki::OperatorSubject>),
-    /// A process on this machine, identified by the kernel. May only send client requests.
-    Local {
-        /// Its effective user id.
-        uid: u32,
-        /// Its process id, if the kernel provides it.
-        pid: Option<i32>,
-    },
-}
 
 /// Answers requests. Calls run in parallel, including those of one connection.
 pub trait Handler: Send + Sync + 'static {

@@ -1,29 +1,8 @@
-//! Who may use a member's socket, and which requests each kind of caller may send.
+//! Who may use a member's socket.
 
 use super::Caller;
-use keyraft_protocol::{ApiError, ApiResult, ConflictRequest, FailureKind, MemberRequest, Request, Sender};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use std::io;
-
-/// The requests that each kind of caller may send. Further checks are made by the handler.
-pub(super) fn may_send(caller: &Caller, request: &Request) -> bool {
-    match caller {
-        Caller::Member(_) => true,
-        Caller::Unproven | Caller::Recovering(_)
-            if matches!(
-                request,
-                Request::Member(MemberRequest::Conflict(ConflictRequest::Compare { .. }))
-            ) =>
-        {
-            true
-        }
-        Caller::Unproven => matches!(request, Request::Join(_)),
-        Caller::Recovering(_) => matches!(request, Request::Member(MemberRequest::RejoinWithNewToken(_))),
-        Caller::Application(_) => {
-            matches!(request, Request::Client(request) if request.is_permitted_for(Sender::Application))
-        }
-        Caller::Local { .. } | Caller::Operator(_) => matches!(request, Request::Client(_)),
-    }
-}
 
 /// The caller behind a Unix socket.
 ///
@@ -36,14 +15,9 @@ pub(super) fn check_credentials(
     let credentials = credentials.map_err(|e| {
         ApiError::new(FailureKind::Forbidden, format!("the kernel does not report who connects: {e}"))
     })?;
-    let uid = credentials.uid();
-    check_user(uid, rustix::process::geteuid().as_raw(), allowed)?;
-    Ok(Caller::Local { uid, pid: credentials.pid() })
-}
-
-/// True for users with full permissions at a member's socket: root and the member's own user.
-pub fn is_operator(uid: u32) -> bool {
-    uid == 0 || uid == rustix::process::geteuid().as_raw()
+    let (uid, own) = (credentials.uid(), rustix::process::geteuid().as_raw());
+    check_user(uid, own, allowed)?;
+    Ok(Caller::Local { uid, pid: credentials.pid(), is_operator: uid == 0 || uid == own })
 }
 
 fn check_user(uid: u32, own: u32, allowed: &[u32]) -> ApiResult<()> {

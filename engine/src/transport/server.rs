@@ -14,7 +14,7 @@ use super::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
 use super::keepalive::ConnectionTable;
 use super::listener::Listener;
 use super::monitored_stream::{self, ActivityMonitor};
-use super::permissions::{check_credentials, is_operator, may_send};
+use super::permissions::check_credentials;
 use super::pki::CertSubject;
 use super::refusals::{self, Refusals};
 use super::reply::encode;
@@ -31,6 +31,7 @@ use keyraft_client::tls_pipe::TlsSession;
 use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_policy::may_send;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind, Hello, Request, Response};
@@ -330,15 +331,18 @@ impl Server {
                 Ok(self.count_unauthenticated(unauthenticated, origin))
             }
             Caller::Member(member) => members.take(Origin::Member(*member)),
-            Caller::Application(name) => applications.take_within(Origin::Application(name.clone()), quota),
-            Caller::Operator(operator) => {
-                Ok(operators.take_from_oldest(Origin::Operator(operator.name.clone())).0)
+            Caller::Application(name) | Caller::Kmip(name) => {
+                applications.take_within(Origin::Application(name.clone()), quota)
             }
+            Caller::Operator(name, _) => Ok(operators.take_from_oldest(Origin::Operator(name.clone())).0),
             // A program that an operator runs on the virtual slot counts as an application.
-            Caller::Local { uid, .. } if channel != Channel::Slot && is_operator(*uid) => {
+            Caller::Local { uid, is_operator: true, .. } if channel != Channel::Slot => {
                 Ok(operators.take_from_oldest(Origin::User(*uid)).0)
             }
             Caller::Local { uid, .. } => applications.take_within(Origin::User(*uid), quota),
+            Caller::Program(_) | Caller::AnyOperator | Caller::SlotUser => {
+                Err("this caller has no connection".into())
+            }
         };
         slot.map(|slot| (caller, slot)).map_err(|why| ApiError::new(FailureKind::Busy, why))
     }
@@ -430,9 +434,7 @@ impl Server {
         let in_flight_max = in_flight_max(caller);
         let limit = match caller {
             Caller::Unproven | Caller::Recovering(_) => limits::FRAME_UNPROVEN_MAX_BYTES,
-            Caller::Member(_) | Caller::Application(_) | Caller::Operator(_) | Caller::Local { .. } => {
-                limits::FRAME_MAX_BYTES
-            }
+            _ => limits::FRAME_MAX_BYTES,
         };
         loop {
             let (id, request) = match monitored_stream::read::<RequestFrame<Request>, _>(reader, limit).await
@@ -518,9 +520,7 @@ impl Server {
                     sleep(limits::UNAUTHENTICATED_LIFE_UNINVITED).await;
                 }
                 Caller::Unproven | Caller::Recovering(_) => sleep(limits::UNAUTHENTICATED_LIFE).await,
-                Caller::Member(_) | Caller::Application(_) | Caller::Operator(_) | Caller::Local { .. } => {
-                    std::future::pending().await
-                }
+                _ => std::future::pending().await,
             }
         };
         let checks = async {
@@ -529,7 +529,7 @@ impl Server {
                 tick.tick().await;
                 // An application may be idle. If its machine fails, the kernel's keepalive probes detect
                 // that.
-                let sends_pings = !matches!(peer.caller, Caller::Application(_) | Caller::Operator(_));
+                let sends_pings = !matches!(peer.caller, Caller::Application(_) | Caller::Operator(..));
                 if sends_pings && activity.silence() > limits::SILENCE_MAX {
                     return "it is silent".to_string();
                 }
@@ -557,7 +557,7 @@ async fn answer_with_keepalives<T>(
     queue: &mpsc::Sender<Frame>,
     answer: impl Future<Output = T>,
 ) -> T {
-    let (Caller::Application(_) | Caller::Operator(_)) = caller else { return answer.await };
+    let (Caller::Application(_) | Caller::Operator(..)) = caller else { return answer.await };
     tokio::pin!(answer);
     loop {
         match timeout(limits::WORKING_INTERVAL, &mut answer).await {

@@ -1,9 +1,9 @@
 //! The attributes of each object class, and the types of their values (PKCS#11 v3.2 section 4).
 
-use super::object_flags::FLAGS;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyState, ObjectClass, RSA_NUMBERS};
 use keyraft_core::limits;
-use keyraft_kmip::is_created_by_kmip;
+use keyraft_policy::key_dates::is_created_by_kmip;
+use keyraft_policy::object_flags::FLAGS;
 
 /// Attributes that applications cannot set.
 pub(super) const READ_ONLY: [A; 6] =

@@ -3,12 +3,13 @@
 //! collisions on purpose.
 
 use super::key_lock;
-use super::object_flags::{FLAGS, Flags, ObjectFlags};
-use super::redact::{has_public_value, remove_secret_value, visible};
+use super::redact::{has_public_value, visible};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyAlgorithm,
     KeyLock, ObjectClass, ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
 };
+use keyraft_policy::key_values::remove_secret_value;
+use keyraft_policy::object_flags::{FLAGS, Flags, ObjectFlags};
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasher;

@@ -1,5 +1,5 @@
 //! Checks an application's mechanism, and the lengths of its inputs, before a token sees them. The key was checked
-//! by [`policy`](super::policy).
+//! by [`keyraft_policy::key_uses`].
 
 use cryptoki_sys::{
     CKF_DERIVE, CKF_UNWRAP, CKF_WRAP, CKM_RSA_AES_KEY_WRAP, CKR_KEY_HANDLE_INVALID, CKR_KEY_SIZE_RANGE,

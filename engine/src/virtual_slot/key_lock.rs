@@ -1,12 +1,12 @@
 //! Which keys a locked group locks. Only the form in which a key is wrapped says that it is locked, because no application
 //! can choose that.
 
-use super::key_owner;
 use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
     LockedSmkId, PartitionId, Unlocked, WrapAlgorithm,
 };
+use keyraft_policy::key_owner;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::State;
 

@@ -4,7 +4,7 @@
 use super::template;
 use cryptoki_sys::CKR_ATTRIBUTE_READ_ONLY;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyState};
-use keyraft_kmip::{Dates, is_created_by_kmip};
+use keyraft_policy::key_dates::{Dates, is_created_by_kmip};
 use keyraft_protocol::{ApiError, ApiResult, Role};
 
 /// Like [`template::change`], for a token object. No change turns its life cycle back. `may_replace` is

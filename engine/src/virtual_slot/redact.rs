@@ -5,7 +5,6 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, KeyAlgorithm, ObjectClass,
 };
 use keyraft_token::{PrivateKey, PublicKey};
-use zeroize::Zeroize;
 
 /// The readable attributes of a record, including CKA_CLASS. Values are readable for certificates and data
 /// objects, and for keys that are extractable and not sensitive (PKCS#11 v3.1, 4.9).
@@ -40,26 +39,6 @@ pub fn visible_to_creator(record: &AttributeRecord) -> AttributeRecord {
     let ciphertext = record.attributes.get(&A::CIPHERTEXT).cloned();
     visible_record.attributes.extend(ciphertext.map(|value| (A::CIPHERTEXT, value)));
     visible_record
-}
-
-/// True if a record contains the value of a secret or private key, or of a private data object: KMIP's Secret Data.
-pub fn has_secret_value(record: &AttributeRecord) -> bool {
-    let is_secret =
-        record.class.is_resident() || record.class == ObjectClass::Data && record.flag(A::PRIVATE);
-    is_secret && record.attributes.keys().any(|a| a.is_secret_part() && !record.bytes(*a).is_empty())
-}
-
-/// Removes and wipes such a value.
-pub fn remove_secret_value(record: &mut AttributeRecord) {
-    if !has_secret_value(record) {
-        return;
-    }
-    record.attributes.retain(|attribute, value| {
-        if let (true, V::Bytes(bytes)) = (attribute.is_secret_part(), value) {
-            bytes.zeroize();
-        }
-        !attribute.is_secret_part()
-    });
 }
 
 /// True for a public key with a CKA_VALUE. It is stored only within CKA_PUBLIC_KEY_INFO, because it is long.

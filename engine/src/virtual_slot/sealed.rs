@@ -1,7 +1,6 @@
 //! Session objects. They are encrypted with the envelope key and stored by the module, so that only members
 //! can decrypt them, and any member can.
 
-use super::object_flags::ObjectFlags;
 use crate::envelope::EnvelopeKeys;
 use keyraft_core::domain::{
     AttributeRecord, Envelope, EnvelopeContent, Generation, GroupId, ObjectClass, SessionObjectId,
@@ -9,6 +8,7 @@ use keyraft_core::domain::{
 use keyraft_core::{codec, limits};
 use keyraft_custody::envelope;
 use keyraft_custody::envelope::{EnvelopeError, EnvelopeKey};
+use keyraft_policy::object_flags::ObjectFlags;
 use keyraft_protocol::Sealed;
 use std::collections::HashMap;
 use std::sync::Arc;

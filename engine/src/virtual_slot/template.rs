@@ -6,7 +6,6 @@ use super::attribute_rules::{
     READ_ONLY, extends_kmip_attributes, has_attribute, has_valid_type, is_value_part,
 };
 use super::certificate;
-use super::object_flags::FLAGS;
 use cryptoki_sys::{
     CK_UNAVAILABLE_INFORMATION, CKF_GENERATE, CKK_GENERIC_SECRET, CKR_ACTION_PROHIBITED,
     CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
@@ -19,6 +18,7 @@ use keyraft_core::domain::{
 use keyraft_core::key_encoding::bit_length;
 use keyraft_core::limits;
 use keyraft_custody::key_value::{self, number, required_bytes};
+use keyraft_policy::object_flags::FLAGS;
 use keyraft_protocol::{ApiError, ApiResult, Role};
 use zeroize::Zeroizing;
 
@@ -453,7 +453,7 @@ pub fn copy(
         check_copied(original, *attribute, value, role)?;
         record.attributes.insert(*attribute, value.clone());
     }
-    super::usages::mark_narrowed(original, &mut record);
+    keyraft_policy::usages::mark_narrowed(original, &mut record);
     Ok(record)
 }
 
@@ -492,7 +492,7 @@ pub fn change(
         check_change(original, *attribute, value, role)?;
         record.attributes.insert(*attribute, value.clone());
     }
-    super::usages::mark_narrowed(original, &mut record);
+    keyraft_policy::usages::mark_narrowed(original, &mut record);
     Ok(record)
 }
 
@@ -504,7 +504,7 @@ fn check_change(original: &AttributeRecord, attribute: A, value: &V, role: Optio
     if is_same_flag(original, attribute, value) {
         return Ok(());
     }
-    super::usages::check_change(original, attribute, value)?;
+    keyraft_policy::usages::check_change(original, attribute, value)?;
     let class = original.class;
     let allowed = match attribute {
         A::SENSITIVE | A::WRAP_WITH_TRUSTED => *value == V::Bool(true),
@@ -534,17 +534,6 @@ fn can_add_usage(original: &AttributeRecord, usage: A) -> bool {
             .into_iter()
             .any(|template| original.has_requirements(template));
     !is_restricted && kind.is_some_and(|kind| can_have_usage(original.class, kind, usage))
-}
-
-/// Only the security officer may set CKA_TRUSTED=true for a new object.
-///
-/// # Errors
-/// ATTRIBUTE_READ_ONLY.
-pub fn check_trusted(template: &Attributes, role: Option<Role>) -> ApiResult<()> {
-    if template.get(&A::TRUSTED) == Some(&V::Bool(true)) && role != Some(Role::SecurityOfficer) {
-        return Err(refuse(CKR_ATTRIBUTE_READ_ONLY, "only the security officer sets CKA_TRUSTED"));
-    }
-    Ok(())
 }
 
 /// The record of a secret or private key. `public_attributes` are reported by the token.

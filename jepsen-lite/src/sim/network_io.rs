@@ -70,7 +70,8 @@ impl NetworkIo {
         // PKCS#11 has no function for the registers of the workload, so an operator reads and compares them.
         let is_for_register = matches!(request, ClientRequest::Operator(_) | ClientRequest::CompareAndSet(_));
         let application = self.application.clone().filter(|_| !is_for_register);
-        let caller = application.map_or(Caller::Local { uid: 0, pid: None }, Caller::Application);
+        let caller =
+            application.map_or(Caller::Local { uid: 0, pid: None, is_operator: true }, Caller::Application);
         let request = encode(&Request::Client(request.clone()))
             .map_err(|error| ApiError::new(FailureKind::BadRequest, error))?;
         Ok(self.machine(server).map(|machine| {

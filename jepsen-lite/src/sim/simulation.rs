@@ -237,7 +237,7 @@ pub async fn send_operator_request(
     limit: Duration,
 ) -> Result<Answer, ApiError> {
     let no_answer = |why: &dyn std::fmt::Display| ApiError::new(FailureKind::Deadline, why);
-    let caller = Caller::Local { uid: 0, pid: None };
+    let caller = Caller::Local { uid: 0, pid: None, is_operator: true };
     let route = Route {
         from: OUTSIDE,
         to: index,

@@ -130,8 +130,10 @@ mod tests {
             )
             .map(|(_, why)| why)
         };
-        let (local, web) =
-            (Caller::Local { uid: 33, pid: None }, Caller::Application("web".parse().expect("a name")));
+        let (local, web) = (
+            Caller::Local { uid: 33, pid: None, is_operator: false },
+            Caller::Application("web".parse().expect("a name")),
+        );
         assert_eq!(why(&local, 2, false, false), Some(Dependence::OneSocket));
         assert_eq!(why(&web, 2, false, false), Some(Dependence::OlderRelease));
         assert_eq!([why(&local, 3, true, false), why(&local, 3, false, true)], [None, None]);

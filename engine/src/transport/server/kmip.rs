@@ -20,7 +20,7 @@ use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_kmip::{Session, Slot, ttlv};
-use keyraft_protocol::{ApiError, Channel, ClientRequest, FailureKind, Request, Response};
+use keyraft_protocol::{ApiError, Channel, FailureKind, Request, Response};
 use std::io;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -116,10 +116,7 @@ impl Connection {
     fn slot(&self) -> Slot {
         let client = Arc::new(GroupClient::new(self.clone(), ClientOptions::new(1, limits::OVERALL)));
         let this = self.clone();
-        Slot::new(move |mut request| {
-            if let ClientRequest::Slot(call) = &mut request {
-                call.mark_as_kmip();
-            }
+        Slot::new(move |request| {
             let client = client.clone();
             async move { client.send_within(limits::OVERALL, request).await }.boxed()
         })

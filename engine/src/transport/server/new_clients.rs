@@ -13,7 +13,7 @@ pub(super) async fn check_caller(
     subject: Option<&CertSubject>,
 ) -> ApiResult<Caller> {
     let claimed = handshake::check_caller(ours, theirs, subject, |_| true)?;
-    let is_unknown_client = matches!(claimed, Caller::Application(_) | Caller::Operator(_))
+    let is_unknown_client = matches!(claimed, Caller::Application(_) | Caller::Operator(..))
         && subject.is_some_and(|subject| !handler.admits(subject));
     let is_certain = !is_unknown_client || handler.confirm_lists().await;
     handshake::check_caller(ours, theirs, subject, |subject| handler.admits(subject)).map_err(|refusal| {

@@ -13,6 +13,7 @@ use super::token_proof::{Side, TokenProofs};
 use super::*;
 use captured_log::CapturedLog;
 use futures::FutureExt;
+use keyraft_core::domain::ApplicationName;
 use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -437,7 +438,7 @@ async fn local_clients_are_identified_by_the_kernel() {
     assert!(matches!(ask_status(&connection).await, Ok(Response::Client(Answer::Done))));
     let uid = rustix::process::geteuid().as_raw();
     let pid = i32::try_from(std::process::id()).ok();
-    assert_eq!(echo.callers.lock().as_slice(), [Caller::Local { uid, pid }]);
+    assert_eq!(echo.callers.lock().as_slice(), [Caller::Local { uid, pid, is_operator: true }]);
     let answer = connection.call(&raft(b"x"), Instant::now() + TIMEOUT).await;
     assert!(matches!(answer, Ok(Response::Failed(failure)) if failure.kind == FailureKind::Forbidden));
     let _dir = stop.await;

@@ -1,13 +1,18 @@
-use super::*;
+//! Templates and searches together with the rules for owners.
+
 use crate::virtual_slot::index::Index;
 use crate::virtual_slot::template;
-use keyraft_core::domain::{KeyAlgorithm, Role, Version};
+use cryptoki_sys::CKR_ATTRIBUTE_READ_ONLY;
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Fingerprint, KeyAlgorithm,
+    ObjectClass, ObjectId, Role, Version,
+};
 use keyraft_kmip::Tag;
 use keyraft_kmip::ttlv::{Value, encode};
+use keyraft_policy::key_owner::{check_not_registered, value};
 
 const DB: Fingerprint = Fingerprint([1; 32]);
 const OTHER: Fingerprint = Fingerprint([2; 32]);
-const KEY: ObjectId = ObjectId(7);
 const USER: Option<Role> = Some(Role::User);
 
 fn owner(certificate: Fingerprint) -> V {
@@ -28,18 +33,6 @@ fn key(attributes: &[(A, V)]) -> AttributeRecord {
 fn owned() -> AttributeRecord {
     let readable = [(A::SENSITIVE, V::Bool(false)), (A::EXTRACTABLE, V::Bool(true))];
     key(&[&readable[..], &[(A::OWNER, owner(DB)), (A::VALUE, V::Bytes(vec![9; 16]))]].concat())
-}
-
-#[test]
-fn only_the_owner_derives_from_its_key_and_restricts_it() {
-    for (caller, is_owner) in [(Some(DB), true), (Some(OTHER), false), (None, false)] {
-        assert_eq!(check_derive(&owned(), caller).is_ok(), is_owner);
-        assert_eq!(check_derive(&key(&[]), caller), Ok(()));
-        for (flag, value) in [(A::SENSITIVE, true), (A::EXTRACTABLE, false), (A::WRAP_WITH_TRUSTED, true)] {
-            assert_eq!(check_change(&owned(), &[(flag, V::Bool(value))].into(), caller).is_ok(), is_owner);
-        }
-        assert_eq!(check_change(&owned(), &[(A::LABEL, V::Bytes(vec![1]))].into(), caller), Ok(()));
-    }
 }
 
 #[test]
@@ -69,23 +62,6 @@ fn search_does_not_confirm_the_value_of_a_key_with_an_owner() {
     index.enter(ObjectId(2), Version(1), &shared);
     let found = index.find(&[(A::VALUE, V::Bytes(vec![9; 16]))].into(), true, None, 9, |_| true);
     assert_eq!(found.objects, [ObjectId(2)]);
-}
-
-#[test]
-fn only_registered_keys_are_released() {
-    let flags = |record: &AttributeRecord| {
-        let released = release(KEY, record, owner(OTHER)).ok()?;
-        assert_eq!(released.attributes[&A::OWNER], owner(OTHER));
-        Some([A::SENSITIVE, A::EXTRACTABLE].map(|flag| released.flag(flag)))
-    };
-    assert_eq!(flags(&key(&[initial_date()])), Some([false, true]));
-    assert_eq!(flags(&key(&[])), None, "it was imported in another way");
-    for origin in [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE] {
-        assert_eq!(flags(&key(&[initial_date(), (origin, V::Bool(true))])), None);
-    }
-    let protected =
-        |extractable| key(&[initial_date(), (A::OWNER, owner(DB)), (A::EXTRACTABLE, V::Bool(extractable))]);
-    assert_eq!((flags(&protected(true)), flags(&protected(false))), (Some([true, true]), None));
 }
 
 #[test]

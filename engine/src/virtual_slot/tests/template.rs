@@ -64,9 +64,6 @@ fn invalid_templates_return_the_matching_ckr_code() {
     assert_eq!(code(aes(&[(A::SIGN, V::Number(1))])), CKR_ATTRIBUTE_VALUE_INVALID);
     assert_eq!(code(aes(&[(A::START_DATE, V::Bytes(b"2026-1-1".to_vec()))])), CKR_ATTRIBUTE_VALUE_INVALID);
     assert_eq!(code(aes(&[(A::LOCAL, V::Bool(true))])), CKR_ATTRIBUTE_READ_ONLY);
-    let trusted = template(&[(A::TRUSTED, V::Bool(true))]);
-    assert_eq!(code(check_trusted(&trusted, Some(Role::User))), CKR_ATTRIBUTE_READ_ONLY);
-    assert_eq!(check_trusted(&trusted, Some(Role::SecurityOfficer)), Ok(()));
 }
 
 #[test]

@@ -68,7 +68,8 @@ pub struct Socket(Network, usize);
 
 impl SendRequest for Socket {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        let (caller, connection) = (Caller::Local { uid: 0, pid: None }, self.0.connection());
+        let (caller, connection) =
+            (Caller::Local { uid: 0, pid: None, is_operator: true }, self.0.connection());
         let route =
             Route { from: OUTSIDE - 1, to: self.1, caller, cert_subject: None, proof: None, connection };
         let request = encode(&Request::Client(request)).expect("encodes");
