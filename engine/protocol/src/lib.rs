@@ -11,6 +11,7 @@ mod backup; // reading a backup
 mod ceremony; // locked groups
 mod certificates; // the expiry of certificates, and the KMIP CA
 mod client; // requests of clients
+pub mod compat; // the forms of earlier releases
 mod coverage; // which members have which objects
 mod create; // requests that create objects
 mod failure; // errors, and whether a retry can help
@@ -24,7 +25,6 @@ mod kmip_mark; // marks the calls of KMIP clients
 mod large_keys; // requests that may take minutes
 mod management; // host configurations and operators
 mod member; // requests between members
-mod older_releases; // answers for callers of an older release
 mod own_state; // lists without a quorum, and failed lookups
 mod partition; // how calls name their partition
 mod process; // which process runs a member, and where

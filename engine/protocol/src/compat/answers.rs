@@ -1,6 +1,6 @@
 //! Removes from an answer what a caller of an older release could not decode.
 
-use super::{Answer, KeyAdoptionAnswer, Response, SlotAnswer};
+use crate::{Answer, KeyAdoptionAnswer, Response, SlotAnswer};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, AttributeValue, FeatureLevel, KeyAlgorithm, KeyLock, LeaveReason,
     Unlocked,

@@ -1,0 +1,3 @@
+//! The forms of earlier releases.
+
+mod answers; // what an older peer gets and sends as an answer
