@@ -1,14 +1,6 @@
 //! Finds the server that is the primary, so that changes need not be forwarded. Any member accepts a change, so a wrong
 //! or old result only costs that hop.
 
-use super::io::Io;
-use super::pending_call::PendingCall;
-use super::servers::Servers;
-use crate::health::CallClass;
-use keyraft_core::limits;
-use keyraft_protocol::{Answer, ClientRequest};
-use std::time::Duration;
-
 /// Changes after which the next server is asked. For a program that makes fewer, asking costs more than it saves.
 const SEARCH_EVERY: u32 = 32;
 /// Changes after which the primary is asked whether it still is, or the next server if none was.
@@ -48,22 +40,6 @@ impl PrimarySearch {
     pub fn record(&mut self, server: usize, is_primary: bool) {
         (self.asked, self.is_primary) = (server, is_primary);
         self.misses = if is_primary { 0 } else { self.misses.saturating_add(1) };
-    }
-}
-
-impl<I: Io> Servers<I> {
-    /// Continues the search within `limit`, after a server has answered a change.
-    pub async fn search_primary(&self, answered_by: usize, limit: Duration) {
-        if limit > limits::HEDGE_DELAY_MIN
-            && let Some(server) = self.selector.count_change(answered_by)
-        {
-            let mut call =
-                PendingCall::new(ClientRequest::Status, CallClass::Slow, limits::HEDGE_DELAY_MIN, usize::MAX);
-            let answer = self.try_member(server, &mut call).await;
-            let is_primary =
-                matches!(answer, Some(Answer::Status(status)) if status.primary == Some(status.answered_by));
-            self.selector.record_primary(server, is_primary);
-        }
     }
 }
 

@@ -6,11 +6,11 @@ use super::member_selector::MemberSelector;
 use super::options::ClientOptions;
 use super::pending_call::{PendingCall, UnconfirmedSearch};
 use crate::CallError;
-use crate::health::{Call, CallOutcome, DEAD_AFTER, Probe, RetryDecision, evaluate_error};
+use crate::health::{Call, CallClass, CallOutcome, DEAD_AFTER, Probe, RetryDecision, evaluate_error};
 use crate::topology::{Endpoint, ListedMembers, Routes};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, FailureKind, ListedState};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, ListedState};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -438,6 +438,20 @@ impl<I: Io> Servers<I> {
             return (outcome, NextStep::End(Err(GroupCallError::TooLargeToRetry)));
         }
         (outcome, NextStep::Retry(GroupCallError::Unreachable))
+    }
+
+    /// Continues the search for the primary within `limit`, after a server has answered a change.
+    pub async fn search_primary(&self, answered_by: usize, limit: Duration) {
+        if limit > limits::HEDGE_DELAY_MIN
+            && let Some(server) = self.selector.count_change(answered_by)
+        {
+            let mut call =
+                PendingCall::new(ClientRequest::Status, CallClass::Slow, limits::HEDGE_DELAY_MIN, usize::MAX);
+            let answer = self.try_member(server, &mut call).await;
+            let is_primary =
+                matches!(answer, Some(Answer::Status(status)) if status.primary == Some(status.answered_by));
+            self.selector.record_primary(server, is_primary);
+        }
     }
 }
 
