@@ -16,7 +16,7 @@ use keyraft_client::{Sockets, run_blocking};
 use std::time::Duration;
 
 /// The members of a group.
-pub(crate) struct BlockingGroupClient(GroupClient<Sockets>);
+pub(crate) struct BlockingGroupClient(pub GroupClient<Sockets>);
 
 impl BlockingGroupClient {
     pub fn new(config: &GroupConfig) -> Self {

@@ -15,10 +15,11 @@ use keyraft_client::domain::{AttributeRecord, ClientId, LoginMethod, MechanismIn
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{
-    ApiError, Change, KeyRef, Role, SlotAnswer, SlotCall, SlotInfo, SlotName, SlotRequest,
+    Answer, ApiError, ApiResult, Change, ClientRequest, KeyRef, Role, SlotAnswer, SlotCall, SlotInfo,
+    SlotName, SlotRequest,
 };
 use keyraft_client::run_blocking;
-use keyraft_client::session::{CallResult, Reply, Session, Transport};
+use keyraft_client::session::{CallResult, Reply, SendRequest, Session};
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -455,7 +456,11 @@ impl Slot {
 }
 
 /// Its futures block the thread.
-impl Transport for Slot {
+impl SendRequest for Slot {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = ApiResult<Answer>> + Send {
+        self.group.0.send(request)
+    }
+
     async fn send_call(&self, mut call: SlotCall, class: CallClass) -> CallResult {
         call.slot = self.name;
         let reply = match call.request {
@@ -470,7 +475,7 @@ impl Transport for Slot {
         reply.inspect(|reply| self.session_objects.record_generation(reply.body.generation))
     }
 
-    async fn new_client_id(&self) -> CallResult<ClientId> {
+    async fn new_client_id(&self, _: &Session) -> CallResult<ClientId> {
         let current = self.state.lock().current_info(Clock.now());
         let born = current.map_or_else(|| self.request_group_info(Duration::MAX), Ok)?.info.applied;
         let nonce = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;

@@ -15,8 +15,8 @@ use super::service::{Callers, DependentApplication};
 use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
-    CeremonyId, ClientDetails, Fingerprint, ForeignObject, MemberId, Name, ObjectId, PartitionId, Places,
-    VirtualAddress,
+    CeremonyId, Certification, ClientDetails, Fingerprint, ForeignObject, ManagementChange, MemberId, Name,
+    ObjectId, PartitionId, Places, VirtualAddress,
 };
 use std::collections::BTreeMap;
 
@@ -117,6 +117,14 @@ requests! {
         R::AddClient { name, signing_request, host_config },
         A::Certified { certificate, topology } => (certificate, topology);
 
+    manage(id: super::Change, change: ManagementChange) -> () =
+        R::Management(ManagementRequest::Change { id, change }.into()), A::Done => ();
+    certify(id: super::Change, name: Name, signing_request: Vec<u8>, purpose: Certification) -> Certified =
+        R::Management(ManagementRequest::Certify { id, name, signing_request, purpose }.into()),
+        A::Certified { certificate, topology } => (certificate, topology);
+    enroll(id: super::Change, enrollment: super::Enrollment) -> Certified =
+        R::Management(ManagementRequest::Enroll(id, enrollment).into()),
+        A::Certified { certificate, topology } => (certificate, topology);
     add_operator(name: Name, signing_request: Vec<u8>) -> Certified =
         R::Management(ManagementRequest::AddOperator { name, signing_request }.into()),
         A::Certified { certificate, topology } => (certificate, topology);

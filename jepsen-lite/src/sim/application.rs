@@ -11,14 +11,14 @@ use cryptoki_sys::{
 use futures::FutureExt;
 use keyraft_client::failover::{GroupCallError, GroupClient};
 use keyraft_client::health::CallClass;
-use keyraft_client::session::{Found, Reply, Session, Transport, UnexpectedAnswer};
+use keyraft_client::session::{Found, Reply, SendRequest, Session, UnexpectedAnswer};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, ClientId, Mechanism, ObjectClass, ObjectId,
-    SessionObjectId, UseKind,
+    AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectClass, ObjectId, SessionObjectId,
+    UseKind,
 };
 use keyraft_protocol::{
-    Answer, Change, ClientRequest, CompareAndSet, CreateMethod, CreatedObject, KeyRef, Persistence, Role,
-    Sealed, SecretBytes, SlotCall, SlotRequest,
+    Answer, ApiResult, Change, ClientRequest, CompareAndSet, CreateMethod, CreatedObject, KeyRef,
+    Persistence, Role, Sealed, SecretBytes, SlotCall, SlotRequest,
 };
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -57,18 +57,16 @@ pub struct Application {
 
 type RequestResult<T> = Result<T, GroupCallError>;
 
-impl Transport for Application {
+impl SendRequest for Application {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = ApiResult<Answer>> + Send {
+        self.group_client.send(request)
+    }
+
     async fn send_call(&self, call: SlotCall, class: CallClass) -> RequestResult<Reply> {
         let result = self.group_client.call(ClientRequest::Slot(Box::new(call)), class).boxed().await;
         let reply = Reply::try_from(result.answer?)?;
         self.generation.fetch_max(reply.body.generation.0, Ordering::Relaxed);
         Ok(reply)
-    }
-
-    async fn new_client_id(&self) -> RequestResult<ClientId> {
-        let info = self.session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
-        let nonce = keyraft_engine::transport::random_bytes().map_err(|_| GroupCallError::Unreachable)?;
-        Ok(ClientId { born: info.applied, nonce: u64::from_le_bytes(nonce) })
     }
 }
 

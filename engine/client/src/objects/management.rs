@@ -2,8 +2,8 @@
 
 use super::{ObjectClient, SendRequest};
 use keyraft_core::domain::{Certification, ManagementChange, Name};
-use keyraft_protocol::typed::Certified;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, Enrollment, GroupSettings, ManagementRequest};
+use keyraft_protocol::typed::{self, Certified, TypedRequest};
+use keyraft_protocol::{ApiError, Enrollment, GroupSettings};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Makes a change, once however often its request has to be repeated.
@@ -11,11 +11,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The group refuses it, or does not answer in time.
     pub async fn manage(&self, change: ManagementChange) -> Result<(), ApiError> {
-        let send = |id| self.send_management(ManagementRequest::Change { id, change: change.clone() });
-        match self.with_change_id(send).await? {
-            Answer::Done => Ok(()),
-            _ => Err(ApiError::unexpected_answer()),
-        }
+        self.with_change_id(|id| self.request(typed::manage(id, change.clone()))).await
     }
 
     /// Gets a certificate for the new key of a client or an operator.
@@ -28,14 +24,8 @@ impl<R: SendRequest> ObjectClient<R> {
         signing_request: &[u8],
         purpose: &Certification,
     ) -> Result<Certified, ApiError> {
-        let send = |id| {
-            let (name, signing_request, purpose) = (name.clone(), signing_request.to_vec(), purpose.clone());
-            self.send_management(ManagementRequest::Certify { id, name, signing_request, purpose })
-        };
-        match self.with_change_id(send).await? {
-            Answer::Certified { certificate, topology } => Ok((certificate, topology)),
-            _ => Err(ApiError::unexpected_answer()),
-        }
+        let request = |id| typed::certify(id, name.clone(), signing_request.to_vec(), purpose.clone());
+        self.with_change_id(|id| self.request(request(id))).await
     }
 
     /// Adds a client, or renews its certificate.
@@ -43,11 +33,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The group refuses it, or does not answer in time.
     pub async fn enroll(&self, enrollment: &Enrollment) -> Result<Certified, ApiError> {
-        let send = |id| self.send_management(ManagementRequest::Enroll(id, enrollment.clone()));
-        match self.with_change_id(send).await? {
-            Answer::Certified { certificate, topology } => Ok((certificate, topology)),
-            _ => Err(ApiError::unexpected_answer()),
-        }
+        self.with_change_id(|id| self.request(typed::enroll(id, enrollment.clone()))).await
     }
 
     /// The options and the host configurations, including every change that was answered before.
@@ -55,13 +41,10 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The group refuses it, or does not answer in time.
     pub async fn settings(&self) -> Result<GroupSettings, ApiError> {
-        match self.send_management(ManagementRequest::Settings).await? {
-            Answer::Settings(settings) => Ok(*settings),
-            _ => Err(ApiError::unexpected_answer()),
-        }
+        self.request(typed::settings()).await
     }
 
-    async fn send_management(&self, request: ManagementRequest) -> Result<Answer, ApiError> {
-        self.requests.send(ClientRequest::Management(Box::new(request))).await
+    async fn request<T>(&self, typed: TypedRequest<T>) -> Result<T, ApiError> {
+        (typed.read)(self.requests.send(typed.request).await?)
     }
 }

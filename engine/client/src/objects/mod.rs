@@ -17,6 +17,7 @@ mod slot_calls; // single functions of PKCS#11
 mod template; // the templates of new objects
 
 pub use crate::session::Found;
+pub use crate::session::SendRequest;
 pub use encapsulation::SharedSecret;
 pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
@@ -24,7 +25,7 @@ pub use template::NewObject;
 
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;
-use crate::session::{CallResult, Reply, Session, Transport};
+use crate::session::{CallResult, Reply, Session};
 use keyraft_core::domain::input_lengths::{can_stream, data_max_bytes};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, Attributes, ClientId, Mechanism, MemberId, ObjectClass, ObjectId,
@@ -38,12 +39,6 @@ use keyraft_protocol::{
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Sends requests to a member, or to the member in the same process.
-pub trait SendRequest: Sync {
-    /// Sends a request, and repeats it if that can help. A change is executed once however often it is sent.
-    fn send(&self, request: ClientRequest) -> impl Future<Output = Result<Answer, ApiError>> + Send;
-}
 
 impl<I: Io> SendRequest for GroupClient<I> {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
@@ -311,8 +306,11 @@ impl<R: SendRequest> ObjectClient<R> {
     }
 }
 
-impl<R: SendRequest> Transport for ObjectClient<R> {
-    /// [`SendRequest`] derives the class from the request.
+impl<R: SendRequest> SendRequest for ObjectClient<R> {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = Result<Answer, ApiError>> + Send {
+        self.requests.send(request)
+    }
+
     async fn send_call(&self, call: SlotCall, _class: CallClass) -> CallResult {
         let request = if self.is_operator {
             let SlotCall { seen, mut request, .. } = call;
@@ -341,8 +339,8 @@ impl<R: SendRequest> Transport for ObjectClient<R> {
         }?)
     }
 
-    async fn new_client_id(&self) -> CallResult<ClientId> {
-        let info = self.session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
+    async fn new_client_id(&self, session: &Session) -> CallResult<ClientId> {
+        let info = session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
         Ok(ClientId { born: info.applied, nonce: self.nonce })
     }
 }

@@ -1,6 +1,6 @@
 //! What a client keeps between its calls to the virtual slot: its request ids, the highest index that it has seen,
 //! and its login. The PKCS#11 module, the library, the command line, KMIP and the simulated applications differ
-//! only in their [`Transport`]. No lock is held during a call.
+//! only in their [`SendRequest`]. No lock is held during a call.
 
 mod login; // tickets, and PINs that wait for a member
 mod reply; // answers by their type
@@ -9,12 +9,13 @@ pub use reply::{Found, Reply, UnexpectedAnswer};
 
 use crate::failover::GroupCallError;
 use crate::health::CallClass;
-use cryptoki_sys::CKR_USER_NOT_LOGGED_IN;
+use cryptoki_sys::{CKR_RANDOM_NO_RNG, CKR_USER_NOT_LOGGED_IN};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ClientId, LogIndex, RequestId};
 use keyraft_core::limits;
 use keyraft_protocol::{
-    ApiError, Change, FailureKind, Role, SecretBytes, SlotAnswer, SlotCall, SlotRequest, Ticket,
+    Answer, ApiError, Change, ClientRequest, FailureKind, Role, SecretBytes, SlotAnswer, SlotCall,
+    SlotRequest, Ticket,
 };
 use login::{KeptPin, Login, PinLogin};
 use parking_lot::Mutex;
@@ -25,13 +26,25 @@ use std::sync::{Arc, OnceLock};
 /// The result of a call to the group.
 pub type CallResult<T = Reply> = Result<T, GroupCallError>;
 
-/// How the calls of a session reach the group.
-pub trait Transport: Sync {
-    /// Sends a call, and repeats it if that can help.
-    fn send_call(&self, call: SlotCall, class: CallClass) -> impl Future<Output = CallResult> + Send;
+/// Sends requests to a group. A [`Session`] uses the provided methods, which suit a client that knows nothing but
+/// its requests.
+pub trait SendRequest: Sync {
+    /// Sends a request, and repeats it if that can help. A change is executed once however often it is sent.
+    fn send(&self, request: ClientRequest) -> impl Future<Output = Result<Answer, ApiError>> + Send;
+
+    /// Sends a call of a session. Its class may depend on the key, which the request does not show.
+    fn send_call(&self, call: SlotCall, _class: CallClass) -> impl Future<Output = CallResult> + Send {
+        async { Ok(self.send(ClientRequest::Slot(Box::new(call))).await?.try_into()?) }
+    }
 
     /// An identity that no other client has, born at the group's current index.
-    fn new_client_id(&self) -> impl Future<Output = CallResult<ClientId>> + Send;
+    fn new_client_id(&self, session: &Session) -> impl Future<Output = CallResult<ClientId>> + Send {
+        async {
+            let info = session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
+            let nonce = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;
+            Ok(ClientId { born: info.applied, nonce })
+        }
+    }
 
     /// Drops what only a logged-in user may see.
     fn login_ended(&self) {}
@@ -71,7 +84,7 @@ impl Session {
     /// Sends a request with the login.
     pub async fn call(
         &self,
-        group: &impl Transport,
+        group: &impl SendRequest,
         class: CallClass,
         request: impl Fn() -> SlotRequest,
     ) -> CallResult {
@@ -81,7 +94,7 @@ impl Session {
     /// Sends a change with the login. It is executed once however often it has to be repeated.
     pub async fn change(
         &self,
-        group: &impl Transport,
+        group: &impl SendRequest,
         request: impl Fn(Change) -> CallResult<SlotRequest>,
     ) -> CallResult {
         let request = &request;
@@ -97,7 +110,7 @@ impl Session {
     /// Calls `send` with the id for a new change.
     pub(crate) async fn with_change_id<T, F: Future<Output = CallResult<T>>>(
         &self,
-        group: &impl Transport,
+        group: &impl SendRequest,
         send: impl Fn(Change) -> F,
     ) -> CallResult<T> {
         let open = self.open_change(group).await?;
@@ -113,11 +126,11 @@ impl Session {
     }
 
     /// Numbers a change.
-    pub async fn open_change(&self, group: &impl Transport) -> CallResult<OpenChange<'_>> {
+    pub async fn open_change(&self, group: &impl SendRequest) -> CallResult<OpenChange<'_>> {
         let known = self.ids.lock().client;
         let client = match known {
             Some(client) => client,
-            None => group.new_client_id().await?,
+            None => group.new_client_id(self).await?,
         };
         let mut ids = self.ids.lock();
         ids.last += 1;
@@ -130,7 +143,7 @@ impl Session {
     /// Sends a request with this ticket, whatever the state of the login is.
     pub async fn send(
         &self,
-        group: &impl Transport,
+        group: &(impl SendRequest + ?Sized),
         ticket: Option<Ticket>,
         request: SlotRequest,
         class: CallClass,
@@ -175,7 +188,7 @@ impl Session {
     /// C_Login. If no member can be reached, the PIN is kept and the function succeeds, because libp11, and
     /// therefore nginx and Apache, never retry a failed C_Login. Replaces a login that the group does not
     /// accept any more, and a pending one with another PIN.
-    pub async fn log_in(&self, group: &impl Transport, role: Role, pin: &[u8]) -> CallResult<()> {
+    pub async fn log_in(&self, group: &impl SendRequest, role: Role, pin: &[u8]) -> CallResult<()> {
         self.revalidate_login(group).await;
         let pin_login = Arc::new(PinLogin::new(role, pin));
         let replaced = self.login.lock().check_replaceable(&pin_login)?;
@@ -197,12 +210,12 @@ impl Session {
     }
 
     /// Checks the user's PIN without changing the login.
-    pub async fn verify_pin(&self, group: &impl Transport, pin: &[u8]) -> CallResult<()> {
+    pub async fn verify_pin(&self, group: &impl SendRequest, pin: &[u8]) -> CallResult<()> {
         self.request_ticket(group, &PinLogin::new(Role::User, pin)).await.map(drop)
     }
 
     /// Ends the login, if there is one.
-    pub fn log_out(&self, group: &impl Transport) {
+    pub fn log_out(&self, group: &impl SendRequest) {
         self.end_login_if(group, |_| true);
     }
 
@@ -219,7 +232,7 @@ impl Session {
     }
 
     /// The ticket for the next call, after a login if one is pending or the PIN is kept.
-    pub async fn complete_login(&self, group: &impl Transport) -> CallResult<Option<Ticket>> {
+    pub async fn complete_login(&self, group: &impl SendRequest) -> CallResult<Option<Ticket>> {
         let pending = match &*self.login.lock() {
             Login::LoggedIn { ticket, .. } => return Ok(Some(ticket.clone())),
             Login::Pending(login) => Some(login.clone()),
@@ -237,7 +250,7 @@ impl Session {
     /// is repeated once if another thread has replaced the login in the meantime, or if the PIN is kept.
     async fn with_login<F: Future<Output = CallResult>>(
         &self,
-        group: &impl Transport,
+        group: &impl SendRequest,
         call: impl Fn(Option<Ticket>) -> F,
     ) -> CallResult {
         let used = self.complete_login(group).await?;
@@ -272,7 +285,7 @@ impl Session {
 
     async fn complete_pending(
         &self,
-        group: &impl Transport,
+        group: &impl SendRequest,
         pending: &Arc<PinLogin>,
     ) -> CallResult<Option<Ticket>> {
         match self.request_ticket(group, pending).await {
@@ -296,7 +309,7 @@ impl Session {
         }
     }
 
-    async fn log_in_with_kept(&self, group: &impl Transport, kept: &KeptPin) -> CallResult<Ticket> {
+    async fn log_in_with_kept(&self, group: &impl SendRequest, kept: &KeptPin) -> CallResult<Ticket> {
         if let Some(refusal) = kept.refusal.get() {
             return Err(refusal.clone().into());
         }
@@ -313,19 +326,19 @@ impl Session {
         ticket
     }
 
-    async fn request_ticket(&self, group: &impl Transport, login: &PinLogin) -> CallResult<Ticket> {
+    async fn request_ticket(&self, group: &impl SendRequest, login: &PinLogin) -> CallResult<Ticket> {
         let next = self.open_change(group).await?.change.request;
         let attempt = *login.request_id.get_or_init(|| next);
         let request = SlotRequest::Login { role: login.role, pin: login.pin.clone(), attempt };
         Ok(self.send(group, self.ticket(), request, CallClass::Slow).await?.ticket()?)
     }
 
-    fn end_login(&self, group: &impl Transport, ticket: &Ticket) {
+    fn end_login(&self, group: &impl SendRequest, ticket: &Ticket) {
         self.end_login_if(group, |login| login.ticket() == Some(ticket));
     }
 
     /// Ends the login if `is_meant` returns true, because another thread may have replaced it.
-    fn end_login_if(&self, group: &impl Transport, is_meant: impl Fn(&Login) -> bool) {
+    fn end_login_if(&self, group: &impl SendRequest, is_meant: impl Fn(&Login) -> bool) {
         let mut login = self.login.lock();
         if is_meant(&login) {
             *login = Login::LoggedOut;
@@ -336,7 +349,7 @@ impl Session {
 
     /// Ends a login that the group does not accept any more, for example because somebody else has changed
     /// the PIN.
-    async fn revalidate_login(&self, group: &impl Transport) {
+    async fn revalidate_login(&self, group: &impl SendRequest) {
         if let Some(ticket) = self.ticket()
             && self.renew(group, &ticket).await.is_err_and(|error| is_not_logged_in(&error))
         {
@@ -358,7 +371,7 @@ impl Session {
 
     /// Requests a ticket with the MAC of the group's current ticket key. The member uses the group's latest state
     /// for this, as for a search.
-    async fn renew(&self, group: &impl Transport, old: &Ticket) -> CallResult<()> {
+    async fn renew(&self, group: &impl SendRequest, old: &Ticket) -> CallResult<()> {
         let new =
             self.send(group, Some(old.clone()), SlotRequest::Renew, CallClass::Search).await?.ticket()?;
         let mut login = self.login.lock();
