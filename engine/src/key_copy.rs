@@ -16,7 +16,7 @@ use crate::serving::Serving;
 use crate::transport::random_bytes;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, CloneRecipients, CloningKey, Envelope,
-    EnvelopeContent, Generation, GroupId, MemberId, ObjectId, PartitionId, WrapAlgorithm, WrappedKey,
+    EnvelopeContent, Generation, GroupId, MemberId, ObjectId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
@@ -61,12 +61,7 @@ impl KeyCopies {
                 }
                 exported => KeyCopyAnswer::Exported(exported?),
             },
-            KeyCopyRequest::Import { target, objects } => {
-                let permit = self.objects.operator_permit(PartitionId::DEFAULT)?;
-                let to = Destination::new(&permit);
-                KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
-            }
-            KeyCopyRequest::ImportInto { target, objects, partition, protected } => {
+            KeyCopyRequest::Import { target, objects, partition, protected } => {
                 let permit = self.objects.operator_permit(partition)?;
                 let to = Destination { protected, ..Destination::new(&permit) };
                 KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)

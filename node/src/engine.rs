@@ -58,7 +58,7 @@ pub struct CreatedMember {
     /// True if the group is locked, and this member's token lacks its SMK.
     pub needs_ceremony: bool,
     /// What depends on some of the members, if the group has just admitted it.
-    pub dependencies: Option<member::Dependencies>,
+    pub dependencies: Option<keyraft_protocol::Dependencies>,
 }
 
 /// Creates the configured token for a member that has lost its own, with the configured user PIN. Uses the

@@ -21,6 +21,8 @@ mod kmip; // requests of KMIP clients
 mod log; // replicated data
 #[path = "fuzz/meter.rs"]
 mod meter; // measures heap memory
+#[path = "fuzz/numbered.rs"]
+mod numbered; // what has a field or a message of its own from feature level 8
 #[path = "fuzz/numbers.rs"]
 mod numbers; // mechanisms, parameters and lengths from applications
 #[path = "fuzz/partitions.rs"]

@@ -40,7 +40,7 @@ impl<'a> Application<'a> {
     /// Sets the user's PIN, and logs in with it.
     async fn logged_in(group: &'a Group) -> Self {
         let pin = SecretBytes(Zeroizing::new(b"a user's PIN".to_vec()));
-        let set = ClientRequest::SetPin { role: Role::User, pin: pin.clone() };
+        let set = ClientRequest::set_default_pin(Role::User, pin.clone());
         group.call(1, set).await.expect("sets the PIN");
         let mut app = Self::new(group);
         let login = SlotRequest::Login { role: Role::User, pin, attempt: app.change().request };

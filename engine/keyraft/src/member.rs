@@ -359,7 +359,8 @@ impl Member {
     /// There is no quorum.
     pub async fn invite(&self) -> Result<String, Error> {
         let local = self.local.0.clone();
-        let invite = keyraft_client::protocol::typed::invite(INVITATION_LIFE.as_secs());
+        let role = keyraft_client::domain::ServingRole::Active;
+        let invite = keyraft_client::protocol::typed::invite(INVITATION_LIFE.as_secs(), role);
         Ok(spawn(async move { local.call(invite.request).await.and_then(invite.read) }).await?)
     }
 

@@ -15,7 +15,7 @@ use crate::ttlv::Item;
 use crate::{Tag, algorithm, key_block};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyAlgorithm, KeyState, ObjectClass,
+    AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, KeyState, ObjectClass,
     ObjectId,
 };
 
@@ -136,13 +136,13 @@ impl Call<'_> {
             edit.store(item.tag.enumeration(item.enumeration()?));
         }
         let mut template = edit.finish()?;
-        if class.is_resident() && settings.level >= FeatureLevel::THIRD {
+        if class.is_resident() && settings.level.supports(Feature::KeyOwners) {
             template = with_owner_and_defaults(&template);
         } else if class.is_resident() && relies_on_defaults(&template) {
             return Err(Reason::FeatureNotSupported.because(format!(
                 "the key was not registered: only a group at feature level {} can return it to this client and \
                  no other. Upgrade all members, or send both Sensitive and Extractable",
-                FeatureLevel::THIRD
+                Feature::KeyOwners.level()
             )));
         }
         let id = self.create_one(&object, &template, settings, None).await?;

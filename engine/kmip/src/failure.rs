@@ -163,10 +163,7 @@ impl From<ApiError> for Failure {
             | CKR_PIN_LEN_RANGE
             | CKR_USER_PIN_NOT_INITIALIZED
             | CKR_USER_NOT_LOGGED_IN => Reason::AuthenticationNotSuccessful,
-            // PKCS#11 has one code for both, and only the first names an attribute.
-            CKR_KEY_FUNCTION_NOT_PERMITTED if error.message.contains("CKA_") => {
-                Reason::IncompatibleCryptographicUsageMask
-            }
+            CKR_KEY_FUNCTION_NOT_PERMITTED if error.lacks_usage => Reason::IncompatibleCryptographicUsageMask,
             CKR_KEY_FUNCTION_NOT_PERMITTED => Reason::WrongKeyLifecycleState,
             CKR_DEVICE_MEMORY => Reason::ServerLimitExceeded,
             CKR_MECHANISM_INVALID => Reason::UnsupportedCryptographicParameters,
@@ -201,5 +198,24 @@ impl From<ApiError> for Failure {
             is_transient: error.retry_advice() != RetryAdvice::Fail,
             message: in_kmip_terms(&error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_usage_and_wrong_state_have_their_own_reasons() {
+        let failure = |text, lacks_usage| {
+            Failure::from(ApiError { lacks_usage, ..ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, text) })
+        };
+        let usage = "the key's Cryptographic Usage Mask does not permit this operation";
+        assert_eq!(
+            failure("the key does not have CKA_SIGN", true),
+            Reason::IncompatibleCryptographicUsageMask.because(usage)
+        );
+        let state = "the key is deactivated";
+        assert_eq!(failure(state, false), Reason::WrongKeyLifecycleState.because(state));
     }
 }

@@ -169,7 +169,7 @@ async fn logs_in_by_certificate(slot: &Slot, partition: PartitionId) -> Result<b
 mod tests {
     use super::*;
     use crate::slot::{Settings, SlotResult};
-    use keyraft_core::domain::{AttributeType, FeatureLevel, GroupId, LogIndex};
+    use keyraft_core::domain::{AttributeType, Feature, GroupId, LogIndex};
     use keyraft_protocol::{CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket};
 
     const QUERY: u32 = 0x18;
@@ -245,7 +245,8 @@ mod tests {
                 Header { pin: None, response_max_bytes: usize::MAX, continues: false, undoes: false };
             let mut batch = Batch { version: Version::V2_0, now: 0, header, placeholder: None };
             let slot = Slot::new(|request| async { group_at_level_2(request) }.boxed());
-            let settings = |_| async { Some(Settings { level: FeatureLevel(2), keys: None }) }.boxed();
+            let settings =
+                |_| async { Some(Settings { level: Feature::KeyStates.level(), keys: None }) }.boxed();
             let mut session = Session::new(slot.with_settings(settings));
             let result = session.execute(&item, &mut batch).now_or_never().expect("does not wait");
             result.map(drop).map_err(|failure| failure.reason)

@@ -4,7 +4,7 @@ use crate::failure::{self, Reason};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending, select};
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{FeatureLevel, KeyDefaults};
+use keyraft_core::domain::{Feature, FeatureLevel, KeyDefaults};
 use keyraft_protocol::{Answer, ApiError, ClientRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl Settings {
 
     /// False while members only let stored attributes be extended, and ignore the dates and types in them.
     pub(crate) fn can_replace(self) -> bool {
-        self.level >= FeatureLevel::SIXTH
+        self.level.supports(Feature::KmipAttributes)
     }
 
     pub(crate) fn require_replacing(self, what: impl std::fmt::Display) -> failure::Result<()> {
@@ -37,7 +37,7 @@ impl Settings {
         }
         Err(Reason::FeatureNotSupported.because(format!(
             "{what} needs feature level {}, and the group is at level {}: upgrade all members",
-            FeatureLevel::SIXTH,
+            Feature::KmipAttributes.level(),
             self.level
         )))
     }
@@ -56,7 +56,7 @@ impl Slot {
     pub fn new(
         send: impl Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync + 'static,
     ) -> Self {
-        let settings = |_| async { Some(Settings { level: FeatureLevel::FIFTH, keys: None }) }.boxed();
+        let settings = |_| async { Some(Settings { level: Feature::Batches.level(), keys: None }) }.boxed();
         Self { send: Arc::new(send), settings: Arc::new(settings), sleep: |_| pending::<()>().boxed() }
     }
 

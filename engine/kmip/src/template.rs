@@ -125,7 +125,7 @@ mod tests {
     use super::*;
     use crate::object::{Object, identifier};
     use crate::ttlv::{self, Value};
-    use keyraft_core::domain::{FeatureLevel, KeyState, ObjectId};
+    use keyraft_core::domain::{Feature, KeyState, ObjectId};
     use keyraft_policy::key_dates::is_created_by_kmip;
     use keyraft_protocol::ObjectRow;
 
@@ -134,7 +134,7 @@ mod tests {
 
     fn created(attributes: &[Item]) -> Result<Object> {
         let class = ObjectClass::SecretKey;
-        let settings = Settings { level: FeatureLevel::FIFTH, keys: None };
+        let settings = Settings { level: Feature::Batches.level(), keys: None };
         let attributes = new_object(class, Some(AES), attributes, settings, NOW)?.finish()?;
         let row =
             ObjectRow { object: ObjectId(7), class, algorithm: Some(AES), attributes, warnings: Vec::new() };
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn change_at_a_member_whose_clock_is_ahead_deactivates_nothing() {
-        let settings = Settings { level: FeatureLevel::SIXTH, keys: None };
+        let settings = Settings { level: Feature::KmipAttributes.level(), keys: None };
         let mut key = created(&[activation(NOW)]).expect("is valid");
         for (attribute, now) in
             [(Tag::DEACTIVATION_DATE.date(NOW + 5), NOW), (Tag::COMMENT.text("a"), NOW + 9)]

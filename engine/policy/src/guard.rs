@@ -6,8 +6,8 @@
 
 use crate::Caller;
 use crate::partition_rules::PartitionAccess;
-use keyraft_core::domain::{Feature, FeatureLevel, Principal};
-use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, SlotCall, SlotRequest};
+use keyraft_core::domain::{FeatureLevel, Principal};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, SlotCall};
 use keyraft_state::State;
 
 /// What is remembered of a request until its answer is there.
@@ -23,18 +23,15 @@ impl Guard {
     /// For a request that a member has admitted.
     pub fn of(request: &ClientRequest) -> Self {
         let by_operator = |call| Self { call, is_by_operator: true, level: None };
-        let (guard, call) = match request {
-            ClientRequest::Slot(call) => (Self::of_call(call), Some(&call.request)),
+        let guard = match request {
+            ClientRequest::Slot(call) => Self::of_call(call),
             ClientRequest::Operator(call) => {
                 let access = PartitionAccess::new(call.at.partition, &call.request);
-                (by_operator(Some((Caller::AnyOperator.principal(), access))), Some(&call.request))
+                by_operator(Some((Caller::AnyOperator.principal(), access)))
             }
-            _ => (by_operator(None), None),
+            _ => by_operator(None),
         };
-        let info = request.info();
-        let is_exempt = info.works_during_upgrade || matches!(call, Some(SlotRequest::Partitions));
-        let level = Some(info.level).filter(|level| level.supports(Feature::Partitions) && !is_exempt);
-        Self { level, ..guard }
+        Self { level: request.info().group_level(), ..guard }
     }
 
     /// For a call that another member has relayed or delegated.

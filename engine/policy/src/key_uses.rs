@@ -132,7 +132,7 @@ pub fn may_use(traits: &ObjectFlags, usage: KeyUsage, mechanism: u64, permit: &P
     }
     if !traits.flags.is_set(usage.flag()) {
         let text = format!("the key does not have {}", usage.flag());
-        return Err(ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, text));
+        return Err(ApiError { lacks_usage: true, ..ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, text) });
     }
     let dates = traits.dates.as_deref().copied().unwrap_or_default();
     dates

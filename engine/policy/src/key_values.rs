@@ -47,13 +47,14 @@ impl ValueRequest {
             _ => return None,
         };
         let purpose = match request {
-            SlotRequest::ReadAhead { next, .. } if by_kmip && next.is_empty() => Purpose::Get,
+            SlotRequest::ReadValue(_) if by_kmip => Purpose::Get,
             _ if by_kmip => Purpose::Unused,
             SlotRequest::Create { by, .. } if by.is_import() => Purpose::Import,
             _ => Purpose::Attributes,
         };
         let object = match request {
             SlotRequest::Read(object)
+            | SlotRequest::ReadValue(object)
             | SlotRequest::ReadAhead { object, .. }
             | SlotRequest::SetAttributes { key: KeyRef::Object(object), .. } => Some(*object),
             _ => None,

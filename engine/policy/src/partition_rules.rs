@@ -58,9 +58,9 @@ impl PartitionAccess {
             | SlotRequest::Renew
             | SlotRequest::Find { .. }
             | SlotRequest::Random { .. } => user,
-            SlotRequest::Read(object) | SlotRequest::ReadAhead { object, .. } => {
-                user.with(&KeyRef::Object(*object))
-            }
+            SlotRequest::Read(object)
+            | SlotRequest::ReadValue(object)
+            | SlotRequest::ReadAhead { object, .. } => user.with(&KeyRef::Object(*object)),
             SlotRequest::Use { key, .. }
             | SlotRequest::Stream { key, .. }
             | SlotRequest::SetAttributes { key: key @ KeyRef::Session { .. }, .. } => user.with(key),

@@ -120,7 +120,8 @@ pub fn check_derive(base: &AttributeRecord, mechanism: u64) -> ApiResult<Attribu
         return Ok(Attributes::new());
     }
     if mechanism == CKM_HKDF_DATA {
-        return refuse(format!("the data would be a MAC of a key without {computed}, and {WHY_FIXED}"));
+        let text = format!("the data would be a MAC of a key without {computed}, and {WHY_FIXED}");
+        return Err(ApiError { lacks_usage: true, ..ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, text) });
     }
     Ok([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))].into())
 }

@@ -8,16 +8,15 @@ use super::failure::ApiError;
 use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::key_copy::{KeyCopyAnswer, KeyCopyRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest};
-use super::rotation::SmkStatus;
 use super::secret_bytes::SecretBytes;
 use super::slot::{OperatorCall, SlotCall, SlotReply, time_left, time_left_ms};
-use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation, RemovedMember};
+use super::status::GroupStatus;
+use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
-    AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ClusterEpoch, ContentKey,
-    Envelope, FeatureLevel, Fingerprint, Generation, GroupId, GroupOption, KeyAlgorithm, LeaveReason,
-    LogIndex, MemberId, Name, ObjectClass, ObjectId, Options, PartitionId, RecoveryCopy, Release, RequestId,
-    Role, ServingRole, UnsupportedReason, VirtualAddress,
+    AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ContentKey, Envelope,
+    Fingerprint, Generation, GroupOption, KeyAlgorithm, MemberId, Name, ObjectClass, ObjectId, PartitionId,
+    RequestId, Role, ServingRole, VirtualAddress,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -25,6 +24,7 @@ use std::time::Duration;
 
 /// A request of a client. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum ClientRequest {
     /// The status of the group. Any member answers immediately.
     Status,
@@ -39,6 +39,8 @@ pub enum ClientRequest {
     Invite {
         /// Lifetime, seconds.
         life_seconds: u64,
+        /// The role with which the member starts.
+        serving_role: ServingRole,
     },
     /// Removes a member permanently.
     RemoveMember(MemberId),
@@ -55,12 +57,16 @@ pub enum ClientRequest {
     Check,
     /// A call to the virtual slot by an application.
     Slot(Box<SlotCall>),
-    /// Sets a PIN of the virtual token, which also unlocks it for all clients.
+    /// Sets a PIN of a partition, which also unlocks it for all clients.
     SetPin {
+        /// The partition.
+        partition: Name,
         /// The role.
         role: Role,
         /// The new PIN.
         pin: SecretBytes,
+        /// How long the old PIN and its logins stay valid. With 0, they end at once.
+        keep_old_seconds: u64,
     },
     /// Adds an application, and signs its certificate.
     AddClient {
@@ -75,11 +81,6 @@ pub enum ClientRequest {
     RemoveClient(ApplicationName),
     /// The applications that have a certificate.
     Clients,
-    /// Like Invite, for a member that starts as a standby member.
-    InviteStandby {
-        /// Lifetime, seconds.
-        life_seconds: u64,
-    },
     /// Makes a member active or a standby member.
     SetServingRole {
         /// The member.
@@ -96,8 +97,8 @@ pub enum ClientRequest {
         /// The lowest value is preferred.
         priority: u8,
     },
-    /// Makes an object of a single member's own slot an object of the group.
-    Adopt(Box<Adoption>),
+    /// Makes an object of a single member's own slot an object of a partition.
+    Adopt(Box<Adoption>, PartitionId),
     /// The health of all members, as reported by themselves.
     HealthReports,
     /// The latest operations of clients at all members.
@@ -169,23 +170,10 @@ pub enum ClientRequest {
     FixedMember,
     /// Asks all members which connected applications could use no other one. Needs feature level 3.
     DependentApplications,
-    /// Sets a PIN of a partition. Needs feature level 4.
-    SetPartitionPin {
-        /// The partition.
-        partition: Name,
-        /// The role.
-        role: Role,
-        /// The new PIN.
-        pin: SecretBytes,
-        /// How long the old PIN and its logins stay valid. With 0, they end at once.
-        keep_old_seconds: u64,
-    },
     /// Records a backup whose file is complete and on disk.
     RecordBackup(keyraft_core::domain::BackupPoint),
     /// A step of the restore of chosen objects from a backup.
     KeyRestore(Box<super::backup::KeyRestoreRequest>),
-    /// Like Adopt, for another partition than `default`. Needs feature level 4.
-    AdoptInto(Box<Adoption>, PartitionId),
     /// When the certificates of KMIP ports and clients expire. Needs feature level 6.
     Certificates,
     /// Reads or replaces the CA of the KMIP ports. Needs feature level 6.
@@ -202,6 +190,8 @@ pub enum ClientRequest {
     ConflictReport,
     /// Begins or observes the verification of envelopes and tokens. Needs feature level 8.
     Scrub(super::ScrubRequest),
+    /// Asks what depends on some of the members.
+    Dependencies,
 }
 
 impl ClientRequest {
@@ -214,9 +204,11 @@ impl ClientRequest {
         }
     }
 
-    /// The `client` with which Explain asks what depends on some of the members. The answer is Findings. No client has
-    /// this name, so older releases answer with no operations.
-    pub const DEPENDENCIES: &str = "\0dependencies";
+    /// Sets a PIN of the partition `default`, and ends the old one.
+    pub fn set_default_pin(role: Role, pin: SecretBytes) -> Self {
+        let partition = PartitionId::DEFAULT_NAME.parse().expect("is a valid name");
+        Self::SetPin { partition, role, pin, keep_old_seconds: 0 }
+    }
 
     /// How long the caller still waits: [`limits::OVERALL`] unless it is specified, at most
     /// [`limits::CALLER_WAITS_MAX`].
@@ -382,6 +374,8 @@ pub enum Answer {
     ConflictReport(Option<Box<keyraft_core::domain::ConflictReport>>),
     /// The answer to Scrub.
     Scrub(super::ScrubAnswer),
+    /// The answer to Dependencies.
+    Dependencies(super::Dependencies),
 }
 
 /// The action of `synchronize` for one object on one member.
@@ -395,84 +389,6 @@ pub struct ComparisonRow {
     pub label: String,
     /// The action.
     pub action: Compared,
-}
-
-/// The answer to `status`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupStatus {
-    /// The member that answers.
-    pub answered_by: MemberId,
-    /// The group.
-    pub group: GroupId,
-    /// Its cluster epoch.
-    pub epoch: ClusterEpoch,
-    /// Its label.
-    pub label: String,
-    /// The primary, as this member knows it.
-    pub primary: Option<MemberId>,
-    /// Raft's term.
-    pub term: u64,
-    /// The last index that this member has applied.
-    pub applied: LogIndex,
-    /// The number of finalized objects.
-    pub objects: u64,
-    /// The number of objects that wait to be finalized.
-    pub pending: u64,
-    /// The options.
-    pub options: Options,
-    /// The members of the group.
-    pub members: Vec<MemberStatus>,
-    /// True if the virtual token has a user PIN.
-    pub user_pin: bool,
-    /// True if it has a security officer's PIN.
-    pub so_pin: bool,
-    /// The keys that the offline recovery key can decrypt, by SMK generation. Empty if there is no recovery
-    /// key.
-    pub recovery: Vec<(Generation, RecoveryCopy)>,
-    /// The generations of the SMK.
-    pub smk: SmkStatus,
-    /// The number of leader changes within [`keyraft_core::limits::LEADER_CHANGES_WINDOW`] that this member
-    /// has seen.
-    pub leader_changes: u32,
-    /// The members that were removed last, oldest first, as far as this member has seen it since its start.
-    pub removed: Vec<RemovedMember>,
-    /// The group's feature level.
-    pub feature_level: FeatureLevel,
-}
-
-/// A member in `status`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberStatus {
-    /// Its id.
-    pub member: MemberId,
-    /// Its name.
-    pub name: String,
-    /// Its address.
-    pub address: String,
-    /// Its cloning domains. Empty for callers that are not operators.
-    pub domains: Vec<keyraft_core::domain::DomainId>,
-    /// True if it votes.
-    pub voter: bool,
-    /// True if it is in sync.
-    pub in_sync: bool,
-    /// The reason if it is not in sync, if known.
-    pub reason: Option<LeaveReason>,
-    /// The last index that it is known to have reached.
-    pub reached: Option<LogIndex>,
-    /// A description of its token.
-    pub token: String,
-    /// Key types that it does not support, with the reason.
-    pub cannot: Vec<(KeyAlgorithm, UnsupportedReason)>,
-    /// Its role.
-    pub serving_role: ServingRole,
-    /// True if it is only readmitted to the in-sync set when an operator requests it.
-    pub awaits_operator: bool,
-    /// Its priority as primary. The lowest value is preferred.
-    pub priority: u8,
-    /// Its weight in service mode `distributed`.
-    pub weight: u32,
-    /// The release that it ran at its last start. It is displayed as the version.
-    pub release: Release,
 }
 
 /// An object with its readable attributes.

@@ -10,13 +10,6 @@ use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Ends the message of an unconfirmed refusal. Older releases could not decode another field.
-const UNCONFIRMED: &str = " (according to a member without a quorum, which may have missed a change)";
-/// Ends the message of a token's refusal of what keyraft has checked, for the same reason.
-const TOKEN_LIMIT: &str = " (another kind of token may accept this)";
-/// Ends the message of a refusal whose code a member has concluded from an ambiguous one.
-const DOUBTFUL: &str = " (the token gives no reason)";
-
 /// What a caller should do after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetryAdvice {
@@ -90,15 +83,30 @@ pub enum InDoubt {
     Modification,
 }
 
+/// Why a refusal may not be the last word. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Caveat {
+    /// The member may not be up to date.
+    Unconfirmed,
+    /// Its token refuses what is valid as far as keyraft can tell.
+    TokenLimit,
+    /// It has concluded the code from an ambiguous one of its token.
+    Doubtful,
+}
+
 /// An error as sent to the caller. The message contains what happened, why, and what to do, and never a
 /// secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
     /// Its kind.
     pub kind: FailureKind,
-    /// The message.
+    /// The message. It is only shown: decisions use the other fields.
     pub message: String,
+    /// Why another member may decide otherwise.
+    pub caveat: Option<Caveat>,
+    /// True if the key lacks the usage. PKCS#11 has one code for that and for a key's state, but KMIP has two.
+    pub lacks_usage: bool,
 }
 
 /// The result of a request, or of one of its steps.
@@ -107,7 +115,7 @@ pub type ApiResult<T> = Result<T, ApiError>;
 impl ApiError {
     /// Creates an error with a message.
     pub fn new(kind: FailureKind, message: impl fmt::Display) -> Self {
-        Self { kind, message: message.to_string() }
+        Self { kind, message: message.to_string(), caveat: None, lacks_usage: false }
     }
 
     /// Creates an error with the CKR_ constant for the application.
@@ -126,35 +134,42 @@ impl ApiError {
     /// True if the token's return value does not show who caused the error ([`is_indeterminate`]). Another
     /// member's token can decide that.
     pub fn is_doubtful(&self) -> bool {
-        matches!(self.kind, FailureKind::Pkcs11 { code } if is_indeterminate(code) || self.message.ends_with(DOUBTFUL))
+        matches!(self.kind, FailureKind::Pkcs11 { code } if is_indeterminate(code) || self.caveat == Some(Caveat::Doubtful))
     }
 
     /// The same refusal of data, which stands unless another token accepts the data.
     #[must_use]
     pub fn doubtful(self) -> Self {
-        Self { message: self.message + DOUBTFUL, ..self }
+        self.with_caveat(Caveat::Doubtful, "the token gives no reason")
     }
 
     /// The same refusal by a member that may not be up to date.
     #[must_use]
     pub fn unconfirmed(self) -> Self {
-        Self { message: self.message + UNCONFIRMED, ..self }
+        self.with_caveat(
+            Caveat::Unconfirmed,
+            "according to a member without a quorum, which may have missed a change",
+        )
     }
 
     /// True if a member that is up to date may accept what was refused.
     pub fn is_unconfirmed(&self) -> bool {
-        self.message.ends_with(UNCONFIRMED)
+        self.caveat == Some(Caveat::Unconfirmed)
     }
 
     /// The same refusal, of a parameter or a size that is valid as far as keyraft can tell.
     #[must_use]
     pub fn token_limit(self) -> Self {
-        Self { message: self.message + TOKEN_LIMIT, ..self }
+        self.with_caveat(Caveat::TokenLimit, "another kind of token may accept this")
+    }
+
+    fn with_caveat(self, caveat: Caveat, note: &str) -> Self {
+        Self { message: format!("{} ({note})", self.message), caveat: Some(caveat), ..self }
     }
 
     /// True after [`ApiError::token_limit`].
     pub fn is_token_limit(&self) -> bool {
-        self.retry_advice() == RetryAdvice::Fail && self.message.ends_with(TOKEN_LIMIT)
+        self.retry_advice() == RetryAdvice::Fail && self.caveat == Some(Caveat::TokenLimit)
     }
 
     /// True if a member with another token may execute what was refused.

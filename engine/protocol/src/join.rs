@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A request of a joining member. The order of the variants is the wire format. All steps of a join use the
 /// same connection.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum JoinRequest {
     /// Starts the handshake with an invitation.
     Open {
@@ -27,42 +28,33 @@ pub enum JoinRequest {
     Prove {
         /// The cloning handshake's third message.
         proof: Vec<u8>,
-    },
-    /// The answer to LockedChallenge.
-    ProveLocked {
-        /// The cloning handshake's third message.
-        proof: Vec<u8>,
-        /// What the joining member has found in its token.
-        token: Box<keyraft_core::domain::TokenReport>,
+        /// For a locked group: what the joining member has found in its token.
+        token: Option<Box<keyraft_core::domain::TokenReport>>,
     },
 }
 
 /// An answer to a joining member. The order of the variants is the wire format.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum JoinAnswer {
     /// The member's challenge.
     Challenge {
         /// The cloning handshake's second message.
         challenge: Vec<u8>,
+        /// True in a locked group, which also asks for the ways out of the token.
+        is_locked: bool,
     },
-    /// Admitted.
-    Admitted(Box<Delivery>),
-    /// Admitted to a group with vacant places, which has feature level 3.
-    AdmittedWithNotice {
+    /// The member was admitted.
+    Admitted {
         /// What it receives.
         delivery: Box<Delivery>,
-        /// Whether it takes those places, for the operator.
-        notice: String,
-    },
-    /// The challenge of a locked group, which also asks for the ways out of the token.
-    LockedChallenge {
-        /// The cloning handshake's second message.
-        challenge: Vec<u8>,
+        /// In a group with vacant places: whether it takes them, for the operator.
+        notice: Option<String>,
     },
 }
 
 /// What an admitted member receives.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub struct Delivery {
     /// The group.
     pub group: GroupId,
@@ -76,12 +68,13 @@ pub struct Delivery {
     pub certificate: Vec<u8>,
     /// The members, so that it can connect to them before it has the replicated state.
     pub roster: Roster,
-    /// Warnings about the cloning domains of the group with the new member. For a release that reads it, one line
-    /// says in JSON what depends on some of the members.
+    /// Warnings about the cloning domains of the group with the new member.
     pub warnings: Vec<String>,
     /// The SMK (wrapped for the joining member's transport key) and the envelope key of every live
     /// generation, encrypted with the key of the handshake.
     pub sealed: Vec<u8>,
+    /// What depends on some of the members now. None if the release of one side does not know that.
+    pub dependencies: Option<super::Dependencies>,
 }
 
 /// A join whose cloning domain a member has verified, and which the primary commits.

@@ -5,16 +5,15 @@ use serde::{Deserialize, Serialize};
 
 /// A request of `key adopt`. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum KeyAdoptionRequest {
     /// Lists the keys and certificates in the token that keyraft did not create.
     List {
         /// Only those with this CKA_LABEL.
         label: Option<String>,
     },
-    /// Takes one of them into the group, if that is possible.
-    Adopt(ForeignObject),
-    /// The same for another partition than `default`. Needs feature level 4.
-    AdoptInto(ForeignObject, PartitionId),
+    /// Takes one of them into a partition, if that is possible.
+    Adopt(ForeignObject, PartitionId),
 }
 
 /// An answer for `key adopt`. The order of the variants is the wire format.

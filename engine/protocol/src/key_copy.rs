@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// A step of a copy. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum KeyCopyRequest {
     /// Asks the target group which token receives the copy with this id.
     Prepare(Change),
@@ -23,13 +24,6 @@ pub enum KeyCopyRequest {
     },
     /// Creates the objects in the target group, once however often it is sent.
     Import {
-        /// The answer to Prepare.
-        target: CopyTarget,
-        /// The answer to Export.
-        objects: Envelope,
-    },
-    /// Like Import, which creates unprotected objects in `default`. Needs feature level 4.
-    ImportInto {
         /// The answer to Prepare.
         target: CopyTarget,
         /// The answer to Export.

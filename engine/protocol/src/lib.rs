@@ -1,5 +1,5 @@
 //! Requests and answers between members and clients, as plain data. The order of the variants is the wire
-//! format: add new ones at the end.
+//! format: add new ones at the end. [`compat`] has the forms in which earlier releases differ.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
@@ -14,6 +14,7 @@ mod client; // requests of clients
 pub mod compat; // the forms of earlier releases
 mod coverage; // which members have which objects
 mod create; // requests that create objects
+mod dependencies; // what depends on some of the members
 mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
@@ -35,6 +36,7 @@ mod secret_bytes; // secrets in requests
 mod service; // who serves which callers
 mod slot; // requests to the virtual slot
 mod standing; // whether a member's state is that of its group
+mod status; // the status of a group and of its members
 mod stream; // operations that are too long for one call
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
@@ -52,12 +54,11 @@ pub use ceremony::{
     CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock,
 };
 pub use certificates::{CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest};
-pub use client::{
-    Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, GroupStatus, MemberStatus, ObjectRow,
-};
+pub use client::{Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, ObjectRow};
 pub use coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 pub use create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
-pub use failure::{ApiError, ApiResult, FailureKind, InDoubt, RetryAdvice};
+pub use dependencies::{Dependencies, Dependency, DependencyKind};
+pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use key_copy::{
@@ -76,7 +77,7 @@ pub use member::{
 pub use own_state::{FailedLookup, OwnList, OwnListRequest};
 pub use partition::{CallTarget, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
-pub use request_table::{RequestInfo, Route, Senders};
+pub use request_table::{MemberRequestInfo, RequestInfo, Route, Senders};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use scrub::{Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
 pub use secret_bytes::{SecretBytes, wipe};
@@ -89,6 +90,7 @@ pub use slot::{
     SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
 pub use standing::{ConflictAnswer, ConflictRequest, Standing};
+pub use status::{GroupStatus, MemberStatus};
 pub use stream::{StreamAction, StreamId, StreamStep};
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
@@ -157,7 +159,7 @@ pub enum Request {
     /// Between members.
     Member(MemberRequest),
     /// From a local client, or forwarded by a member.
-    Client(ClientRequest),
+    Client(#[serde(deserialize_with = "compat::read_client_request")] ClientRequest),
     /// From a joining member.
     Join(JoinRequest),
     /// Between members, from feature level 3. The answer is [`Response::Member`].

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 /// A request. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum ManagementRequest {
     /// Makes a change. The answer is Done.
     Change {
@@ -27,6 +28,8 @@ pub enum ManagementRequest {
         name: Name,
         /// A certificate request with the operator's own TLS key (PKCS#10 DER), without a subject.
         signing_request: Vec<u8>,
+        /// True for one that changes nothing and uses no key.
+        is_read_only: bool,
     },
     /// The operators that have a certificate, at the read index.
     Operators,
@@ -36,13 +39,6 @@ pub enum ManagementRequest {
     Places,
     /// The partitions with their grants, also without a quorum. Needs feature level 4.
     Partitions,
-    /// Like AddOperator, for one that changes nothing and uses no key. Needs feature level 4.
-    AddReadOnlyOperator {
-        /// Its name.
-        name: Name,
-        /// Its certificate request.
-        signing_request: Vec<u8>,
-    },
     /// Like Operators, but only the read-only ones. Needs feature level 4.
     ReadOnlyOperators,
     /// Signs a certificate, and lists its key with [`ManagementChange::Certify`]. Needs feature level 4.

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// A request between members. The order of the variants is the wire format.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum MemberRequest {
     /// A Raft request, encoded by the module `raft::message`.
     Raft {
@@ -74,8 +75,8 @@ pub enum MemberRequest {
     Rotation(Box<RotationRequest>),
     /// A call that another member's token may not or cannot execute. New objects are returned as session objects.
     Delegate(Box<SlotCall>),
-    /// Asks the primary to commit a join for which the sender delivers the keys.
-    CommitJoin(super::join::ProvenJoin),
+    /// Asks the primary to commit a join for which the sender delivers the keys. A locked group needs the report.
+    CommitJoin(super::join::ProvenJoin, Option<Box<keyraft_core::domain::TokenReport>>),
     /// Stores or reads the head of an audit log.
     AuditHead(AuditHeadRequest),
     /// Asks for this member's recent activity.
@@ -86,8 +87,6 @@ pub enum MemberRequest {
     Certificates,
     /// A step of a ceremony. Needs feature level 7.
     Ceremony(Box<super::CeremonyStep>),
-    /// CommitJoin in a locked group.
-    CommitLockedJoin(super::join::ProvenJoin, Box<keyraft_core::domain::TokenReport>),
     /// The names of members that it cannot look up. Needs feature level 8.
     FailedLookups,
     /// A member with another history reads the group's state. Needs feature level 8.

@@ -1,7 +1,7 @@
-//! Which process runs a member, and where. These messages need [`FeatureLevel::THIRD`].
+//! Which process runs a member, and where. These messages need feature level 3.
 
-use super::{MemberRequest, Request};
-use keyraft_core::domain::{FeatureLevel, MemberId};
+use super::MemberRequest;
+use keyraft_core::domain::MemberId;
 use serde::{Deserialize, Serialize};
 
 /// What a member's process says about itself.
@@ -56,60 +56,4 @@ pub struct ProcessReport {
     pub addresses: Vec<(MemberId, String)>,
     /// The copies that have called it recently, with their addresses.
     pub copies: Vec<(MemberId, String)>,
-}
-
-impl Request {
-    /// The request for a member that supports levels up to `level`. Any answer of an older member identifies it as
-    /// such.
-    #[must_use]
-    pub fn at_level(self, level: FeatureLevel) -> Self {
-        match self {
-            Self::Process(request) if level < FeatureLevel::THIRD => Self::Member(match request {
-                ProcessRequest::Call(_, request) => request,
-                ProcessRequest::Identify | ProcessRequest::Introduce(_) => MemberRequest::ServiceState,
-            }),
-            other => other,
-        }
-    }
-
-    /// Refuses to pass on a request that works during an upgrade to a member that only has levels up to `level`.
-    ///
-    /// # Errors
-    /// As for [`ClientRequest::check_level`](super::ClientRequest::check_level).
-    pub fn check_forwarded_level(&self, level: FeatureLevel) -> Result<(), super::ApiError> {
-        match self {
-            Self::Member(MemberRequest::Forward(request))
-            | Self::Process(ProcessRequest::Call(_, MemberRequest::Forward(request)))
-                if level < keyraft_core::domain::Release::BUILT.newest_level
-                    && request.info().works_during_upgrade =>
-            {
-                request.check_level(level)
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{ClientRequest, FailureKind};
-
-    #[test]
-    fn older_member_is_not_forwarded_what_it_cannot_decode() {
-        let process = MemberProcess { id: 1, address: "a:1".into(), machine_address: None, is_copy: false };
-        let forms = |request: ClientRequest| {
-            let forward = || MemberRequest::Forward(request.clone().into());
-            [Request::Member(forward()), Request::Process(ProcessRequest::Call(process.clone(), forward()))]
-        };
-        for newer in forms(ClientRequest::Standing) {
-            let refusal =
-                newer.check_forwarded_level(FeatureLevel::LOCKED_GROUPS).expect_err("is unknown there");
-            assert_eq!(refusal.kind, FailureKind::Unsupported);
-            assert_eq!(newer.check_forwarded_level(FeatureLevel::EIGHTH), Ok(()));
-        }
-        for older in forms(ClientRequest::Status) {
-            assert_eq!(older.check_forwarded_level(FeatureLevel::FIRST), Ok(()));
-        }
-    }
 }

@@ -1,19 +1,23 @@
-//! Describes each request of a client. The table has no wildcard, so a new request does not compile until it is
-//! listed. Parameters for the audit log are selected one by one, because requests contain secrets.
+//! Describes each request. The table has no wildcard, and each row begins with the feature that adds the request, so a
+//! new one does not compile without its level. Parameters for the audit log are selected one by one, because requests
+//! contain secrets.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::backup::{BackupRequest, KeyRestoreRequest};
 use super::ceremony::{BeginCeremony, LockRequest};
 use super::client::ClientRequest;
-use super::failure::{ApiError, FailureKind, InDoubt};
+use super::failure::InDoubt;
 use super::join::DomainChange;
 use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::{Enrollment, EnrollmentPurpose, ManagementRequest};
-use super::{CreateMethod, KeyManagement, KmipAuthorityRequest, Persistence, SlotName, SlotRequest};
+use super::{
+    CreateMethod, KeyManagement, KmipAuthorityRequest, MemberRequest, Persistence, SlotName, SlotRequest,
+};
 use keyraft_core::domain::{
-    FeatureLevel, ForeignObject, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
+    Feature::{self, *},
+    FeatureLevel, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
 };
 use std::fmt::Display;
 
@@ -27,7 +31,7 @@ pub struct RequestInfo {
     /// True if a member answers it while its history conflicts with the group's.
     pub works_in_conflict: bool,
     /// True if it needs its level only from the members that receive it, and not from the whole group.
-    pub works_during_upgrade: bool,
+    works_during_upgrade: bool,
     /// Where the request is executed.
     pub route: Route,
     /// What is unknown if an attempt has no answer.
@@ -40,6 +44,15 @@ pub struct RequestInfo {
     pub audit: Option<(&'static str, String)>,
     /// The partition of that record, if the request names it by its number.
     pub partition: PartitionId,
+}
+
+/// A row of the table for a request between members.
+#[derive(Debug)]
+pub struct MemberRequestInfo {
+    /// The feature level that a member needs to decode it.
+    pub level: FeatureLevel,
+    /// True if it is answered between members with different histories, where the same ids name different objects.
+    pub works_in_conflict: bool,
 }
 
 /// To whom a request is open. What a client may do within a partition depends on its grant.
@@ -73,11 +86,11 @@ impl ClientRequest {
     pub fn info(&self) -> RequestInfo {
         use InDoubt::{Creation, Modification, Nothing};
         use Route::{Here, Primary};
-        let change = || row(Primary, Creation);
-        let local_change = || row(Here, Creation);
-        let read = || row(Here, Nothing);
-        let listing = || read().sent_by(Senders::AllOperators);
-        let diagnostic = || listing().without_quorum();
+        let change = |feature| row(feature, Primary, Creation);
+        let local_change = |feature| row(feature, Here, Creation);
+        let read = |feature| row(feature, Here, Nothing);
+        let listing = |feature| read(feature).sent_by(Senders::AllOperators);
+        let diagnostic = |feature| listing(feature).without_quorum();
         match self {
             Self::Slot(call) => slot_row(call.slot, &call.request).sent_by(Senders::SlotClients),
             Self::Operator(call) => {
@@ -87,156 +100,140 @@ impl ClientRequest {
                     Senders::FullOperators
                 })
             }
-            Self::CompareAndSet(_) => row(Primary, Modification),
+            Self::CompareAndSet(_) => row(Base, Primary, Modification),
 
-            Self::Invite { life_seconds } => change().audited("invite", format!("for {life_seconds} s")),
-            Self::InviteStandby { life_seconds } => change()
+            Self::Invite { life_seconds, serving_role: ServingRole::Active } => {
+                change(Base).audited("invite", format!("for {life_seconds} s"))
+            }
+            Self::Invite { life_seconds, serving_role: ServingRole::Standby } => change(Base)
                 .audited("member add-standby", format!("for {life_seconds} s"))
                 .shown_as("invite --standby"),
-            Self::RemoveMember(member) => change().audited("member remove", member),
+            Self::RemoveMember(member) => change(Base).audited("member remove", member),
             Self::RecoverMember(member) => {
-                change().audited("member recover", member).shown_as("member readmit")
+                change(Base).audited("member recover", member).shown_as("member readmit")
             }
-            Self::SetServingRole { member, serving_role } => change()
+            Self::SetServingRole { member, serving_role } => change(Base)
                 .audited("member role", format!("{member} {serving_role}"))
                 .shown_as(match serving_role {
                     ServingRole::Active => "member activate",
                     ServingRole::Standby => "member standby",
                 }),
-            Self::SetPriority { member, priority } => change()
+            Self::SetPriority { member, priority } => change(Base)
                 .audited("member priority", format!("{member} {priority}"))
                 .shown_as("member set-priority"),
-            Self::SetWeight { member, weight } => {
-                change().audited("member weight", format!("{member} {weight}")).shown_as("member set-weight")
-            }
+            Self::SetWeight { member, weight } => change(Base)
+                .audited("member weight", format!("{member} {weight}"))
+                .shown_as("member set-weight"),
             Self::StepDown { to } => {
-                change().audited("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
+                change(Base).audited("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
             }
-            Self::SetOption(option) => change().audited("option set", format!("{option:?}")),
-            Self::SetPin { role, .. } => change().audited("pin set", role),
-            Self::SetPartitionPin { role, keep_old_seconds, .. } => match keep_old_seconds {
-                0 => change().audited("pin set", role),
-                seconds => change().audited("pin set", format!("{role}, keeps the old PIN for {seconds} s")),
+            Self::SetOption(option) => change(option.feature()).audited("option set", format!("{option:?}")),
+            Self::SetPin { partition, role, keep_old_seconds: 0, .. } => change(Base)
+                .audited("pin set", role)
+                .needs_partitions_if(partition.to_string() != PartitionId::DEFAULT_NAME),
+            Self::SetPin { role, keep_old_seconds: seconds, .. } => {
+                change(Partitions).audited("pin set", format!("{role}, keeps the old PIN for {seconds} s"))
             }
-            .since(FeatureLevel::PARTITIONS),
-            Self::AddClient { name, .. } => change().audited("client add", name),
-            Self::RemoveClient(name) => change().audited("client remove", name),
-            Self::ChangeAddress(address) => change().audited("address", format!("{address:?}")),
-            Self::RotateSmk { after } => change().audited("smk rotate", format!("after {after}")),
-            Self::Adopt(adoption) => change().audited("adopt", adoption.content).shown_as("key adopt"),
-            Self::AdoptInto(adoption, partition) => {
-                change().audited("adopt", adoption.content).shown_as("key adopt").in_partition(*partition)
+            Self::AddClient { name, .. } => change(Base).audited("client add", name),
+            Self::RemoveClient(name) => change(Base).audited("client remove", name),
+            Self::ChangeAddress(address) => change(Base).audited("address", format!("{address:?}")),
+            Self::RotateSmk { after } => change(Base).audited("smk rotate", format!("after {after}")),
+            Self::Adopt(adoption, partition) => {
+                change(Base).audited("adopt", adoption.content).shown_as("key adopt").in_partition(*partition)
             }
             Self::KeyCopy(step) => key_copy_row(step).shown_as("key copy"),
             Self::Management(request) => match &**request {
-                ManagementRequest::Change { change: ManagementChange::Partition(_, change), .. } => {
-                    row(Primary, Modification)
-                        .audited(change.label(), change.detail())
-                        .since(change.feature().level())
-                }
-                ManagementRequest::Change { change: ManagementChange::Client(name, change), .. } => {
-                    row(Primary, Modification)
-                        .audited(change.label(), format!("{name}: {}", change.detail()))
-                        .since(FeatureLevel::SIXTH)
-                }
+                ManagementRequest::Change { change, .. } => management_change_row(change),
                 ManagementRequest::Enroll(_, Enrollment { name, purpose, .. }) => match purpose {
-                    EnrollmentPurpose::Add(new) => change().audited("client add", format!("{name}: {new:?}")),
-                    EnrollmentPurpose::Renew { overlap_seconds } => {
-                        change().audited("client renew", format!("{name}: overlap {overlap_seconds} s"))
+                    EnrollmentPurpose::Add(new) => {
+                        change(ClientRecords).audited("client add", format!("{name}: {new:?}"))
                     }
+                    EnrollmentPurpose::Renew { overlap_seconds } => change(ClientRecords)
+                        .audited("client renew", format!("{name}: overlap {overlap_seconds} s")),
+                },
+                ManagementRequest::ClientDetails => listing(ClientRecords),
+                ManagementRequest::Partitions => diagnostic(Partitions),
+                ManagementRequest::Certify { name, purpose, .. } => {
+                    change(Certification).audited(purpose.label(), format!("{name}: {purpose:?}"))
                 }
-                .since(FeatureLevel::SIXTH),
-                ManagementRequest::ClientDetails => listing().since(FeatureLevel::SIXTH),
-                ManagementRequest::Partitions => diagnostic().since(FeatureLevel::PARTITIONS),
-                ManagementRequest::Certify { name, purpose, .. } => change()
-                    .audited(purpose.label(), format!("{name}: {purpose:?}"))
-                    .since(FeatureLevel::PARTITIONS),
-                ManagementRequest::Change {
-                    change: change @ (ManagementChange::Certify(..) | ManagementChange::RevokeOldKeys(_)),
-                    ..
-                } => row(Primary, Modification)
-                    .audited(change.label(), format!("{change:?}"))
-                    .since(FeatureLevel::PARTITIONS),
-                ManagementRequest::Change { change, .. } => row(Primary, Modification)
-                    .audited(change.label(), format!("{change:?}"))
-                    .shown_as(command_of(change)),
-                ManagementRequest::AddOperator { name, .. } => change().audited("operator add", name),
+                ManagementRequest::AddOperator { name, is_read_only: false, .. } => {
+                    change(Base).audited("operator add", name)
+                }
+                ManagementRequest::AddOperator { name, is_read_only: true, .. } => {
+                    change(ReadOnlyOperators).audited("operator add", format!("{name}, read-only"))
+                }
                 ManagementRequest::Settings | ManagementRequest::Operators | ManagementRequest::Quotas => {
-                    listing()
+                    listing(Base)
                 }
-                ManagementRequest::AddReadOnlyOperator { name, .. } => change()
-                    .audited("operator add", format!("{name}, read-only"))
-                    .since(FeatureLevel::PARTITIONS),
-                ManagementRequest::ReadOnlyOperators => listing().since(FeatureLevel::PARTITIONS),
-                ManagementRequest::Places => diagnostic().since(FeatureLevel::THIRD),
+                ManagementRequest::ReadOnlyOperators => listing(ReadOnlyOperators),
+                ManagementRequest::Places => diagnostic(Places),
             },
 
-            Self::Recover => local_change().audited("recover", ""),
+            Self::Recover => local_change(Base).audited("recover", ""),
             // An operator can invite a member, so a domain of its own choice would give it the SMK.
             Self::ChangeDomain(change) => match change {
-                DomainChange::Add { name, .. } => local_change().audited("domain add", name),
-                DomainChange::Remove(name) => local_change().audited("domain remove", name),
+                DomainChange::Add { name, .. } => local_change(Base).audited("domain add", name),
+                DomainChange::Remove(name) => local_change(Base).audited("domain remove", name),
             }
             .sent_by(Senders::LocalOperators),
-            Self::KeyAdoption(step) => key_adoption_row(step),
-            Self::SetMemberAddress { member, address } => local_change()
+            Self::KeyAdoption(KeyAdoptionRequest::List { .. }) => local_change(Base).shown_as("key adopt"),
+            Self::KeyAdoption(KeyAdoptionRequest::Adopt(object, partition)) => local_change(Base)
+                .audited("key adopt", format!("handle {}", object.handle))
+                .in_partition(*partition),
+            Self::SetMemberAddress { member, address } => local_change(MemberProcesses)
                 .in_conflict(true)
-                .audited("member set-address", format!("{member} {address}"))
-                .since(FeatureLevel::THIRD),
+                .audited("member set-address", format!("{member} {address}")),
 
-            Self::Synchronize => read().audited("synchronize", ""),
+            Self::Synchronize => read(Base).audited("synchronize", ""),
             Self::Backup(BackupRequest::Open { prefer_quorum }) => RequestInfo {
                 works_without_quorum: !prefer_quorum,
                 works_in_conflict: !prefer_quorum,
-                ..read().audited("backup create", "").since(FeatureLevel::PARTITIONS)
+                ..read(BackupRecords).audited("backup create", "")
             },
-            Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_)) => read().without_quorum(),
-            Self::Backup(BackupRequest::LeftOut) => read().in_conflict(true).since(FeatureLevel::PARTITIONS),
-            Self::Backup(BackupRequest::Status) => diagnostic().since(FeatureLevel::PARTITIONS),
-            Self::RecordBackup(point) => row(Primary, Modification)
+            Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_)) => read(Base).without_quorum(),
+            Self::Backup(BackupRequest::LeftOut) => read(BackupRecords).in_conflict(true),
+            Self::Backup(BackupRequest::Status) => diagnostic(BackupRecords),
+            Self::RecordBackup(point) => row(BackupRecords, Primary, Modification)
                 .audited("backup record", point.index)
-                .shown_as("backup create")
-                .since(FeatureLevel::PARTITIONS),
+                .shown_as("backup create"),
             Self::KeyRestore(step) => match &**step {
-                KeyRestoreRequest::Prepare(_) => row(Primary, Nothing).since(FeatureLevel::PARTITIONS),
-                KeyRestoreRequest::Create { partition, .. } => change()
-                    .audited("backup restore", "")
-                    .in_partition(*partition)
-                    .since(FeatureLevel::PARTITIONS),
-                KeyRestoreRequest::Find { .. } => {
-                    row(Primary, Nothing).during_upgrade().since(FeatureLevel::EIGHTH)
+                KeyRestoreRequest::Prepare(_) => row(BackupRecords, Primary, Nothing),
+                KeyRestoreRequest::Create { partition, .. } => {
+                    change(BackupRecords).audited("backup restore", "").in_partition(*partition)
                 }
-                KeyRestoreRequest::LockedSmk(_) => row(Primary, Nothing).since(FeatureLevel::LOCKED_GROUPS),
+                KeyRestoreRequest::Find { .. } => row(Fingerprints, Primary, Nothing).during_upgrade(),
+                KeyRestoreRequest::LockedSmk(_) => row(LockedGroups, Primary, Nothing),
             },
-            Self::Backup(BackupRequest::Begin) => read().in_conflict(true).audited("backup create", ""),
+            Self::Backup(BackupRequest::Begin) => read(Base).in_conflict(true).audited("backup create", ""),
 
-            Self::Status => diagnostic().sent_by(Senders::All),
-            Self::Standing => diagnostic().during_upgrade().sent_by(Senders::All).since(FeatureLevel::EIGHTH),
-            Self::ConflictReport => diagnostic().during_upgrade().since(FeatureLevel::EIGHTH),
+            Self::Status => diagnostic(Base).sent_by(Senders::All),
+            Self::Standing => diagnostic(MemberReports).during_upgrade().sent_by(Senders::All),
+            Self::ConflictReport => diagnostic(Histories).during_upgrade(),
             // Applications would take that of a member in conflict for newer than the group's.
-            Self::Topology { .. } => diagnostic().in_conflict(false).sent_by(Senders::AllButSocketUsers),
-            Self::FixedMember => read().sent_by(Senders::AllButSocketUsers).since(FeatureLevel::THIRD),
-            Self::Copies | Self::DependentApplications => diagnostic().since(FeatureLevel::THIRD),
-            Self::Lock(request) => lock_row(request).since(FeatureLevel::LOCKED_GROUPS),
+            Self::Topology { .. } => diagnostic(Base).in_conflict(false).sent_by(Senders::AllButSocketUsers),
+            Self::FixedMember => read(Dependencies).sent_by(Senders::AllButSocketUsers),
+            Self::Copies => diagnostic(MemberProcesses),
+            Self::DependentApplications => diagnostic(Dependencies),
+            Self::Lock(request) => lock_row(request),
             // An isolated member may have missed the removal of an operator, so those with a certificate need a quorum.
-            Self::OwnList(_) => listing().during_upgrade().since(FeatureLevel::EIGHTH),
-            Self::FailedLookups => diagnostic().during_upgrade().since(FeatureLevel::EIGHTH),
-            Self::Certificates => diagnostic().since(FeatureLevel::SIXTH),
+            Self::OwnList(_) => listing(MemberReports).during_upgrade(),
+            Self::FailedLookups => diagnostic(MemberReports).during_upgrade(),
+            Self::Certificates => diagnostic(KmipAuthority),
             Self::Scrub(request) => match request {
-                super::ScrubRequest::Status => diagnostic(),
-                super::ScrubRequest::Begin { .. } => read().without_quorum().audited("check --deep", ""),
-                super::ScrubRequest::Wait(_) => read().without_quorum(),
+                super::ScrubRequest::Status => diagnostic(Scrubs),
+                super::ScrubRequest::Begin { .. } => {
+                    read(Scrubs).without_quorum().audited("check --deep", "")
+                }
+                super::ScrubRequest::Wait(_) => read(Scrubs).without_quorum(),
             }
-            .during_upgrade()
-            .since(FeatureLevel::EIGHTH),
+            .during_upgrade(),
             Self::KmipAuthority(request) => match request {
-                KmipAuthorityRequest::Show => diagnostic(),
-                KmipAuthorityRequest::Create => change().audited("kmip-ca create", ""),
-                KmipAuthorityRequest::Activate(key) => change().audited("kmip-ca activate", key),
-            }
-            .since(FeatureLevel::SIXTH),
+                KmipAuthorityRequest::Show => diagnostic(KmipAuthority),
+                KmipAuthorityRequest::Create => change(KmipAuthority).audited("kmip-ca create", ""),
+                KmipAuthorityRequest::Activate(key) => change(KmipAuthority).audited("kmip-ca activate", key),
+            },
             Self::StatusAtReadIndex | Self::Coverage { .. } | Self::Clients | Self::AuditHeads(_) => {
-                listing()
+                listing(Base)
             }
             Self::CoverageGaps
             | Self::Check
@@ -244,7 +241,8 @@ impl ClientRequest {
             | Self::Callers
             | Self::Activity
             | Self::HealthReports
-            | Self::Explain { .. } => diagnostic(),
+            | Self::Dependencies
+            | Self::Explain { .. } => diagnostic(Base),
         }
     }
 
@@ -252,24 +250,42 @@ impl ClientRequest {
     pub fn in_doubt(&self) -> InDoubt {
         self.info().in_doubt
     }
+}
 
-    /// Refuses a request that a member with levels up to `level` could not decode.
-    ///
-    /// # Errors
-    /// [`FailureKind::Unsupported`].
-    pub fn check_level(&self, level: FeatureLevel) -> Result<(), ApiError> {
-        let needed = self.info().level;
-        if level >= needed {
-            return Ok(());
-        }
-        let text = format!(
-            "the member runs a release without this request (feature level {needed}): upgrade and restart it"
-        );
-        Err(ApiError::new(FailureKind::Unsupported, text))
+impl MemberRequest {
+    /// The table.
+    pub fn info(&self) -> MemberRequestInfo {
+        use MemberRequest as R;
+        let (feature, works_in_conflict) = match self {
+            R::Forward(request) => {
+                let RequestInfo { level, works_in_conflict, .. } = request.info();
+                return MemberRequestInfo { level, works_in_conflict };
+            }
+            R::Raft { .. } | R::ServiceState | R::Roster | R::AuditHead(_) | R::HealthReport => (Base, true),
+            R::Activity | R::Operations { .. } | R::Callers => (Base, true),
+            R::Report(_) | R::ReadIndex | R::Announce(_) | R::RejoinWithNewToken(_) | R::Failures => {
+                (Base, false)
+            }
+            R::Compare(_) | R::SelectedAsPrimary(_) | R::Lease { .. } | R::ResolveLocalChanges => {
+                (Base, false)
+            }
+            R::Relay(_) | R::Delegate(_) | R::Sources(_) | R::AddressLeases(_) | R::Rotation(_) => {
+                (Base, false)
+            }
+            R::CommitJoin(_, None) => (Base, false),
+            R::CommitJoin(_, Some(_)) | R::Ceremony(_) => (LockedGroups, false),
+            R::DependentApplications => (Dependencies, true),
+            R::Certificates => (KmipAuthority, true),
+            R::FailedLookups => (MemberReports, true),
+            R::Conflict(_) => (Histories, true),
+            R::ScrubStatus => (Scrubs, true),
+            R::Envelope(_) => (Scrubs, false),
+        };
+        MemberRequestInfo { level: feature.level(), works_in_conflict }
     }
 }
 
-fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
+fn row(feature: Feature, route: Route, in_doubt: InDoubt) -> RequestInfo {
     RequestInfo {
         senders: Senders::FullOperators,
         works_without_quorum: false,
@@ -277,47 +293,54 @@ fn row(route: Route, in_doubt: InDoubt) -> RequestInfo {
         works_during_upgrade: false,
         route,
         in_doubt,
-        level: FeatureLevel::FIRST,
+        level: feature.level(),
         command: None,
         audit: None,
         partition: PartitionId::DEFAULT,
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the feature comes from a match without a wildcard")]
+fn management_change_row(change: &ManagementChange) -> RequestInfo {
+    let row = row(change.feature(), Route::Primary, InDoubt::Modification);
+    let (detail, command) = match change {
+        ManagementChange::Partition(_, change) => (change.detail(), change.label()),
+        ManagementChange::Client(name, change) => (format!("{name}: {}", change.detail()), change.label()),
+        ManagementChange::PutHostConfig { .. } => (format!("{change:?}"), "settings push"),
+        ManagementChange::EditHostConfig { edit, .. } => (format!("{change:?}"), command_of(edit)),
+        _ => (format!("{change:?}"), change.label()),
+    };
+    row.audited(change.label(), detail).shown_as(command)
+}
+
 fn key_copy_row(step: &KeyCopyRequest) -> RequestInfo {
-    let read = row(Route::Primary, InDoubt::Nothing);
-    let import = |request| row(Route::Primary, InDoubt::Creation).audited("key copy import", request);
+    let read = |feature| row(feature, Route::Primary, InDoubt::Nothing);
+    let change = |feature| row(feature, Route::Primary, InDoubt::Creation);
     match step {
-        KeyCopyRequest::Prepare(_) => read,
-        KeyCopyRequest::Export { target, .. } => {
-            read.audited("key copy export", format!("{} to group {}", target.change.request, target.group))
-        }
-        KeyCopyRequest::Import { target, .. } => import(target.change.request),
-        KeyCopyRequest::ImportInto { target, partition, .. } => {
-            import(target.change.request).in_partition(*partition)
-        }
-        KeyCopyRequest::PrepareLocked => {
-            read.audited("ceremony request", "copy").since(FeatureLevel::LOCKED_GROUPS)
-        }
-        KeyCopyRequest::ExportLocked { recipient, .. } => read
-            .audited(
-                "key copy export",
-                format!("{} to group {}", recipient.target.id, recipient.target.group),
-            )
-            .since(FeatureLevel::LOCKED_GROUPS),
-        KeyCopyRequest::ImportLocked { answer, partition, .. } => row(Route::Primary, InDoubt::Creation)
-            .audited("key copy import", answer.summary.target.id)
+        KeyCopyRequest::Prepare(_) => read(Base),
+        KeyCopyRequest::Export { target, .. } => read(Base)
+            .audited("key copy export", format!("{} to group {}", target.change.request, target.group)),
+        KeyCopyRequest::Import { target, partition, protected, .. } => change(Base)
+            .audited("key copy import", target.change.request)
             .in_partition(*partition)
-            .since(FeatureLevel::LOCKED_GROUPS),
-        KeyCopyRequest::ReceiveLocked(..) => read.since(FeatureLevel::LOCKED_GROUPS),
+            .needs_partitions_if(*protected),
+        KeyCopyRequest::PrepareLocked => read(LockedGroups).audited("ceremony request", "copy"),
+        KeyCopyRequest::ExportLocked { recipient, .. } => read(LockedGroups).audited(
+            "key copy export",
+            format!("{} to group {}", recipient.target.id, recipient.target.group),
+        ),
+        KeyCopyRequest::ImportLocked { answer, partition, .. } => {
+            change(LockedGroups).audited("key copy import", answer.summary.target.id).in_partition(*partition)
+        }
+        KeyCopyRequest::ReceiveLocked(..) => read(LockedGroups),
     }
 }
 
 fn lock_row(request: &LockRequest) -> RequestInfo {
-    let change = row(Route::Primary, InDoubt::Modification);
+    let change = row(LockedGroups, Route::Primary, InDoubt::Modification);
     match request {
         LockRequest::Status => {
-            row(Route::Here, InDoubt::Nothing).sent_by(Senders::AllOperators).without_quorum()
+            row(LockedGroups, Route::Here, InDoubt::Nothing).sent_by(Senders::AllOperators).without_quorum()
         }
         LockRequest::Begin(BeginCeremony { purpose, without, accept, .. }) => {
             let without = without.iter().map(|member| format!(", without {member}"));
@@ -335,40 +358,29 @@ fn lock_row(request: &LockRequest) -> RequestInfo {
     }
 }
 
-fn key_adoption_row(step: &KeyAdoptionRequest) -> RequestInfo {
-    let change = || row(Route::Here, InDoubt::Creation);
-    let adopt = |object: &ForeignObject| change().audited("key adopt", format!("handle {}", object.handle));
-    match step {
-        KeyAdoptionRequest::List { .. } => change().shown_as("key adopt"),
-        KeyAdoptionRequest::Adopt(object) => adopt(object),
-        KeyAdoptionRequest::AdoptInto(object, partition) => adopt(object).in_partition(*partition),
-    }
-}
-
 fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
-    if matches!(request, SlotRequest::Stream { .. })
-        || matches!(request, SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Batch(_)))
-    {
-        return row(Route::Here, request.in_doubt()).since(FeatureLevel::FIFTH);
-    }
-    if matches!(request, SlotRequest::Manage(KeyManagement::ListLocks(_))) {
-        return row(Route::Here, request.in_doubt()).since(FeatureLevel::LOCKED_GROUPS);
-    }
-    if matches!(request, SlotRequest::Manage(KeyManagement::ListFingerprints(_))) {
-        return row(Route::Here, request.in_doubt()).since(FeatureLevel::EIGHTH);
-    }
-    let has_partitions = matches!(slot, SlotName::Partition(_))
-        || matches!(
-            request,
-            SlotRequest::Partitions
-                | SlotRequest::Manage(_)
-                | SlotRequest::Create { keep: Persistence::Protected, .. }
-        );
-    row(Route::Here, request.in_doubt()).since(if has_partitions {
-        FeatureLevel::PARTITIONS
-    } else {
-        FeatureLevel::FIRST
-    })
+    use {CreateMethod as C, KeyManagement as K, SlotRequest as R};
+    let feature = match request {
+        R::Info | R::Login { .. } | R::Renew | R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => {
+            Base
+        }
+        R::Find { .. } | R::Read(_) | R::ReadAhead { .. } | R::ReadValue(_) | R::SetAttributes { .. } => Base,
+        R::Destroy { .. } | R::Use { .. } | R::Wrap { .. } | R::Random { .. } | R::Reseal { .. } => Base,
+        R::Create { keep, by, .. } => match **by {
+            C::Batch(_) => Batches,
+            _ if matches!(keep, Persistence::Protected) => Partitions,
+            C::Generate { .. } | C::GeneratePair { .. } | C::Create { .. } | C::Copy { .. } => Base,
+            C::Unwrap { .. } | C::Derive { .. } | C::Encapsulate { .. } | C::Decapsulate { .. } => Base,
+        },
+        R::Stream { .. } => Streams,
+        R::Partitions | R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::Restore(..)) => Partitions,
+        R::Manage(K::Destroy(..) | K::ForceDestroy(..)) => Partitions,
+        R::Manage(K::ListLocks(_)) => LockedGroups,
+        R::Manage(K::ListFingerprints(_)) => Fingerprints,
+    };
+    let row = row(feature, Route::Here, request.in_doubt());
+    RequestInfo { works_during_upgrade: matches!(request, R::Partitions), ..row }
+        .needs_partitions_if(matches!(slot, SlotName::Partition(_)))
 }
 
 /// True for a call that only lists objects. A search for a value would confirm a guessed one.
@@ -381,6 +393,7 @@ fn is_listing(request: &SlotRequest) -> bool {
         SlotRequest::Info
             | SlotRequest::Partitions
             | SlotRequest::Read(_)
+            | SlotRequest::ReadValue(_)
             | SlotRequest::ReadAhead { .. }
             | SlotRequest::Manage(
                 KeyManagement::ListProtected(_)
@@ -392,6 +405,12 @@ fn is_listing(request: &SlotRequest) -> bool {
 }
 
 impl RequestInfo {
+    /// The level that the whole group needs, because the request may reach any member. Those of earlier levels are
+    /// either executed where they arrive, or refused by the log.
+    pub fn group_level(&self) -> Option<FeatureLevel> {
+        Some(self.level).filter(|level| level.supports(Partitions) && !self.works_during_upgrade)
+    }
+
     fn sent_by(self, senders: Senders) -> Self {
         Self { senders, ..self }
     }
@@ -418,19 +437,15 @@ impl RequestInfo {
     }
 
     fn in_partition(self, partition: PartitionId) -> Self {
-        Self { partition, ..self.since(FeatureLevel::PARTITIONS) }
+        Self { partition, ..self.needs_partitions_if(!partition.is_default()) }
     }
 
-    fn since(self, level: FeatureLevel) -> Self {
-        Self { level, ..self }
+    fn needs_partitions_if(self, is_needed: bool) -> Self {
+        Self { level: self.level.max(if is_needed { Partitions } else { Base }.level()), ..self }
     }
 }
 
-fn command_of(change: &ManagementChange) -> &'static str {
-    if let ManagementChange::PutHostConfig { .. } = change {
-        return "settings push";
-    }
-    let ManagementChange::EditHostConfig { edit, .. } = change else { return change.label() };
+fn command_of(edit: &HostConfigEdit) -> &'static str {
     match edit {
         HostConfigEdit::Set(_) => "host-config set",
         HostConfigEdit::AddCluster(_) => "host-config add-cluster",

@@ -317,6 +317,9 @@ pub enum SlotRequest {
         /// The step.
         step: StreamStep,
     },
+    /// Like Read, for KMIP's Get. Members leave the values of keys out of all other answers to KMIP, so that the audit
+    /// log names only the keys that its clients have received.
+    ReadValue(ObjectId),
 }
 
 impl SlotRequest {
@@ -339,6 +342,7 @@ impl SlotRequest {
             | Self::Renew
             | Self::Find { .. }
             | Self::Read(_)
+            | Self::ReadValue(_)
             | Self::ReadAhead { .. }
             | Self::Create { keep: Persistence::Session, .. }
             | Self::SetAttributes { key: KeyRef::Session { .. }, .. }
@@ -386,6 +390,7 @@ impl SlotRequest {
             | Self::InitToken { .. }
             | Self::Find { .. }
             | Self::Read(_)
+            | Self::ReadValue(_)
             | Self::ReadAhead { .. }
             | Self::SetAttributes { .. }
             | Self::Destroy { .. }
@@ -457,7 +462,7 @@ pub enum SlotAnswer {
         /// True if there are further handles.
         more: bool,
     },
-    /// The answer to Read and SetAttributes: the readable attributes of the object. CKA_VALUE is only
+    /// The answer to Read, ReadValue and SetAttributes: the readable attributes of the object. CKA_VALUE is only
     /// included if it may be read. The answer to SetAttributes is Done if the object was deleted in the
     /// meantime.
     Record(Box<AttributeRecord>),

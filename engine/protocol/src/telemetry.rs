@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 /// The current status of a member, as reported by itself.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct MemberHealthReport {
     /// The reason why it does not use keys now. None if it does.
     pub refuses: Option<String>,
@@ -33,11 +33,8 @@ pub struct MemberHealthReport {
     pub last_contacts: Vec<(MemberId, u64)>,
     /// Its wall clock.
     pub clock: UnixMillis,
-}
-
-impl MemberHealthReport {
-    /// How `refuses` begins if keys that its token refuses keep the member out of the in-sync set.
-    pub const CANNOT_HOLD: &str = "the member cannot hold";
+    /// True if `refuses` is about keys that its token refuses, which keep it out of the in-sync set.
+    pub cannot_hold_keys: bool,
 }
 
 /// A member in the answer to HealthReports.

@@ -4,7 +4,7 @@ use super::activity::MemberActivity;
 use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
 use super::ceremony::{BeginCeremony, CeremonyAnswer, CeremonyRequest, LockAnswer, LockRequest, LockStatus};
-use super::client::{Answer, ClientRequest, ComparisonRow, GroupStatus};
+use super::client::{Answer, ClientRequest, ComparisonRow};
 use super::coverage::{CoverageGaps, CoverageRow};
 use super::failure::ApiError;
 use super::join::DomainChange;
@@ -12,11 +12,12 @@ use super::key_adoption::{AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 use super::management::{ClientRow, GroupSettings, ManagementRequest, QuotaRow};
 use super::scrub::{ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
 use super::service::{Callers, DependentApplication};
+use super::status::GroupStatus;
 use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
     CeremonyId, Certification, ClientDetails, Fingerprint, ForeignObject, ManagementChange, MemberId, Name,
-    ObjectId, PartitionId, Places, VirtualAddress,
+    ObjectId, PartitionId, Places, ServingRole, VirtualAddress,
 };
 use std::collections::BTreeMap;
 
@@ -81,8 +82,6 @@ requests! {
     coverage(after: Option<ObjectId>) -> (Vec<CoverageRow>, bool) =
         R::Coverage { after }, A::Coverage { rows, more } => (rows, more);
     coverage_gaps() -> CoverageGaps = R::CoverageGaps, A::CoverageGaps(gaps) => gaps;
-    dependencies() -> Vec<String> = R::Explain { client: Some(R::DEPENDENCIES.into()), last: 0 },
-        A::Findings(lines) => lines, A::Operations { .. } => Vec::new();
     explain(client: Option<String>, last: u32) -> (Vec<Operation>, Vec<MemberId>) =
         R::Explain { client, last }, A::Operations { rows, silent } => (rows, silent);
     audit_heads(member: MemberId) -> Vec<(MemberId, Result<HeldAuditHeads, ApiError>)> =
@@ -108,8 +107,8 @@ requests! {
         A::Scrub(ScrubAnswer::Ended(report)) => Ok(*report), A::Scrub(ScrubAnswer::Running(at)) => Err(at);
     recover() -> Option<Vec<String>> = R::Recover, A::Findings(lines) => Some(lines), A::Done => None;
     synchronize() -> Synchronized = R::Synchronize, A::Synchronized { rows, totals, more } => (rows, totals, more);
-    invite(life_seconds: u64) -> String = R::Invite { life_seconds }, A::Invitation(text) => text;
-    invite_standby(life_seconds: u64) -> String = R::InviteStandby { life_seconds }, A::Invitation(text) => text;
+    invite(life_seconds: u64, serving_role: ServingRole) -> String =
+        R::Invite { life_seconds, serving_role }, A::Invitation(text) => text;
     change_domain(change: DomainChange) -> Vec<String> = R::ChangeDomain(change), A::Findings(lines) => lines;
     set_member_address(member: MemberId, address: String) -> Vec<String> =
         R::SetMemberAddress { member, address }, A::Findings(lines) => lines;
@@ -125,11 +124,8 @@ requests! {
     enroll(id: super::Change, enrollment: super::Enrollment) -> Certified =
         R::Management(ManagementRequest::Enroll(id, enrollment).into()),
         A::Certified { certificate, topology } => (certificate, topology);
-    add_operator(name: Name, signing_request: Vec<u8>) -> Certified =
-        R::Management(ManagementRequest::AddOperator { name, signing_request }.into()),
-        A::Certified { certificate, topology } => (certificate, topology);
-    add_read_only_operator(name: Name, signing_request: Vec<u8>) -> Certified =
-        R::Management(ManagementRequest::AddReadOnlyOperator { name, signing_request }.into()),
+    add_operator(name: Name, signing_request: Vec<u8>, is_read_only: bool) -> Certified =
+        R::Management(ManagementRequest::AddOperator { name, signing_request, is_read_only }.into()),
         A::Certified { certificate, topology } => (certificate, topology);
     read_only_operators() -> Vec<(Name, Fingerprint)> =
         R::Management(ManagementRequest::ReadOnlyOperators.into()), A::Operators(rows) => rows;
@@ -166,11 +162,14 @@ requests! {
         R::Backup(BackupRequest::Page { id, from }), A::Backup(BackupAnswer::Page(page)) => page;
     foreign_objects(label: Option<String>) -> Vec<ForeignObject> =
         R::KeyAdoption(KeyAdoptionRequest::List { label }), A::KeyAdoption(KeyAdoptionAnswer::Listed(all)) => all;
-    adopt_key_into(object: ForeignObject, partition: PartitionId) -> AdoptionRow =
-        R::KeyAdoption(KeyAdoptionRequest::AdoptInto(object, partition)),
+    adopt_key(object: ForeignObject, partition: PartitionId) -> AdoptionRow =
+        R::KeyAdoption(KeyAdoptionRequest::Adopt(object, partition)),
         A::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => row;
-    adopt_key(object: ForeignObject) -> AdoptionRow =
-        R::KeyAdoption(KeyAdoptionRequest::Adopt(object)), A::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => row;
+}
+
+/// Asks what depends on some of the members. Empty if the member's release does not know that.
+pub fn dependencies() -> TypedRequest<super::Dependencies> {
+    TypedRequest { request: ClientRequest::Dependencies, read: super::compat::read_dependencies }
 }
 
 #[cfg(test)]
@@ -179,7 +178,10 @@ mod tests {
 
     #[test]
     fn answer_to_another_request_is_an_error() {
-        assert_eq!((invite(1).read)(Answer::Invitation("text".into())), Ok("text".into()));
-        assert_eq!((invite(1).read)(Answer::Done), Err(ApiError::unexpected_answer()));
+        assert_eq!(
+            (invite(1, ServingRole::Active).read)(Answer::Invitation("text".into())),
+            Ok("text".into())
+        );
+        assert_eq!((invite(1, ServingRole::Active).read)(Answer::Done), Err(ApiError::unexpected_answer()));
     }
 }

@@ -53,20 +53,13 @@ impl Access {
                 self.quorum.wait_read_index_with_retry().await?;
                 Ok(Answer::Settings(Box::new(self.cx.state.read(|state| settings(self.cx.group, state)))))
             }
-            ManagementRequest::AddOperator { name, signing_request } => {
+            ManagementRequest::AddOperator { name, signing_request, is_read_only } => {
                 let (tls, certified) = self.certify_caller(pki::sign_operator, &name, &signing_request)?;
                 self.cx
-                    .propose_simple(Command::AddOperator { name: name.clone(), tls, is_read_only: false })
+                    .propose_simple(Command::AddOperator { name: name.clone(), tls, is_read_only })
                     .await?;
-                info!(code = Event::ClientCertified.code(), %name, "an operator has a certificate");
-                Ok(certified)
-            }
-            ManagementRequest::AddReadOnlyOperator { name, signing_request } => {
-                let (tls, certified) = self.certify_caller(pki::sign_operator, &name, &signing_request)?;
-                self.cx
-                    .propose_simple(Command::AddOperator { name: name.clone(), tls, is_read_only: true })
-                    .await?;
-                info!(code = Event::ClientCertified.code(), %name, "a read-only operator has a certificate");
+                let holder = if is_read_only { "a read-only operator" } else { "an operator" };
+                info!(code = Event::ClientCertified.code(), %name, "{holder} has a certificate");
                 Ok(certified)
             }
             ManagementRequest::Places => Ok(Answer::Places(Box::new(self.cx.state.read(State::places)))),

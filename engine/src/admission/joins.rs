@@ -6,7 +6,7 @@ use super::Admission;
 use super::domain_changes::derive;
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
-use crate::keyring::{Dependencies, check_joining_token, passes_by_value_implicitly};
+use crate::keyring::{check_joining_token, find_dependencies, passes_by_value_implicitly};
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
 use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole, TokenReport};
@@ -17,7 +17,8 @@ use keyraft_custody::admission::{
     MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
 };
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
+    Answer, ApiError, ApiResult, Delivery, Dependencies, FailureKind, JoinAnswer, JoinKind, JoinRequest,
+    ProvenJoin,
 };
 use keyraft_state::{Command, CommandResult, LockChange, Phase, Rejection, State, SyncState};
 use parking_lot::Mutex;
@@ -81,8 +82,9 @@ impl Admission {
                 FailureKind::Forbidden,
                 "joining needs an invitation: 'keyraft invite' creates one",
             )),
-            JoinRequest::Prove { proof } => self.prove(connection, &proof, None).await,
-            JoinRequest::ProveLocked { proof, token } => self.prove(connection, &proof, Some(*token)).await,
+            JoinRequest::Prove { proof, token } => {
+                self.prove(connection, &proof, token.map(|token| *token)).await
+            }
         }
     }
 
@@ -105,8 +107,9 @@ impl Admission {
                 let join = ProvenJoin { kind: JoinKind::NewToken(from), info };
                 self.challenge(connection, join, &hello, Vec::new()).await
             }
-            JoinRequest::Prove { proof } => self.prove(connection, &proof, None).await,
-            JoinRequest::ProveLocked { proof, token } => self.prove(connection, &proof, Some(*token)).await,
+            JoinRequest::Prove { proof, token } => {
+                self.prove(connection, &proof, token.map(|token| *token)).await
+            }
         }
     }
 
@@ -220,11 +223,7 @@ impl Admission {
         let step = ExpectHello::new(domain, member).and_then(|expect| expect.receive(hello, &joiner, nonce));
         let (expect, challenge) = step.map_err(|error| self.handshake_failure(&info.name, &error))?;
         self.joins.keep(connection, Pending { expect, join, signing_request })?;
-        Ok(if is_locked {
-            JoinAnswer::LockedChallenge { challenge }
-        } else {
-            JoinAnswer::Challenge { challenge }
-        })
+        Ok(JoinAnswer::Challenge { challenge, is_locked })
     }
 
     fn handshake_failure(&self, name: &str, error: &HandshakeError) -> ApiError {
@@ -274,10 +273,7 @@ impl Admission {
         join: ProvenJoin,
         token: Option<TokenReport>,
     ) -> ApiResult<MemberId> {
-        let call = match token {
-            Some(token) => calls::commit_locked_join(join, token),
-            None => calls::commit_join(join),
-        };
+        let call = calls::commit_join(join, token);
         let member = self.cx.call_primary(primary, call, limits::OVERALL).await?;
         self.quorum.wait_read_index_with_retry().await?;
         Ok(member)
@@ -386,8 +382,8 @@ impl Admission {
             [] => Vec::new(),
             request => self.access.certify(&group.authority, request, member)?,
         };
-        let mut warnings = self.cx.domain_warnings();
-        warnings.extend(self.dependencies_for(member).await);
+        let warnings = self.cx.domain_warnings();
+        let dependencies = self.dependencies_for(member).await;
         let delivery = Box::new(Delivery {
             group: group.id,
             epoch: group.epoch,
@@ -397,20 +393,18 @@ impl Admission {
             roster: self.cx.roster(),
             warnings,
             sealed,
+            dependencies,
         });
         // A member with a new token has no signing request, and has its places already.
         let notice = self.cx.state.read(|state| state.places().join_notice(&state.member(member)?.info.name));
-        Ok(match notice.filter(|_| !request.is_empty()) {
-            Some(notice) => JoinAnswer::AdmittedWithNotice { delivery, notice },
-            None => JoinAnswer::Admitted(delivery),
-        })
+        Ok(JoinAnswer::Admitted { delivery, notice: notice.filter(|_| !request.is_empty()) })
     }
 
-    /// What depends on some of the members after an admission. None for an older release, which would log the line.
-    async fn dependencies_for(&self, member: MemberId) -> Option<String> {
+    /// What depends on some of the members after an admission. None for an older release, which would log it as a warning.
+    async fn dependencies_for(&self, member: MemberId) -> Option<Dependencies> {
         let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
         state.member(member).filter(|row| row.info.profile.has_tested_parameters())?;
-        spawn_blocking(move || Dependencies::of(&state, &index, true, |_, _| false).to_line()).await.ok()
+        spawn_blocking(move || find_dependencies(&state, &index, true, |_, _| false)).await.ok()
     }
 
     pub async fn invite(&self, life_seconds: u64, serving_role: ServingRole) -> ApiResult<Answer> {

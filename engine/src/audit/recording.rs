@@ -238,11 +238,11 @@ impl AuditLog {
         step: impl FnOnce(JoinRequest) -> F,
     ) -> ApiResult<JoinAnswer> {
         self.check_may_record()?;
-        let is_proof = matches!(request, JoinRequest::Prove { .. } | JoinRequest::ProveLocked { .. });
+        let is_proof = matches!(request, JoinRequest::Prove { .. });
         let result = step(request).await;
         let mut record = Record { who: "unknown".into(), ..Record::new(action) };
         match &result {
-            Ok(JoinAnswer::Admitted(delivery) | JoinAnswer::AdmittedWithNotice { delivery, .. }) => {
+            Ok(JoinAnswer::Admitted { delivery, .. }) => {
                 record.who = member_principal(delivery.member);
                 record.add_detail(self.cx.named(delivery.member));
             }

@@ -44,7 +44,7 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
             if let Some((name, change)) = partition_change(request) {
                 record.objects.extend(change.objects().iter().take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX));
                 partition = Some(name);
-            } else if let ClientRequest::SetPartitionPin { partition: name, .. } = request {
+            } else if let ClientRequest::SetPin { partition: name, .. } = request {
                 partition = Some(name);
             }
             record.partition =
@@ -219,6 +219,7 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         | SlotRequest::Reseal { .. }
         | SlotRequest::Find { .. }
         | SlotRequest::Read(_)
+        | SlotRequest::ReadValue(_)
         | SlotRequest::ReadAhead { .. }
         | SlotRequest::Random { .. } => None,
     }

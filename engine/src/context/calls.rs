@@ -37,9 +37,8 @@ calls! {
     callers() -> Vec<SeenProcesses>: Ask::Callers, Got::Callers(seen) => seen;
     ceremony(step: CeremonyStep) -> CeremonyReply: Ask::Ceremony(Box::new(step)), Got::Ceremony(reply) => reply;
     certificates() -> CertificateReport: Ask::Certificates, Got::Certificates(report) => report;
-    commit_join(join: ProvenJoin) -> MemberId: Ask::CommitJoin(join), Got::JoinCommitted(member) => member;
-    commit_locked_join(join: ProvenJoin, token: TokenReport) -> MemberId:
-        Ask::CommitLockedJoin(join, Box::new(token)), Got::JoinCommitted(member) => member;
+    commit_join(join: ProvenJoin, token: Option<TokenReport>) -> MemberId:
+        Ask::CommitJoin(join, token.map(Box::new)), Got::JoinCommitted(member) => member;
     compare(index: LogIndex) -> Comparison: Ask::Compare(index), Got::Compared(comparison) => comparison;
     conflict(what: ConflictRequest) -> ConflictAnswer: Ask::Conflict(what), Got::Conflict(answer) => answer;
     delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;

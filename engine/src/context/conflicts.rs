@@ -45,17 +45,13 @@ impl Context {
 
     /// Between members with different histories, the same ids name different objects and generations.
     pub fn check_histories_permit(&self, from: MemberId, request: &MemberRequest) -> ApiResult<()> {
-        use MemberRequest as R;
-        match request {
-            R::Raft { .. } | R::Conflict(_) | R::ServiceState | R::Roster | R::AuditHead(_) => Ok(()),
-            R::HealthReport | R::Activity | R::Operations { .. } | R::Callers => Ok(()),
-            R::DependentApplications | R::Certificates | R::FailedLookups | R::ScrubStatus => Ok(()),
-            R::Forward(request) if request.info().works_in_conflict => Ok(()),
-            _ if self.leads() && self.consensus.has_diverged(from) => {
-                let text = format!("{} has another history than {}", self.named(from), self.named(self.me));
-                Err(ApiError::new(FailureKind::NotInSync, text))
-            }
-            _ => self.check_own_history(),
+        if request.info().works_in_conflict {
+            return Ok(());
         }
+        if self.leads() && self.consensus.has_diverged(from) {
+            let text = format!("{} has another history than {}", self.named(from), self.named(self.me));
+            return Err(ApiError::new(FailureKind::NotInSync, text));
+        }
+        self.check_own_history()
     }
 }

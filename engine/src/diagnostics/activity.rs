@@ -5,12 +5,14 @@ use super::Diagnostics;
 use super::status::{MemberFailures, coverage_state};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal, truncated};
-use crate::keyring::Dependencies;
+use crate::keyring::find_dependencies;
 use crate::reconciler::ObjectIndex;
 use futures::future::join_all;
 use keyraft_core::domain::{MemberId, PartialKeys};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState};
+use keyraft_protocol::{
+    Answer, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState, Dependencies,
+};
 use keyraft_state::{Phase, State, SyncState};
 use std::collections::BTreeMap;
 
@@ -73,8 +75,8 @@ impl Diagnostics {
         let may_lack =
             self.progress.may_have_partial_keys() || failures.values().flatten().any(|all| !all.is_empty());
         let has_failed = move |member, object| matches!(failures.get(&member), Some(Some(all)) if all.contains_key(&object));
-        let search = spawn_blocking(move || Dependencies::of(&state, &index, may_lack, has_failed));
-        Ok(Answer::Findings(vec![Dependencies { silent, ..search.await.map_err(internal)? }.to_line()]))
+        let search = spawn_blocking(move || find_dependencies(&state, &index, may_lack, has_failed));
+        Ok(Answer::Dependencies(Dependencies { silent, ..search.await.map_err(internal)? }))
     }
 
     async fn progress_of(&self, member: MemberId, in_sync: bool) -> MemberProgress {

@@ -64,10 +64,11 @@ impl Diagnostics {
         };
         let in_sync = self.cx.state.read(|state| state.in_sync().contains(&self.cx.me));
         let unsupported = if self.allows_partial_keys() { 0 } else { self.progress.unsupported_count() };
+        let refuses = self.refusal_reason();
+        let refused_keys = self.refused_keys_finding().filter(|_| refuses.is_some() && !in_sync);
         MemberHealthReport {
-            refuses: self
-                .refusal_reason()
-                .map(|why| self.refused_keys_finding().filter(|_| !in_sync).unwrap_or(why)),
+            cannot_hold_keys: refused_keys.is_some(),
+            refuses: refused_keys.or(refuses),
             serves: self.serving.check_may_use_keys().is_ok(),
             token: self.progress.token(),
             reached: self.progress.reached(),
@@ -103,9 +104,8 @@ impl Diagnostics {
             _ => "Use",
         };
         Some(format!(
-            "{} {count} of the group's keys, such as {} (object {object}): {}. {repair} another token, delete such \
-             keys, or let it serve the others with 'keyraft option set partial_keys allow'",
-            MemberHealthReport::CANNOT_HOLD,
+            "the member cannot hold {count} of the group's keys, such as {} (object {object}): {}. {repair} another \
+             token, delete such keys, or let it serve the others with 'keyraft option set partial_keys allow'",
             quoted_label(&self.index.entry(object)?.label),
             self.progress.refusal(object)?
         ))

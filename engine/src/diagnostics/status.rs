@@ -5,6 +5,7 @@ use crate::context::calls;
 use crate::keyring::{may_pass_by_value, smk_status};
 use keyraft_core::domain::{KeyAlgorithm, LeaveReason, MemberId, ObjectId, Role, UnsupportedReason};
 use keyraft_core::limits;
+use keyraft_protocol::compat::SEALED_PIN_MARK;
 use keyraft_protocol::{
     Answer, ApiResult, CoverageCell, CoverageRow, CoverageState, GroupStatus, MemberStatus,
 };
@@ -71,6 +72,7 @@ impl Diagnostics {
                     priority: row.priority,
                     weight: state.access().weight(member),
                     release: row.info.release,
+                    has_sealed_pin: row.info.profile.identity.model.ends_with(SEALED_PIN_MARK),
                 })
                 .collect();
             let active = state.active_count();

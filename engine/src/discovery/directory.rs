@@ -59,7 +59,7 @@ impl Directory for MemberDirectory {
             .unwrap_or_default()
     }
 
-    fn feature_level(&self) -> FeatureLevel {
+    fn group_level(&self) -> FeatureLevel {
         self.state.get().map(|state| state.read(State::feature_level)).unwrap_or_default()
     }
 }

@@ -10,52 +10,10 @@ use keyraft_core::domain::{
     members_by_ability,
 };
 use keyraft_core::limits::{DEPENDENCIES_MAX, DEPENDENCY_EXAMPLES_MAX, INDEX_BATCH};
+use keyraft_protocol::{Dependencies, Dependency, DependencyKind};
 use keyraft_state::{Phase, State};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// What depends on some of the members. It travels as JSON in a line of text, which every release can decode.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dependencies {
-    /// Those with the fewest members first.
-    pub rows: Vec<Dependency>,
-    /// The members that hold key types which they cannot create.
-    pub importing: Vec<MemberId>,
-    /// The number of all secret and private keys. 0 if equal tokens hold all of them.
-    pub keys: u64,
-    /// The members that did not say in time which keys they have refused. The rows may count them wrongly.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub silent: Vec<MemberId>,
-}
-
-/// Everything of one kind that the same members have.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dependency {
-    /// What they have.
-    pub kind: DependencyKind,
-    /// The members, whether they serve now or not.
-    pub members: Vec<MemberId>,
-    /// The number of keys, mechanisms or key types.
-    pub count: usize,
-    /// Their names. Of keys, only the first ones.
-    pub names: Vec<String>,
-}
-
-/// What is lost with the members of a [`Dependency`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DependencyKind {
-    /// Secret and private keys.
-    Keys,
-    /// Mechanisms or parameters that an existing key permits.
-    Mechanisms,
-    /// Creating and rewrapping keys of the types that exist.
-    Creation,
-    /// Mechanisms, parameters and key types that no existing key needs.
-    #[serde(other)]
-    Unused,
-}
 
 /// Keys that are equal for this purpose.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -70,44 +28,34 @@ struct KeyClass {
 
 type Tokens<'a> = BTreeMap<MemberId, &'a TokenCapabilities>;
 
-impl Dependencies {
-    /// `has_failed` says whether a member could not import an object. Unless a token `may_lack_keys`, a group of equal
-    /// tokens needs no pass over the objects.
-    pub(crate) fn of(
-        state: &State,
-        index: &ObjectIndex,
-        may_lack_keys: bool,
-        has_failed: impl Fn(MemberId, ObjectId) -> bool,
-    ) -> Self {
-        let tokens: Tokens = state.members().map(|(id, row)| (id, &row.info.profile)).collect();
-        let are_equal = tokens.values().zip(tokens.values().skip(1)).all(|(one, other)| {
-            one.is_same_kind(other) && one.supported_in_memory == other.supported_in_memory
-        });
-        let importing: Vec<_> =
-            tokens.iter().filter(|(_, token)| is_importing(token)).map(|(id, _)| *id).collect();
-        if are_equal && !may_lack_keys && importing.is_empty() {
-            return Self::default();
-        }
-        let (mut keys, has_failed) = (0, &has_failed);
-        let page = |after| Some(index.page(after, INDEX_BATCH));
-        let pages = std::iter::successors(page(None), |before| page(Some(before.last()?.0)));
-        let entries = pages.flatten().filter_map(|(id, entry)| {
-            let row = state.object(id).filter(|row| row.phase == Phase::Active)?;
-            keys += u64::from(row.class.is_resident());
-            Some((id, entry, move |member| row.excluded.contains_key(&member) || has_failed(member, id)))
-        });
-        let rows = find_rows(&tokens, entries);
-        Self { rows, importing, keys, silent: Vec::new() }
+/// `has_failed` says whether a member could not import an object. Unless a token `may_lack_keys`, a group of equal
+/// tokens needs no pass over the objects.
+pub(crate) fn find_dependencies(
+    state: &State,
+    index: &ObjectIndex,
+    may_lack_keys: bool,
+    has_failed: impl Fn(MemberId, ObjectId) -> bool,
+) -> Dependencies {
+    let tokens: Tokens = state.members().map(|(id, row)| (id, &row.info.profile)).collect();
+    let are_equal = tokens
+        .values()
+        .zip(tokens.values().skip(1))
+        .all(|(one, other)| one.is_same_kind(other) && one.supported_in_memory == other.supported_in_memory);
+    let importing: Vec<_> =
+        tokens.iter().filter(|(_, token)| is_importing(token)).map(|(id, _)| *id).collect();
+    if are_equal && !may_lack_keys && importing.is_empty() {
+        return Dependencies::default();
     }
-
-    pub(crate) fn to_line(&self) -> String {
-        serde_json::to_string(self).expect("it contains no maps")
-    }
-
-    /// None for any other line.
-    pub fn from_line(line: &str) -> Option<Self> {
-        serde_json::from_str(line).ok()
-    }
+    let (mut keys, has_failed) = (0, &has_failed);
+    let page = |after| Some(index.page(after, INDEX_BATCH));
+    let pages = std::iter::successors(page(None), |before| page(Some(before.last()?.0)));
+    let entries = pages.flatten().filter_map(|(id, entry)| {
+        let row = state.object(id).filter(|row| row.phase == Phase::Active)?;
+        keys += u64::from(row.class.is_resident());
+        Some((id, entry, move |member| row.excluded.contains_key(&member) || has_failed(member, id)))
+    });
+    let rows = find_rows(&tokens, entries);
+    Dependencies { rows, importing, keys, silent: Vec::new() }
 }
 
 fn is_importing(token: &TokenCapabilities) -> bool {
@@ -248,15 +196,5 @@ mod tests {
             rows("ec:p256", 1, &[1]),
             ["Mechanisms [2] 1/1", "Creation [2] 1/1", "Keys [2, 3] 1/1", ecdh]
         );
-    }
-
-    #[test]
-    fn line_keeps_its_format_and_tolerates_additions() {
-        let line =
-            r#"{"rows":[{"kind":"keys","members":[1],"count":4,"names":["k"]}],"importing":[2],"keys":5}"#;
-        assert_eq!(Dependencies::from_line(line).expect("is read").to_line(), line);
-        let newer = Dependencies::from_line(&line.replace(r#""kind":"keys""#, r#""kind":"new","field":1"#));
-        assert_eq!(newer.expect("is read").rows[0].kind, DependencyKind::Unused);
-        assert!((0..line.len()).all(|end| Dependencies::from_line(&line[..end]).is_none()));
     }
 }

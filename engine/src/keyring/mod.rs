@@ -5,7 +5,7 @@ mod exclusions; // the members that do not get a new key (pure)
 mod generations; // the generations that requests use
 mod lock_status; // whether a locked group keeps its promise (pure)
 
-pub use dependencies::{Dependencies, Dependency, DependencyKind};
+pub(crate) use dependencies::find_dependencies;
 pub(crate) use exclusions::passes_by_value_implicitly;
 pub(crate) use exclusions::{check_joining_token, check_rewrappable, excluded_members, may_pass_by_value};
 pub(crate) use generations::smk_status;

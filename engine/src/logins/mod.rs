@@ -512,7 +512,7 @@ impl Logins {
         let may_know_others = call.ranked || Caller::of_call(call).application().is_some();
         match refusal.retry_advice() {
             RetryAdvice::Fail if may_know_others && (1..=members).contains(&usize::from(call.tries)) => {
-                ApiError::new(FailureKind::NoQuorum, refusal.unconfirmed())
+                ApiError { kind: FailureKind::NoQuorum, ..refusal.unconfirmed() }
             }
             RetryAdvice::Fail => refusal.unconfirmed(),
             RetryAdvice::RetrySame | RetryAdvice::RetryElsewhere => refusal,

@@ -7,7 +7,6 @@ use super::{MemberConfig, StartError, member_info, open_token, random, setup_att
 use crate::ceremony::examine_token;
 use crate::context::{roster_of, unexpected_answer};
 use crate::discovery::SeedAddresses;
-use crate::keyring::Dependencies;
 use crate::transport::{Directory, JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use futures::TryFutureExt;
@@ -18,7 +17,8 @@ use keyraft_custody::admission::{
     ExpectChallenge, ExpectDelivery, Invitation, JoinerHello, JoinerIdentity, Nonce, Secrets, invite_proof,
 };
 use keyraft_protocol::{
-    Channel, Delivery, FailureKind, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, Request, Response,
+    Channel, Delivery, Dependencies, FailureKind, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest,
+    Request, Response,
 };
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
@@ -260,26 +260,18 @@ async fn run_handshake<F: Future<Output = Result<JoinAnswer, StartError>>>(
     open_request: JoinRequest,
     send: impl Fn(JoinRequest) -> F,
 ) -> Result<Admitted, StartError> {
-    let answer = send(open_request).await?;
-    let is_locked = matches!(answer, JoinAnswer::LockedChallenge { .. });
-    let (JoinAnswer::Challenge { challenge } | JoinAnswer::LockedChallenge { challenge }) = answer else {
+    let JoinAnswer::Challenge { challenge, is_locked } = send(open_request).await? else {
         return Err(unexpected_answer("the member").into());
     };
     let (handshake, proof) = handshake.receive(&challenge)?;
-    let request = match is_locked {
-        true => JoinRequest::ProveLocked { proof, token: Box::new(examine_token(token).await?) },
-        false => JoinRequest::Prove { proof },
+    let token = if is_locked { Some(Box::new(examine_token(token).await?)) } else { None };
+    let JoinAnswer::Admitted { delivery, notice } = send(JoinRequest::Prove { proof, token }).await? else {
+        return Err(unexpected_answer("the member").into());
     };
-    match send(request).await? {
-        JoinAnswer::Admitted(delivery) => Ok(Admitted { handshake, delivery: *delivery, is_locked }),
-        JoinAnswer::AdmittedWithNotice { delivery, notice } => {
-            tracing::warn!(code = Event::VacantPlaces.code(), "{notice}");
-            Ok(Admitted { handshake, delivery: *delivery, is_locked })
-        }
-        JoinAnswer::Challenge { .. } | JoinAnswer::LockedChallenge { .. } => {
-            Err(unexpected_answer("the member").into())
-        }
+    if let Some(notice) = notice {
+        tracing::warn!(code = Event::VacantPlaces.code(), "{notice}");
     }
+    Ok(Admitted { handshake, delivery: *delivery, is_locked })
 }
 
 /// Decrypts the delivery, imports the SMKs into the token, and encrypts the envelope keys to the token.
@@ -299,12 +291,9 @@ async fn install_secrets(
             locked_envelope_key: secrets.envelope_key.encrypt_to(token, &unlock_key)?,
         });
     }
-    let mut dependencies = Dependencies::default();
+    let dependencies = delivery.dependencies.unwrap_or_default();
     for warning in &delivery.warnings {
-        match Dependencies::from_line(warning) {
-            Some(found) => dependencies = found,
-            None => tracing::warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}"),
-        }
+        tracing::warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}");
     }
     let identity = Identity {
         level: Release::current().oldest_level,

@@ -23,7 +23,6 @@ mod token_reopening; // decides when a failed token is opened anew
 use crate::addresses::AddressHost;
 use crate::admission::DomainStoreError;
 pub use crate::data_dir::{self, old_data_dir};
-pub use crate::keyring::{Dependencies, Dependency, DependencyKind};
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};
 pub use backup_objects::{BackupObject, LockedTarget, RewrapError};
@@ -362,7 +361,7 @@ fn member_info(
     mut profile: TokenCapabilities,
 ) -> MemberInfo {
     if config.token.pin.as_ref().is_some_and(keyraft_token::Pin::is_sealed) {
-        profile.identity.model.push_str(SEALED_PIN_MARK);
+        profile.identity.model.push_str(keyraft_protocol::compat::SEALED_PIN_MARK);
     }
     MemberInfo {
         name: config.name.clone(),
@@ -374,9 +373,6 @@ fn member_info(
         release: Release::current(),
     }
 }
-
-/// Follows the model of a token whose PIN is sealed. It is text, so that members of all releases pass it on.
-pub const SEALED_PIN_MARK: &str = ", PIN sealed by a device";
 
 /// The first member's id.
 pub const FIRST_MEMBER: MemberId = MemberId(1);

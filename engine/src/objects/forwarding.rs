@@ -6,7 +6,7 @@ use super::{Objects, attempt_limit, is_change};
 use crate::context::internal;
 use crate::router::Losses;
 use futures::FutureExt;
-use keyraft_core::domain::{MemberId, PartitionId};
+use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiResult, ClientRequest, FailureKind, RetryAdvice, SlotCall, SlotRequest};
 use std::time::{Duration, Instant};
@@ -111,8 +111,7 @@ impl Objects {
             let until = self.cx.clock.now() + request.time_left();
             match request {
                 ClientRequest::Slot(call) => self.slot_here(&call).await,
-                ClientRequest::Adopt(adoption) => self.adopt(*adoption, PartitionId::DEFAULT, until).await,
-                ClientRequest::AdoptInto(adoption, to) => self.adopt(*adoption, to, until).await,
+                ClientRequest::Adopt(adoption, to) => self.adopt(*adoption, to, until).await,
                 _ => Err(internal("this request changes no object")),
             }
         };

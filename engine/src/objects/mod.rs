@@ -211,7 +211,9 @@ impl Objects {
             self.check_own_abilities(call)?;
         }
         match &call.request {
-            SlotRequest::Read(object) => self.slot_read(*object, permit).await,
+            SlotRequest::Read(object) | SlotRequest::ReadValue(object) => {
+                self.slot_read(*object, permit).await
+            }
             SlotRequest::ReadAhead { object, next } => self.slot_read_ahead(*object, next, permit).await,
             SlotRequest::Create { change, keep, by } => {
                 to_slot_result(self.slot_create(call, *change, *keep, by, permit, until).await)

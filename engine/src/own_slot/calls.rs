@@ -98,7 +98,9 @@ impl OwnSlot {
         match &call.request {
             SlotRequest::Info => self.direct_info(permit),
             SlotRequest::Find { template, after } => self.direct_find(template, *after, permit).await,
-            SlotRequest::Read(object) => self.direct_read(*object, permit).await,
+            SlotRequest::Read(object) | SlotRequest::ReadValue(object) => {
+                self.direct_read(*object, permit).await
+            }
             SlotRequest::ReadAhead { object, next } => self.direct_read_ahead(*object, next, permit).await,
             SlotRequest::Destroy { change, object } => {
                 self.direct_destroy(*change, *object, permit, until).await

@@ -28,10 +28,7 @@ impl OwnSlot {
         let _turn = self.local_changes.lock().await;
         Ok(Answer::KeyAdoption(match request {
             KeyAdoptionRequest::List { label } => KeyAdoptionAnswer::Listed(self.list_foreign(label).await?),
-            KeyAdoptionRequest::Adopt(object) => {
-                KeyAdoptionAnswer::Adopted(self.adopt_foreign(object, PartitionId::DEFAULT).await?)
-            }
-            KeyAdoptionRequest::AdoptInto(object, partition) => {
+            KeyAdoptionRequest::Adopt(object, partition) => {
                 KeyAdoptionAnswer::Adopted(self.adopt_foreign(object, partition).await?)
             }
         }))
@@ -102,10 +99,7 @@ impl OwnSlot {
         let name = ContentKey { object: ObjectId(0), version: FIRST_VERSION, generation };
         let envelope = self.seal_direct(name, &content, request)?.envelope;
         let adoption = Box::new(Adoption { request, content: name, envelope });
-        let request = match partition {
-            PartitionId::DEFAULT => ClientRequest::Adopt(adoption),
-            _ => ClientRequest::AdoptInto(adoption, partition),
-        };
+        let request = ClientRequest::Adopt(adoption, partition);
         self.objects.change_at_primary(request, limits::OVERALL).await?;
         Ok(AdoptionOutcome::Adopted)
     }
@@ -231,6 +225,7 @@ fn split_refusal<T>(result: ApiResult<T>) -> ApiResult<Result<T, String>> {
         Err(ApiError {
             kind: FailureKind::Refused | FailureKind::Unsupported | FailureKind::Pkcs11 { .. },
             message,
+            ..
         }) => Ok(Err(message)),
         other => other.map(Ok),
     }

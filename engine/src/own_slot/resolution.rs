@@ -159,9 +159,8 @@ impl OwnSlot {
         };
         let adoption =
             Adoption { request, content: local_object.content, envelope: local_object.envelope.clone() };
-        if let Err(failure) =
-            self.objects.change_at_primary(ClientRequest::Adopt(Box::new(adoption)), limits::OVERALL).await
-        {
+        let request = ClientRequest::Adopt(Box::new(adoption), PartitionId::DEFAULT);
+        if let Err(failure) = self.objects.change_at_primary(request, limits::OVERALL).await {
             // The group refuses this id forever, so the next attempt needs a new one.
             if failure.kind == FailureKind::Refused {
                 let before = self.local_changes.list();

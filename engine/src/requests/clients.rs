@@ -4,7 +4,7 @@ use super::Dispatcher;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
 use futures::FutureExt;
-use keyraft_core::domain::{Fingerprint, MemberId, Name, PartitionId, ServingRole};
+use keyraft_core::domain::{Fingerprint, MemberId, Name, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, Guard, admit};
@@ -110,11 +110,8 @@ impl Dispatcher {
                 Err(ApiError::new(FailureKind::BadRequest, "'key adopt' is not forwarded to other members"))
             }
             ClientRequest::Synchronize => self.own_slot.synchronize().await,
-            ClientRequest::Invite { life_seconds } => {
-                self.admission.invite(life_seconds, ServingRole::Active).await
-            }
-            ClientRequest::InviteStandby { life_seconds } => {
-                self.admission.invite(life_seconds, ServingRole::Standby).await
+            ClientRequest::Invite { life_seconds, serving_role } => {
+                self.admission.invite(life_seconds, serving_role).await
             }
             ClientRequest::SetServingRole { member, serving_role } => {
                 self.cx.propose_simple(Command::SetServingRole { member, serving_role }).await
@@ -142,10 +139,12 @@ impl Dispatcher {
             ClientRequest::Scrub(request) => self.scrubber.execute(request).boxed().await,
             ClientRequest::Slot(call) => self.objects.slot_here(&call).await,
             ClientRequest::Operator(call) => Box::pin(self.operator_call_here(*call)).await,
-            ClientRequest::SetPin { role, pin } => {
+            ClientRequest::SetPin { partition, role, pin, keep_old_seconds: 0 }
+                if partition.to_string() == PartitionId::DEFAULT_NAME =>
+            {
                 self.logins.set_pin((PartitionId::DEFAULT, role), &pin).await
             }
-            ClientRequest::SetPartitionPin { partition, role, pin, keep_old_seconds } => {
+            ClientRequest::SetPin { partition, role, pin, keep_old_seconds } => {
                 Box::pin(self.logins.set_partition_pin(&partition, role, &pin, keep_old_seconds)).await
             }
             ClientRequest::AddClient { name, signing_request, host_config } => {
@@ -183,15 +182,10 @@ impl Dispatcher {
             }
             ClientRequest::RecordBackup(point) => self.cx.propose_simple(Command::RecordBackup(point)).await,
             ClientRequest::KeyRestore(step) => Box::pin(self.key_restores.execute(*step, until)).await,
-            ClientRequest::Adopt(adoption) => {
-                self.objects.adopt(*adoption, PartitionId::DEFAULT, until).await
-            }
-            ClientRequest::AdoptInto(adoption, to) => self.objects.adopt(*adoption, to, until).await,
+            ClientRequest::Adopt(adoption, to) => self.objects.adopt(*adoption, to, until).await,
             ClientRequest::CompareAndSet(request) => self.objects.compare_and_set(*request, until).await,
             ClientRequest::HealthReports => Ok(self.diagnostics.health_reports().await),
-            ClientRequest::Explain { client: Some(name), .. } if name == ClientRequest::DEPENDENCIES => {
-                Box::pin(self.diagnostics.dependencies()).await
-            }
+            ClientRequest::Dependencies => Box::pin(self.diagnostics.dependencies()).await,
             ClientRequest::Explain { client, last } => Ok(self.diagnostics.explain(client, last).await),
         }
     }

@@ -74,12 +74,9 @@ impl Dispatcher {
                 let answer = self.audit.admit_audited("member new-token", *request, step).await?;
                 MemberAnswer::RejoinWithNewToken(Box::new(answer))
             }
-            MemberRequest::CommitJoin(join) => {
-                MemberAnswer::JoinCommitted(self.admission.commit_join(join, None).await?)
-            }
-            MemberRequest::CommitLockedJoin(join, token) => {
-                MemberAnswer::JoinCommitted(self.admission.commit_join(join, Some(*token)).await?)
-            }
+            MemberRequest::CommitJoin(join, token) => MemberAnswer::JoinCommitted(
+                self.admission.commit_join(join, token.map(|token| *token)).await?,
+            ),
             MemberRequest::Ceremony(step) => {
                 MemberAnswer::Ceremony(self.ceremonies.answer_step(from, *step).await?)
             }

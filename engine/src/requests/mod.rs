@@ -37,6 +37,7 @@ use futures::future::BoxFuture;
 use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId};
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, admit};
+use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, MemberAnswer, MemberRequest,
     Request, Response,
@@ -209,11 +210,11 @@ impl Handler for Service {
         self.0.objects.disconnect_streams(connection);
     }
 
-    fn observe(&self, connection: ConnectionId, caller: &Caller, level: FeatureLevel, request: &Request) {
+    fn observe(&self, connection: ConnectionId, caller: &Caller, codec: Codec, request: &Request) {
         self.0.operation_log.record_dependence(
             connection,
             caller,
-            level.supports(Feature::Dependencies),
+            codec.supports(Feature::Dependencies),
             request,
         );
         self.0.objects.record_stream_connection(connection, request);
@@ -260,7 +261,7 @@ impl Handler for Service {
         self.0.cx.state.read(|state| state.oldest_proof_between(self.0.cx.me, member))
     }
 
-    fn feature_level(&self) -> FeatureLevel {
+    fn group_level(&self) -> FeatureLevel {
         self.0.cx.feature_level()
     }
 

@@ -101,7 +101,7 @@ impl Rotation {
                 }])?,
                 Err(failure) => {
                     let text = format!("object {} of the own slot was not rewrapped: {failure}", old.object);
-                    result = Err(ApiError::new(failure.kind, text));
+                    result = Err(ApiError { message: text, ..failure });
                 }
             }
         }

@@ -121,7 +121,7 @@ impl Rotation {
                         let hint = if is_kept { ". It is deleted: 'keyraft key purge' drops it" } else { "" };
                         let text =
                             format!("no member in sync could rewrap object {}: {failure}{hint}", old.object);
-                        result = Err(ApiError::new(failure.kind, text));
+                        result = Err(ApiError { message: text, ..failure });
                     }
                 }
             }

@@ -6,6 +6,7 @@ use super::monitored_stream::{self, ActivityMonitor};
 use super::token_proof::TokenProofs;
 use crate::timer::ticks;
 use keyraft_core::limits;
+use keyraft_protocol::compat::Codec;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{FailureKind, Hello, Request, Response};
@@ -41,8 +42,7 @@ pub(super) struct Connection {
     task: AbortHandle,
     /// Closed when the task ends.
     alive: watch::Receiver<()>,
-    /// The highest feature level that both sides support.
-    pub(super) level: keyraft_core::domain::FeatureLevel,
+    codec: Codec,
 }
 
 /// The calls that are waiting for an answer.
@@ -175,11 +175,23 @@ impl Connection {
         });
         let in_flight = Semaphore::new(limits::IN_FLIGHT_MAX);
         let task = task.abort_handle();
-        let level = hello.release.newest_level.min(welcome.release.newest_level);
+        let codec = Codec::new(hello.release.newest_level.min(welcome.release.newest_level));
         Ok((
-            Self { queue, calls, in_flight, next: AtomicU64::new(NO_REQUEST + 1), task, alive, level },
+            Self { queue, calls, in_flight, next: AtomicU64::new(NO_REQUEST + 1), task, alive, codec },
             welcome,
         ))
+    }
+
+    /// Like [`Self::call`], in the form that the other member's release can decode.
+    pub(super) async fn call_member(
+        &self,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<Response, LinkError> {
+        match self.codec.write_request(request) {
+            Ok(request) => self.call(&request, deadline).await,
+            Err(refusal) => Ok(Response::Failed(refusal)),
+        }
     }
 
     /// Sends a request, and waits for the answer until the deadline.
@@ -193,7 +205,7 @@ impl Connection {
         let sent = timeout_at(deadline, self.queue.send(frame)).await.map_err(busy)?;
         sent.map_err(|_| LinkError::Unreachable("the connection was closed".into()))?;
         match timeout_at(deadline, answer).await {
-            Ok(Ok(response)) => Ok(response),
+            Ok(Ok(response)) => Ok(self.codec.read_response(response)),
             Ok(Err(_)) => Err(LinkError::Lost),
             Err(_) => Err(LinkError::Deadline),
         }

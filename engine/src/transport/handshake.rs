@@ -142,7 +142,7 @@ pub(super) fn check_anonymous(theirs: &Hello) -> Result<(), String> {
 
 /// Refuses a member that could not decode the log. A member that needs a higher level is accepted, because this
 /// one may not have applied the latest entries yet.
-pub(super) fn check_feature_level(theirs: &Hello, level: FeatureLevel) -> Result<(), String> {
+pub(super) fn check_group_level(theirs: &Hello, level: FeatureLevel) -> Result<(), String> {
     if level > theirs.release.newest_level {
         return Err(UnsupportedLevel { release: theirs.release, level }.to_string());
     }

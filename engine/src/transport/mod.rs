@@ -46,6 +46,7 @@ pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId};
+use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
@@ -123,9 +124,8 @@ pub trait Handler: Send + Sync + 'static {
     /// A request was refused without a call of [`Handler::handle`], because its caller may not send it.
     fn record_forbidden(&self, _caller: &Caller, _request: &Request, _failure: &ApiError) {}
 
-    /// A request has arrived from a caller that supports feature levels up to `level`.
-    fn observe(&self, _connection: ConnectionId, _caller: &Caller, _level: FeatureLevel, _request: &Request) {
-    }
+    /// A request has arrived from a caller with this codec.
+    fn observe(&self, _connection: ConnectionId, _caller: &Caller, _codec: Codec, _request: &Request) {}
 
     /// The connection is closed, and none of its requests is in progress.
     fn closed(&self, _connection: ConnectionId) {}
@@ -169,8 +169,8 @@ pub trait Handler: Send + Sync + 'static {
     }
 
     /// The group's feature level. Members that are too old for it are refused.
-    fn feature_level(&self) -> FeatureLevel {
-        FeatureLevel::FIRST
+    fn group_level(&self) -> FeatureLevel {
+        FeatureLevel::default()
     }
 
     /// When a member was removed, for messages, such as "12 min ago". None if it was not.
@@ -190,8 +190,8 @@ pub trait Directory: Send + Sync + 'static {
     }
 
     /// The group's feature level. Members that are too old for it are not called.
-    fn feature_level(&self) -> FeatureLevel {
-        FeatureLevel::FIRST
+    fn group_level(&self) -> FeatureLevel {
+        FeatureLevel::default()
     }
 }
 

@@ -124,11 +124,7 @@ impl Peers for Links {
                     LinkError::Unreachable(format!("no connection to {to} before the deadline"))
                 })??,
             };
-            // A request that it cannot decode would cost all others their connection.
-            if let Err(failure) = request.check_forwarded_level(connection.level) {
-                return Ok(Response::Failed(failure));
-            }
-            connection.call(&request.at_level(connection.level), deadline).await
+            connection.call_member(request, deadline).await
         }
         .boxed()
     }
@@ -143,7 +139,7 @@ impl Peers for Links {
         let (patience, deadline) = (deadline, Instant::now() + deadline);
         async move {
             let connection = self.0.connect_once((to, address), Channel::Calls, patience).await?;
-            let answer = connection.call(&request.at_level(connection.level), deadline).await;
+            let answer = connection.call_member(request, deadline).await;
             answer.map_err(|error| NoContact::Silent(error.to_string()))
         }
         .boxed()
@@ -392,8 +388,7 @@ impl Inner {
         }
         let (connection, theirs) = opened?;
         handshake::check_member(&ours, &theirs, to).map_err(LinkError::Refused)?;
-        handshake::check_feature_level(&theirs, self.directory.feature_level())
-            .map_err(LinkError::Refused)?;
+        handshake::check_group_level(&theirs, self.directory.group_level()).map_err(LinkError::Refused)?;
         Ok(connection)
     }
 }

@@ -28,10 +28,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::tcp;
 use keyraft_client::tls_pipe::TlsSession;
-use keyraft_core::domain::FeatureLevel;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::may_send;
+use keyraft_protocol::compat::Codec;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind, Hello, Request, Response};
@@ -117,8 +117,7 @@ struct Peer {
     subject: Option<CertSubject>,
     origin: Origin,
     slot: ConnectionSlot,
-    /// The highest feature level that it supports.
-    level: FeatureLevel,
+    codec: Codec,
 }
 
 /// Why a connection has ended.
@@ -243,7 +242,7 @@ impl Server {
             new_clients::check_caller(&*self.handler, &self.hello, &theirs, subject.as_ref()).await;
         let (mut ours, mut event) = (None, None);
         if let Ok(Caller::Member(_) | Caller::Recovering(_)) = checked
-            && let Err(why) = handshake::check_feature_level(&theirs, self.handler.feature_level())
+            && let Err(why) = handshake::check_group_level(&theirs, self.handler.group_level())
         {
             (checked, event) =
                 (Err(ApiError::new(FailureKind::Forbidden, why)), Some(Event::ConnectionRefused));
@@ -262,10 +261,10 @@ impl Server {
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), failure, origin);
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;
-        let (origin, level) = (origin.clone(), theirs.release.newest_level);
+        let (origin, codec) = (origin.clone(), Codec::new(theirs.release.newest_level));
         // Its connection does not depend on the member list.
         let subject = subject.filter(|_| caller != Caller::Unproven);
-        Some((reader.unsplit(writer), theirs.channel, Peer { caller, subject, origin, slot, level }))
+        Some((reader.unsplit(writer), theirs.channel, Peer { caller, subject, origin, slot, codec }))
     }
 
     async fn serve_local(
@@ -287,8 +286,8 @@ impl Server {
                 self.refusals.log_refusal(&*self.handler, Event::ConnectionRefused, None, failure, &origin);
             }
             let (caller, slot) = self.answer_hello(&mut writer, &theirs, checked, None).await?;
-            let (origin, level) = (origin.clone(), theirs.release.newest_level);
-            Some((reader, writer, theirs.channel, Peer { caller, subject: None, origin, slot, level }))
+            let (origin, codec) = (origin.clone(), Codec::new(theirs.release.newest_level));
+            Some((reader, writer, theirs.channel, Peer { caller, subject: None, origin, slot, codec }))
         };
         let opened = tokio::select! {
             opened = timeout(limits::CONNECT, opened) => opened.ok().flatten(),
@@ -427,7 +426,7 @@ impl Server {
         &self,
         reader: &mut R,
         connection: ConnectionId,
-        peer @ Peer { caller, origin, level, .. }: &Peer,
+        peer @ Peer { caller, origin, codec, .. }: &Peer,
         calls: &mut JoinSet<()>,
         queue: &mpsc::Sender<Frame>,
     ) -> String {
@@ -464,13 +463,13 @@ impl Server {
                 let _ = queue.send(encode(id, ResponseFrame::Response(Response::Failed(failure)))).await;
                 continue;
             }
-            self.handler.observe(connection, caller, *level, &request);
+            self.handler.observe(connection, caller, *codec, &request);
             let handler = self.handler.clone();
-            let (caller, level) = (caller.clone(), *level);
+            let (caller, codec) = (caller.clone(), *codec);
             let queue = queue.clone();
             calls.spawn(async move {
                 let handled = AssertUnwindSafe(async {
-                    handler.handle(connection, caller.clone(), request).await.at_level(level)
+                    codec.write_response(handler.handle(connection, caller.clone(), request).await)
                 });
                 let response = answer_with_keepalives(id, &caller, &queue, handled.catch_unwind())
                     .await

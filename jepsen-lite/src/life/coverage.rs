@@ -4,7 +4,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use Coverage::{Drawn, Missing, Neutral};
-use keyraft_core::domain::{ManagementChange, PartitionChange};
+use keyraft_core::domain::{ManagementChange, PartitionChange, ServingRole};
 use keyraft_protocol::{
     BackupRequest, ClientRequest, KeyAdoptionRequest, KeyCopyRequest, KeyManagement, KeyRestoreRequest,
     KmipAuthorityRequest, LockRequest, ManagementRequest, ScrubRequest, SlotRequest,
@@ -105,12 +105,11 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         R::Management(request) => of_management(request),
         R::Synchronize
         | R::Scrub(ScrubRequest::Begin { .. })
-        | R::Invite { .. }
+        | R::Invite { serving_role: ServingRole::Active, .. }
         | R::RemoveMember(_)
         | R::StepDown { .. }
         | R::SetOption(_)
         | R::SetPin { .. }
-        | R::SetPartitionPin { .. }
         | R::AddClient { .. }
         | R::RemoveClient(_)
         | R::RotateSmk { .. }
@@ -135,6 +134,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         | R::Explain { .. }
         | R::Topology { .. }
         | R::Callers
+        | R::Dependencies
         | R::Addresses
         | R::AuditHeads(_)
         | R::Activity
@@ -151,7 +151,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         | R::KmipAuthority(KmipAuthorityRequest::Show)
         | R::Lock(LockRequest::Status) => READS,
         R::Recover
-        | R::InviteStandby { .. }
+        | R::Invite { serving_role: ServingRole::Standby, .. }
         | R::SetServingRole { .. }
         | R::RecoverMember(_)
         | R::SetPriority { .. }
@@ -162,14 +162,11 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         R::ChangeDomain(_) => Neutral("it changes the secrets with which members join"),
         R::KmipAuthority(KmipAuthorityRequest::Create | KmipAuthorityRequest::Activate(_)) => CERTIFIES,
         R::CompareAndSet(_) => Missing("no command sends it; the workload 'register' tests it"),
-        R::Adopt(_)
-        | R::AdoptInto(..)
-        | R::KeyAdoption(KeyAdoptionRequest::Adopt(_) | KeyAdoptionRequest::AdoptInto(..)) => FOREIGN_KEYS,
+        R::Adopt(..) | R::KeyAdoption(KeyAdoptionRequest::Adopt(..)) => FOREIGN_KEYS,
         R::KeyCopy(request) => match **request {
             KeyCopyRequest::Prepare(_)
             | KeyCopyRequest::Export { .. }
             | KeyCopyRequest::Import { .. }
-            | KeyCopyRequest::ImportInto { .. }
             | KeyCopyRequest::PrepareLocked
             | KeyCopyRequest::ExportLocked { .. }
             | KeyCopyRequest::ImportLocked { .. }
@@ -191,6 +188,7 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         R::Info
         | R::Find { .. }
         | R::Read(_)
+        | R::ReadValue(_)
         | R::ReadAhead { .. }
         | R::Partitions
         | R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_) | K::ListFingerprints(_)) => {
@@ -212,7 +210,7 @@ fn of_management(request: &ManagementRequest) -> Coverage {
         | R::Partitions
         | R::ReadOnlyOperators
         | R::ClientDetails => READS,
-        R::AddOperator { .. } | R::AddReadOnlyOperator { .. } => CERTIFIES,
+        R::AddOperator { .. } => CERTIFIES,
         R::Certify { .. } | R::Enroll(..) => Missing("'client add' is drawn only without options"),
     }
 }

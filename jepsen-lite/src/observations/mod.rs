@@ -280,6 +280,7 @@ mod tests {
             cannot: Vec::new(),
             serving_role: ServingRole::Active,
             awaits_operator: false,
+            has_sealed_pin: false,
             priority: 0,
             weight: 1,
             release: keyraft_core::domain::Release::BUILT,

@@ -11,7 +11,7 @@ use crate::nemesis::ceremonies::CeremonyOperator;
 use crate::nemesis::{AppliedFault, Fault, ScheduledFault, choose_targets, events};
 use crate::rng::Rng;
 use crate::{limits, observations};
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, ServingRole};
 use keyraft_engine::raft::model_disk::DiskFault;
 use keyraft_protocol::{Answer, CeremonyAnswer, ClientRequest, FailureKind};
 use keyraft_token::TokenFault;
@@ -397,7 +397,8 @@ impl FaultInjector<'_> {
         }
         self.remove_failed_join(member)?;
         for other in (0..count).filter(|other| *other != member) {
-            let invite = ClientRequest::Invite { life_seconds: INVITATION_SECONDS };
+            let invite =
+                ClientRequest::Invite { life_seconds: INVITATION_SECONDS, serving_role: ServingRole::Active };
             let reply = self.simulation.operator_request(other, invite, OPERATOR_TIMEOUT)?;
             let Ok(Answer::Invitation(invitation)) = reply else { continue };
             let Some(machine) = self.simulation.machines.get_mut(member) else { continue };

@@ -24,7 +24,7 @@ use crate::rng::Rng;
 use crate::tenants::{RecordedCall, TenantWorker, WORKERS};
 use crate::workload::{WorkloadConfig, is_imported, mark};
 use keyraft_core::domain::{
-    Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode,
+    Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode, ServingRole,
 };
 use keyraft_engine::member::InitGroup;
 use keyraft_protocol::{ClientRequest, SecretBytes, typed};
@@ -254,7 +254,7 @@ pub fn wait_healthy(simulation: &mut Simulation) -> Result<(), String> {
 fn invitation(simulation: &mut Simulation) -> Result<String, String> {
     let end = simulation.now() + limits::COMMAND_TIMEOUT;
     loop {
-        let invite = typed::invite(600);
+        let invite = typed::invite(600, ServingRole::Active);
         match simulation.operator_request(0, invite.request, limits::OBSERVATION_TIMEOUT)? {
             Ok(answer) => return (invite.read)(answer).map_err(|failure| failure.message),
             Err(why) if simulation.now() >= end => return Err(format!("inviting: {why:?}")),

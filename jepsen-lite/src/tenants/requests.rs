@@ -44,7 +44,7 @@ impl Requests {
         [
             manage(self.next_change(), tenant, PartitionChange::Create(settings)),
             manage(self.next_change(), tenant, grant),
-            ClientRequest::SetPartitionPin {
+            ClientRequest::SetPin {
                 partition: name(tenant),
                 role: Role::User,
                 pin: pin(tenant),

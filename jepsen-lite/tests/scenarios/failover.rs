@@ -184,7 +184,7 @@ fn searches_do_not_wait_for_the_reconciler() {
     scenario(3, |group| {
         let key = group.create(0, "found");
         for attempt in 0..20 {
-            group.call(0, ClientRequest::SetPin { role: Role::User, pin: secret(PIN) }).expect("is set");
+            group.call(0, ClientRequest::set_default_pin(Role::User, secret(PIN))).expect("is set");
             group.run(group.socket(0).login(Role::SecurityOfficer, PIN, attempt)).expect_err("has no PIN");
             let (found, time) = group.timed(|group| group.find(1, labelled("found")));
             assert_eq!(found, Ok(vec![key]));

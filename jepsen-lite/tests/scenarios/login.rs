@@ -83,7 +83,7 @@ fn login_is_not_renewed_after_its_pin_has_changed() {
         // The follower reads the request before the change.
         group.pause(1);
         let renewal = group.spawn(group.socket(1).slot(first_attempt(Some(&ticket), SlotRequest::Renew)));
-        group.change(ClientRequest::SetPin { role: Role::User, pin: secret("second") });
+        group.change(ClientRequest::set_default_pin(Role::User, secret("second")));
         group.resume(1);
         assert_eq!(group.finish(renewal).expect_err("is refused").ckr(), CKR_USER_NOT_LOGGED_IN);
     });
@@ -109,7 +109,7 @@ fn member_without_quorum_allows_few_login_attempts() {
 fn pins_are_changed_and_the_token_is_reinitialized() {
     scenario_with(2, InitGroup { user_pin: None, ..default_group() }, |group| {
         assert_eq!(login(group, 1, PIN, 1), Err(CKR_USER_PIN_NOT_INITIALIZED));
-        group.change(ClientRequest::SetPin { role: Role::SecurityOfficer, pin: secret("officer") });
+        group.change(ClientRequest::set_default_pin(Role::SecurityOfficer, secret("officer")));
         let officer = group.run(group.socket(1).login(Role::SecurityOfficer, "officer", 1)).expect("logs in");
         let init = SlotRequest::InitPin { change: change_id(2), pin: secret("first") };
         assert_eq!(send(group, None, init.clone()), Err(CKR_USER_NOT_LOGGED_IN));
@@ -141,7 +141,7 @@ fn pins_are_changed_and_the_token_is_reinitialized() {
 
 fn set_pin(partition: &str, role: Role, pin: &str, keep_old_seconds: u64) -> ClientRequest {
     let partition = partition.parse().expect("is a name");
-    ClientRequest::SetPartitionPin { partition, role, pin: secret(pin), keep_old_seconds }
+    ClientRequest::SetPin { partition, role, pin: secret(pin), keep_old_seconds }
 }
 
 fn retire_generation(group: &mut Group) {
@@ -209,7 +209,7 @@ fn old_pin_logs_in_until_its_time_ends_and_sets_no_pin() {
         let init = SlotRequest::InitPin { change: change_id(7), pin: secret("third") };
         assert_eq!(send(group, Some(&officer), init), Err(CKR_USER_NOT_LOGGED_IN));
         assert_eq!(send(group, Some(&officer), SlotRequest::Renew), Ok(()));
-        group.change(ClientRequest::SetPin { role: Role::SecurityOfficer, pin: secret("last") });
+        group.change(ClientRequest::set_default_pin(Role::SecurityOfficer, secret("last")));
         assert_eq!(send(group, Some(&officer), SlotRequest::Renew), Err(CKR_USER_NOT_LOGGED_IN));
 
         group.advance(Duration::from_secs(10));

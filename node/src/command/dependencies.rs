@@ -4,16 +4,14 @@ use crate::exit::CommandError;
 use crate::member_client::Requests;
 use crate::output::DependencyView;
 use keyraft_core::domain::MemberId;
-use keyraft_engine::member::Dependencies;
-use keyraft_protocol::{GroupStatus, typed};
+use keyraft_protocol::{Dependencies, GroupStatus, typed};
 
 /// Empty if this caller has no permission, or the member runs an older release.
 pub(super) async fn dependencies(
     client: Requests<'_>,
     group: &GroupStatus,
 ) -> Result<Dependencies, CommandError> {
-    let lines = client.request_if_allowed(group, typed::dependencies()).await?.unwrap_or_default();
-    Ok(lines.first().and_then(|line| Dependencies::from_line(line)).unwrap_or_default())
+    Ok(client.request_if_allowed(group, typed::dependencies()).await?.unwrap_or_default())
 }
 
 /// Prints and returns what only this member can do. A missing answer does not stop the command.

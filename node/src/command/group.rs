@@ -217,7 +217,7 @@ pub(super) async fn member(
             Ok(CommandOutput::done(format!("{member} has weight {weight}")))
         }
         Member::AddStandby(options) => {
-            Ok(member_roles::invitation(&client.request(typed::invite_standby(options.life)).await?))
+            Ok(member_roles::invitation(&client.request(member_roles::invite(options.life, true)).await?))
         }
         Member::Activate(one) => {
             let member = find_member(client, &one.member).await?;
@@ -298,13 +298,9 @@ pub(super) async fn pin(client: Requests<'_>, command: &PinCommand) -> Result<Co
     let done = format!("the {name} PIN{place} was set{note}");
     let keep_old_seconds =
         u64::try_from(options.keep_old.unwrap_or_default().as_millis().div_ceil(1000)).unwrap_or(u64::MAX);
-    // Groups below feature level 4 know only the first request.
-    let request = if other.is_none() && keep_old_seconds == 0 {
-        ClientRequest::SetPin { role, pin }
-    } else {
-        ClientRequest::SetPartitionPin { partition: other.unwrap_or(default), role, pin, keep_old_seconds }
-    };
-    client.change(request).await?;
+    client
+        .change(ClientRequest::SetPin { partition: other.unwrap_or(default), role, pin, keep_old_seconds })
+        .await?;
     if keep_old_seconds == 0 {
         return Ok(CommandOutput::done(done));
     }

@@ -3,7 +3,6 @@
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
-use keyraft_core::domain::PartitionId;
 use keyraft_protocol::typed;
 
 pub(super) async fn run(client: Requests<'_>, label: Option<&str>) -> Result<CommandOutput, CommandError> {
@@ -15,11 +14,7 @@ pub(super) async fn run(client: Requests<'_>, label: Option<&str>) -> Result<Com
     }
     let (count, mut rows) = (objects.len(), Vec::new());
     for object in objects {
-        let request = match client.partition {
-            PartitionId::DEFAULT => typed::adopt_key(object),
-            partition => typed::adopt_key_into(object, partition),
-        };
-        match client.request(request).await {
+        match client.request(typed::adopt_key(object, client.partition)).await {
             Ok(row) => rows.push(row),
             Err(failure) => {
                 let help =

@@ -4,13 +4,13 @@ use crate::cli::{RecoveryKind, RecoveryMode};
 use crate::exit::{CommandError, Exit};
 use crate::member_client::Requests;
 use crate::output::{self, CommandOutput};
-use keyraft_core::domain::{AutoRecovery, GroupOption};
+use keyraft_core::domain::{AutoRecovery, GroupOption, ServingRole};
 use keyraft_protocol::{ClientRequest, typed};
 use serde_json::json;
 
 /// The request for an invitation.
 pub(crate) fn invite(life: u64, is_standby: bool) -> typed::TypedRequest<String> {
-    if is_standby { typed::invite_standby(life) } else { typed::invite(life) }
+    typed::invite(life, if is_standby { ServingRole::Standby } else { ServingRole::Active })
 }
 
 /// The output of an invitation.

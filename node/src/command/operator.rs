@@ -22,8 +22,7 @@ pub(super) async fn run(
         OperatorCommand::Add { name, out, read_only, .. } => {
             let members = format_members(&client.objects()?.settings().await?);
             let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
-            let add = if *read_only { typed::add_read_only_operator } else { typed::add_operator };
-            let add = add(name.clone(), new.signing_request()?);
+            let add = typed::add_operator(name.clone(), new.signing_request()?, *read_only);
             new.finish(client.request(add).await, &members, &[])?;
             let folder = out.display().to_string();
             let text = format!(

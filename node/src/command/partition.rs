@@ -93,8 +93,7 @@ async fn create(
     }
     client.objects()?.change_partition(name, PartitionChange::Create(settings)).await?;
     for (role, pin) in pins {
-        let request =
-            ClientRequest::SetPartitionPin { partition: name.clone(), role, pin, keep_old_seconds: 0 };
+        let request = ClientRequest::SetPin { partition: name.clone(), role, pin, keep_old_seconds: 0 };
         client.change(request).await.map_err(|problem| {
             let what =
                 format!("the partition {name} was created, but may lack its PINs: {}", problem.message);

@@ -3,7 +3,7 @@
 use super::{CommandOutput, printable};
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits::DEPENDENCY_EXAMPLES_MAX;
-use keyraft_engine::member::{Dependencies, Dependency, DependencyKind as Kind};
+use keyraft_protocol::{Dependencies, Dependency, DependencyKind as Kind};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

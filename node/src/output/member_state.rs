@@ -2,17 +2,16 @@
 
 use super::{CommandOutput, printable, table};
 use keyraft_core::domain::{AutoRecovery, LeaveReason, MemberId};
-use keyraft_protocol::{
-    Compared, ComparisonRow, ComparisonTotals, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus,
-};
+use keyraft_protocol::{Compared, ComparisonRow, ComparisonTotals, GroupStatus, MemberHealth, MemberStatus};
 use serde_json::{Value, json};
 
 /// Adds the reason of the members that will not catch up because their tokens refuse keys. Only they know it.
 pub fn with_refused_keys(mut status: GroupStatus, reports: &[MemberHealth]) -> GroupStatus {
     for member in status.members.iter_mut().filter(|member| !member.in_sync) {
         let health = reports.iter().find(|health| health.member == member.member);
-        let refusal = health.and_then(|health| health.report.as_ref()?.refuses.as_ref());
-        if let Some(why) = refusal.filter(|why| why.starts_with(MemberHealthReport::CANNOT_HOLD)) {
+        let report =
+            health.and_then(|health| health.report.as_ref()).filter(|report| report.cannot_hold_keys);
+        if let Some(why) = report.and_then(|report| report.refuses.as_ref()) {
             member.reason = Some(LeaveReason::TokenFailed(why.clone()));
         }
     }

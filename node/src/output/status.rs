@@ -26,9 +26,9 @@ use keyraft_core::clock::{UnixMillis, wrong_clocks};
 use keyraft_core::domain::{IsolatedService, LeaveReason, MemberId, Places, VirtualAddress, conflict_advice};
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
 use keyraft_engine::leadership::leader_history::describe_leader_changes;
-use keyraft_engine::member::{Dependencies, DependencyKind, SEALED_PIN_MARK};
 use keyraft_protocol::{
-    Callers, DependentApplication, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, TokenHealth,
+    Callers, Dependencies, DependencyKind, DependentApplication, GroupStatus, MemberHealth,
+    MemberHealthReport, MemberStatus, TokenHealth,
 };
 use redundancy::{NextLoss, Quorum, serving};
 use serde_json::{Value, json};
@@ -486,7 +486,7 @@ fn notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
 
 /// Says what `token.pin_key` protects, so that nobody takes these members for hardware tokens.
 fn sealed_pins(status: &GroupStatus) -> Option<String> {
-    let sealed = status.members.iter().filter(|member| member.token.contains(SEALED_PIN_MARK));
+    let sealed = status.members.iter().filter(|member| member.has_sealed_pin);
     let names = sealed.map(|member| member.member.to_string()).collect::<Vec<_>>().join(", ");
     (!names.is_empty()).then(|| {
         format!("a device seals the token's PIN of {names}: this protects the disk, not the running machine")

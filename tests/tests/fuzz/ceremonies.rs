@@ -99,8 +99,8 @@ pub fn requests(info: MemberInfo) -> Vec<Request> {
     ];
     let join = ProvenJoin { kind: JoinKind::NewToken(MEMBER), info: Box::new(info) };
     let mut requests = vec![
-        Request::Join(JoinRequest::ProveLocked { proof: vec![1; 33], token: report().into() }),
-        Request::Member(MemberRequest::CommitLockedJoin(join, report().into())),
+        Request::Join(JoinRequest::Prove { proof: vec![1; 33], token: Some(report().into()) }),
+        Request::Member(MemberRequest::CommitJoin(join, Some(report().into()))),
     ];
     requests.extend(of_operators.map(|request| Request::Client(ClientRequest::Lock(request))));
     requests.extend(steps.map(|step| Request::Member(MemberRequest::Ceremony(step.into()))));
@@ -146,7 +146,7 @@ pub fn responses() -> Vec<Response> {
     ];
     let mut responses = Vec::from(answers.map(|answer| Response::Client(Answer::Lock(answer))));
     responses.push(Response::Member(MemberAnswer::Ceremony(reply)));
-    responses.push(Response::Join(JoinAnswer::LockedChallenge { challenge: vec![1; 50] }));
+    responses.push(Response::Join(JoinAnswer::Challenge { challenge: vec![1; 50], is_locked: true }));
     let copies = [
         KeyCopyAnswer::PreparedLocked(copy().0),
         KeyCopyAnswer::ExportedLocked(copy().1),

@@ -38,7 +38,7 @@ fn answer(request: ClientRequest) -> Answer {
         SlotRequest::Login { role, attempt, .. } => {
             SlotAnswer::Ticket(Ticket { client: attempt.client, who: Principal::default(), role, pin: None })
         }
-        SlotRequest::Read(_) | SlotRequest::ReadAhead { .. } => {
+        SlotRequest::Read(_) | SlotRequest::ReadValue(_) | SlotRequest::ReadAhead { .. } => {
             SlotAnswer::Record(Box::new(AttributeRecord {
                 class: ObjectClass::SecretKey,
                 algorithm: Some(KeyAlgorithm::Aes { bits: 128 }),

@@ -178,6 +178,7 @@ pub fn status() -> GroupStatus {
         cannot: KeyAlgorithm::supported().map(|kind| (kind, UnsupportedReason::Kind)).collect(),
         serving_role: ServingRole::Active,
         awaits_operator: false,
+        has_sealed_pin: true,
         priority: 128,
         weight: 1,
         release,

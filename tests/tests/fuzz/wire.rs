@@ -23,7 +23,7 @@ use keyraft_protocol::{
     Operation, OperatorCall, Persistence, Principal, QuotaRow, RaftCall, Report, Request, Response, Sealed,
     SeenProcesses, ServiceState, SlotAnswer, SlotCall, SlotReply, SlotRequest, SourceEntry, TokenHealth,
 };
-use keyraft_protocol::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
+use keyraft_protocol::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads, JoinKind, ProvenJoin};
 use keyraft_protocol::{
     BackupAnswer, BackupId, BackupPage, BackupRequest, ClientRow, GroupSettings, KeyAdoptionAnswer,
     KeyAdoptionRequest, ManagementRequest, NamedMember, RotationAnswer, RotationRequest,
@@ -174,17 +174,17 @@ pub fn client_requests() -> Vec<ClientRequest> {
         },
         ClientRequest::Backup(BackupRequest::Open { prefer_quorum: true }),
         ClientRequest::Management(ManagementRequest::ReadOnlyOperators.into()),
-        keyraft_protocol::typed::add_read_only_operator(host_config().0, vec![0x30; 300]).request,
+        keyraft_protocol::typed::add_operator(host_config().0, vec![0x30; 300], true).request,
         ClientRequest::RecordBackup(
             keyraft_state::State::default().backup_point(keyraft_core::clock::UnixMillis(5)),
         ),
         ClientRequest::KeyRestore(keyraft_protocol::KeyRestoreRequest::Prepare(vec![OBJECT]).into()),
         ClientRequest::Backup(BackupRequest::Page { id: BackupId { member: MEMBER, nonce: 7 }, from: 300 }),
         ClientRequest::KeyAdoption(KeyAdoptionRequest::List { label: Some("web".into()) }),
-        ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(FOREIGN)),
+        ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(FOREIGN, PartitionId::DEFAULT)),
         key_export(),
         ClientRequest::Coverage { after: None },
-        ClientRequest::SetPartitionPin {
+        ClientRequest::SetPin {
             partition: "ca".parse().expect("is a name"),
             role: keyraft_protocol::Role::User,
             pin: secret(b"1234"),
@@ -236,7 +236,7 @@ fn key_export() -> ClientRequest {
 
 fn keys_into_a_partition() -> [ClientRequest; 3] {
     let (target, partition) = (copy_target(), PartitionId(2));
-    let import = KeyCopyRequest::ImportInto { target, objects: envelope(), partition, protected: true };
+    let import = KeyCopyRequest::Import { target, objects: envelope(), partition, protected: true };
     let content = keyraft_core::domain::ContentKey {
         object: OBJECT,
         version: keyraft_state::command::FIRST_VERSION,
@@ -244,8 +244,8 @@ fn keys_into_a_partition() -> [ClientRequest; 3] {
     };
     [
         ClientRequest::KeyCopy(Box::new(import)),
-        ClientRequest::KeyAdoption(KeyAdoptionRequest::AdoptInto(FOREIGN, partition)),
-        ClientRequest::AdoptInto(
+        ClientRequest::KeyAdoption(KeyAdoptionRequest::Adopt(FOREIGN, partition)),
+        ClientRequest::Adopt(
             Box::new(keyraft_protocol::Adoption { request: request(), content, envelope: envelope() }),
             partition,
         ),
@@ -263,7 +263,7 @@ fn management_requests() -> [ClientRequest; 7] {
     let requests = [
         ManagementRequest::Change { id: Change { request: request(), watermark: 1 }, change },
         ManagementRequest::Settings,
-        ManagementRequest::AddOperator { name, signing_request: vec![0x30; 300] },
+        ManagementRequest::AddOperator { name, signing_request: vec![0x30; 300], is_read_only: false },
         ManagementRequest::Operators,
         ManagementRequest::Quotas,
         ManagementRequest::Change {
@@ -344,10 +344,7 @@ pub fn requests() -> Vec<Request> {
         MemberRequest::DependentApplications,
         MemberRequest::Certificates,
         MemberRequest::Activity,
-        MemberRequest::CommitJoin(keyraft_protocol::ProvenJoin {
-            kind: keyraft_protocol::JoinKind::NewToken(MEMBER),
-            info: Box::new(info()),
-        }),
+        MemberRequest::CommitJoin(ProvenJoin { kind: JoinKind::NewToken(MEMBER), info: info().into() }, None),
         MemberRequest::AuditHead(AuditHeadRequest::Store(AuditHeadUpdate {
             previous: Some(AUDIT_HEAD),
             continues: true,
@@ -383,7 +380,8 @@ pub fn requests() -> Vec<Request> {
     requests.extend(crate::certificates::requests().map(Request::Client));
     requests.extend(crate::ceremonies::requests(info()));
     requests.extend(crate::scrubs::requests());
-    requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33] }].map(Request::Join));
+    requests.extend(crate::numbered::requests());
+    requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33], token: None }].map(Request::Join));
     requests
 }
 
@@ -415,6 +413,7 @@ fn health_report() -> MemberHealthReport {
         started: UnixMillis(5),
         last_contacts: vec![(MEMBER, 300)],
         clock: UnixMillis(6),
+        cannot_hold_keys: true,
     }
 }
 
@@ -501,26 +500,14 @@ pub fn responses() -> Vec<Response> {
         Response::Member(MemberAnswer::Failures(vec![(OBJECT, "full".into(), 3)])),
         Response::Member(MemberAnswer::HealthReport(Box::new(health_report()))),
         Response::Member(MemberAnswer::Operations(vec![operation(); 2])),
-        Response::Join(JoinAnswer::Challenge { challenge: vec![1; 500] }),
-        Response::Join(JoinAnswer::AdmittedWithNotice {
-            delivery: Box::new(keyraft_protocol::Delivery {
-                group: GroupId([1; 8]),
-                epoch: keyraft_core::domain::ClusterEpoch(1),
-                label: "keys".into(),
-                member: MEMBER,
-                certificate: vec![1; 20],
-                roster: Default::default(),
-                warnings: Vec::new(),
-                sealed: vec![2; 20],
-            }),
-            notice: "a notice".into(),
-        }),
+        Response::Join(JoinAnswer::Challenge { challenge: vec![1; 500], is_locked: false }),
         Response::Failed(ApiError::new(FailureKind::Refused, "a reason")),
     ]);
     responses.extend(crate::processes::responses());
     responses.extend(crate::standing::responses());
     responses.extend(crate::ceremonies::responses());
     responses.extend(crate::scrubs::responses());
+    responses.extend(crate::numbered::responses());
     responses
 }
 

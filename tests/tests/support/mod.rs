@@ -9,7 +9,7 @@ use keyraft_client::objects::{NewObject, ObjectClient, create_request, created_r
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, ClientId, KeyAlgorithm, LogIndex, Mechanism, MemberId,
-    ObjectId, RequestId, UseKind,
+    ObjectId, RequestId, ServingRole, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_core::limits::VOTERS_MAX;
@@ -185,7 +185,7 @@ impl Group {
     }
 
     pub async fn invite(&self) -> String {
-        let request = ClientRequest::Invite { life_seconds: 600 };
+        let request = ClientRequest::Invite { life_seconds: 600, serving_role: ServingRole::Active };
         match self.call(1, request).await.expect("invites") {
             Answer::Invitation(text) => text,
             other => panic!("{other:?}"),

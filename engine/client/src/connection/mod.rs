@@ -18,9 +18,9 @@ pub use sockets::{MemberAddress, Sockets, run_blocking};
 
 use crate::CallError;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::Release;
-use keyraft_core::domain::{FeatureLevel, MemberId};
+use keyraft_core::domain::{MemberId, Release};
 use keyraft_core::limits;
+use keyraft_protocol::compat::Codec;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
@@ -89,8 +89,7 @@ pub struct Connection {
     was_evicted: bool,
     /// The member that has answered the hello.
     member: Option<MemberId>,
-    /// The highest feature level that it supports.
-    level: FeatureLevel,
+    codec: Codec,
 }
 
 impl Connection {
@@ -148,7 +147,7 @@ impl Connection {
             next_id: NO_REQUEST + 1,
             was_evicted: false,
             member: None,
-            level: FeatureLevel::FIRST,
+            codec: Codec::default(),
         }
     }
 
@@ -189,7 +188,7 @@ impl Connection {
             (_, ResponseFrame::Welcome(hello)) => {
                 let level = Release::current().common_level(hello.release);
                 level.map_err(|why| ApiError::new(FailureKind::Forbidden, why))?;
-                (self.member, self.level) = (hello.member, hello.release.newest_level);
+                (self.member, self.codec) = (hello.member, Codec::new(hello.release.newest_level));
                 Ok(())
             }
             (_, ResponseFrame::Refused(failure)) => Err(failure.into()),
@@ -208,13 +207,13 @@ impl Connection {
         deadline: Instant,
         byte_timeout: Duration,
     ) -> Result<PendingRequest, CallError> {
-        request.check_level(self.level)?;
+        let request = self.codec.write_client_request(request)?;
         let id = self.next_id;
         self.next_id += 1;
         self.frames.stream().set_deadlines(Deadlines { deadline, byte_timeout });
         match self.frames.send(
             id,
-            &RequestFrame::Request(RequestRef::Client(request)),
+            &RequestFrame::Request(RequestRef::Client(&request)),
             limits::FRAME_MAX_BYTES,
         ) {
             Ok(()) => Ok(PendingRequest(id)),
@@ -286,6 +285,9 @@ impl Connection {
 
     fn read(&mut self) -> io::Result<(u64, ResponseFrame<Response>)> {
         match self.frames.read(limits::FRAME_MAX_BYTES) {
+            Ok(Some((id, ResponseFrame::Response(response)))) => {
+                Ok((id, ResponseFrame::Response(self.codec.read_response(response))))
+            }
             Ok(Some(reply)) => Ok(reply),
             Ok(None) => Err(io::ErrorKind::UnexpectedEof.into()),
             Err(frame::FrameError::Stream(error)) => Err(error),

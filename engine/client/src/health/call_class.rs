@@ -40,6 +40,7 @@ impl CallClass {
             | SlotRequest::Partitions
             | SlotRequest::Find { .. }
             | SlotRequest::Read(_)
+            | SlotRequest::ReadValue(_)
             | SlotRequest::ReadAhead { .. } => Self::Search,
             SlotRequest::Use { kind, mechanism, .. } if is_slow_signature(kind, mechanism) => Self::Heavy,
             SlotRequest::Stream { .. } => Self::Heavy,

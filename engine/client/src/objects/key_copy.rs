@@ -1,7 +1,7 @@
 //! Copies objects from another group or from a backup. Only operators may do that.
 
 use super::{ObjectClient, SendRequest};
-use keyraft_core::domain::{Envelope, Generation, Name, ObjectId, PartitionId};
+use keyraft_core::domain::{Envelope, Generation, Name, ObjectId};
 use keyraft_protocol::{
     Answer, ApiError, BackupAnswer, ClientRequest, CopyAnswer, CopyRecipient, CopyRequest, KeyCopyAnswer,
     KeyCopyRequest, KeyRestoreRequest,
@@ -28,13 +28,8 @@ impl<R: SendRequest> ObjectClient<R> {
             let KeyCopyAnswer::Exported(objects) = self.send_key_copy(export).await? else {
                 return Err(ApiError::unexpected_answer());
             };
-            let import = match (other.partition, other.protects) {
-                (PartitionId::DEFAULT, false) => KeyCopyRequest::Import { target, objects },
-                (partition, protected) => {
-                    KeyCopyRequest::ImportInto { target, objects, partition, protected }
-                }
-            };
-            other.send_key_copy(import).await
+            let (partition, protected) = (other.partition, other.protects);
+            other.send_key_copy(KeyCopyRequest::Import { target, objects, partition, protected }).await
         };
         match other.with_change_id(copy).await? {
             KeyCopyAnswer::Imported(objects) => Ok(objects),

@@ -2,7 +2,7 @@
 
 use super::{ObjectClient, SendRequest};
 use cryptoki_sys::CKR_ATTRIBUTE_TYPE_INVALID;
-use keyraft_core::domain::{ApplicationName, AttributeType, AttributeValue, FeatureLevel, ObjectId};
+use keyraft_core::domain::{ApplicationName, AttributeType, AttributeValue, Feature, ObjectId};
 use keyraft_protocol::{ApiError, FailureKind};
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -19,7 +19,7 @@ impl<R: SendRequest> ObjectClient<R> {
                 let text = format!(
                     "key {key} was not released, because that needs feature level {}. Upgrade all members: 'keyraft \
                      status' shows their versions",
-                    FeatureLevel::THIRD
+                    Feature::KeyOwners.level()
                 );
                 Err(ApiError::new(FailureKind::Refused, text))
             }

@@ -66,13 +66,12 @@ impl<R: SendRequest> ObjectClient<R> {
         Ok((!rows.is_empty()).then(|| rows.iter().rev().map(|row| row.object).collect()))
     }
 
-    /// Like [`ObjectClient::read`], for KMIP's Get. Members leave the values of keys out of all other answers to KMIP,
-    /// so that the audit log names only the keys that its clients have received.
+    /// Like [`ObjectClient::read`], for KMIP's Get. See [`SlotRequest::ReadValue`].
     ///
     /// # Errors
     /// The object does not exist, another client owns it, or the group does not answer in time.
     pub async fn fetch(&self, object: ObjectId) -> Result<ObjectRow, ApiError> {
-        let reply = self.call(SlotRequest::ReadAhead { object, next: Vec::new() }).await?;
+        let reply = self.call(SlotRequest::ReadValue(object)).await?;
         Ok(row(object, reply.records(object)?.pop().ok_or(UnexpectedAnswer)?.1))
     }
 

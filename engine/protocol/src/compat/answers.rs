@@ -1,19 +1,78 @@
-//! Removes from an answer what a caller of an older release could not decode.
+//! What a peer of an older release gets and sends as an answer.
 
-use crate::{Answer, KeyAdoptionAnswer, Response, SlotAnswer};
+use super::texts::{self, Texts};
+use super::twins::twins;
+use super::{Codec, answer_levels};
+use crate::{
+    Answer, ApiError, ApiResult, Dependencies, FailureKind, JoinAnswer, KeyAdoptionAnswer, MemberAnswer,
+    Response, SlotAnswer,
+};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, AttributeValue, FeatureLevel, KeyAlgorithm, KeyLock, LeaveReason,
-    Unlocked,
+    AttributeRecord, AttributeType, AttributeValue, Feature, KeyAlgorithm, KeyLock, LeaveReason, Unlocked,
 };
 use zeroize::Zeroize;
 
-impl Response {
-    /// The response for a caller that supports levels up to `level`. It sees the attributes of a key of a newer
-    /// type, but no [`KeyAlgorithm`], so it can list and delete such keys.
+twins! {
+    JoinAnswer without [2, 3] {
+        0 (challenge) = [Challenge { challenge, is_locked: false }];
+        3 (challenge) = [Challenge { challenge, is_locked: true }];
+        1 (delivery) = [Admitted { delivery, notice: None }];
+        2 (delivery, notice) = [Admitted { delivery, notice: Some(notice) }];
+    }
+}
+
+/// Takes the result out of any release's answer to a request for the dependencies.
+pub(crate) fn read_dependencies(answer: Answer) -> ApiResult<Dependencies> {
+    match answer {
+        Answer::Dependencies(dependencies) => Ok(dependencies),
+        Answer::Findings(lines) => {
+            Ok(lines.first().and_then(|line| texts::from_line(line)).unwrap_or_default())
+        }
+        Answer::Operations { .. } => Ok(Dependencies::default()),
+        _ => Err(ApiError::unexpected_answer()),
+    }
+}
+
+impl Codec {
+    /// A response as the peer can decode it.
     #[must_use]
-    pub fn at_level(mut self, level: FeatureLevel) -> Self {
+    pub fn write_response(self, mut response: Response) -> Response {
+        if self.is_current() {
+            return response;
+        }
+        if !self.supports(Feature::NumberedFields) {
+            for_each_growable(&mut response, |value| {
+                value.write_texts();
+                value.clear_new_fields();
+            });
+        }
+        match &mut response {
+            Response::Client(answer) => self.convert_answer(answer),
+            Response::Member(MemberAnswer::Forwarded(answer)) => self.convert_answer(answer),
+            _ => {}
+        }
+        let needed = answer_levels::of_response(&response);
+        if self.supports(needed) {
+            return response;
+        }
+        let text = format!("the answer needs feature level {}: upgrade the caller", needed.level());
+        Response::Failed(ApiError::new(FailureKind::Unsupported, text))
+    }
+
+    /// A response of the peer, with the fields that its release sends as text.
+    #[must_use]
+    pub fn read_response(self, mut response: Response) -> Response {
+        if !self.supports(Feature::NumberedFields) {
+            for_each_growable(&mut response, |value| value.read_texts());
+        }
+        response
+    }
+
+    /// The peer sees the attributes of a key of a newer type, but no [`KeyAlgorithm`], so it can list and delete such
+    /// keys.
+    fn convert_answer(self, answer: &mut Answer) {
         let hide = |algorithm: &mut Option<KeyAlgorithm>| {
-            algorithm.take_if(|algorithm| algorithm.record_feature().level() > level).is_some()
+            algorithm.take_if(|algorithm| !self.supports(algorithm.record_feature())).is_some()
         };
         let restrict = |record: &mut AttributeRecord| {
             if hide(&mut record.algorithm) {
@@ -24,8 +83,8 @@ impl Response {
                 }
             }
         };
-        match &mut self {
-            Self::Client(Answer::Slot(reply) | Answer::Operator { reply, .. }) => match &mut reply.answer {
+        match answer {
+            Answer::Slot(reply) | Answer::Operator { reply, .. } => match &mut reply.answer {
                 SlotAnswer::Record(record) => restrict(record),
                 SlotAnswer::Records(records) => {
                     records.iter_mut().for_each(|(_, record)| restrict(record));
@@ -37,7 +96,7 @@ impl Response {
                     let records = created.iter_mut().filter_map(|object| object.record.as_mut());
                     records.for_each(restrict);
                 }
-                SlotAnswer::Locks(Some(locks)) if level < FeatureLevel::EIGHTH => {
+                SlotAnswer::Locks(Some(locks)) if !self.supports(Feature::Erasure) => {
                     locks.keys.values_mut().for_each(|lock| match lock {
                         KeyLock::Unlocked(why @ Unlocked::NotErased) => *why = Unlocked::NotYet,
                         // Such a caller holds the ceremony for a copy only if it takes the key for locked.
@@ -47,49 +106,51 @@ impl Response {
                 }
                 _ => {}
             },
-            Self::Client(Answer::Status(status)) => {
+            Answer::Settings(settings) => settings.options = settings.options.at_level(self.level),
+            Answer::Status(status) => {
+                status.options = status.options.at_level(self.level);
                 for member in &mut status.members {
-                    member.cannot.retain(|(algorithm, _)| level.supports(algorithm.feature()));
-                    if level < FeatureLevel::EIGHTH && member.reason == Some(LeaveReason::HistoryDiffers) {
+                    member.cannot.retain(|(algorithm, _)| self.supports(algorithm.feature()));
+                    if member.reason.as_ref().is_some_and(|reason| !self.supports(reason.feature())) {
                         member.reason = Some(LeaveReason::Unreachable);
                     }
                 }
             }
-            Self::Client(Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row))) => {
-                _ = hide(&mut row.algorithm)
+            Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => _ = hide(&mut row.algorithm),
+            Answer::Dependencies(dependencies) if !self.supports(Feature::NumberedFields) => {
+                *answer = Answer::Findings(vec![texts::to_line(std::mem::take(dependencies))]);
             }
             _ => {}
         }
-        self
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::SlotReply;
-    use keyraft_core::domain::{LogIndex, ObjectClass};
-
-    #[test]
-    fn older_caller_gets_only_key_types_that_it_knows() {
-        let shown = |name: &str, level| {
-            let record = AttributeRecord {
-                class: ObjectClass::PrivateKey,
-                algorithm: name.parse().ok(),
-                attributes: [].into(),
-            };
-            let reply = SlotReply::new(LogIndex(1), SlotAnswer::Record(Box::new(record)));
-            match Response::Client(Answer::Slot(Box::new(reply))).at_level(level) {
-                Response::Client(Answer::Slot(reply)) => {
-                    matches!(&reply.answer, SlotAnswer::Record(record) if record.algorithm.is_some())
-                }
-                other => panic!("{other:?}"),
-            }
-        };
-        assert!(shown("ed25519", FeatureLevel::FIRST) && shown("ml-dsa:65", FeatureLevel::POST_QUANTUM));
-        assert!(!shown("ml-dsa:65", FeatureLevel::FIRST) && shown("rsa:8192", FeatureLevel::FIRST));
-        for name in ["ec:secp256k1", "x448", "hmac-sha256"] {
-            assert!(!shown(name, FeatureLevel::PARTITIONS) && shown(name, FeatureLevel::FIFTH));
+fn for_each_growable(response: &mut Response, convert: fn(&mut dyn Texts)) {
+    let in_answer = |answer: &mut Answer| match answer {
+        Answer::Status(status) => {
+            convert(&mut **status);
+            status.members.iter_mut().for_each(|row| convert(row));
         }
+        Answer::HealthReports(rows) => {
+            rows.iter_mut().filter_map(|row| row.report.as_mut()).for_each(|report| convert(report));
+        }
+        Answer::AuditHeads(rows) => {
+            rows.iter_mut().filter_map(|(_, held)| held.as_mut().err()).for_each(|error| convert(error));
+        }
+        _ => {}
+    };
+    let in_join = |answer: &mut JoinAnswer| {
+        if let JoinAnswer::Admitted { delivery, .. } = answer {
+            convert(&mut **delivery);
+        }
+    };
+    match response {
+        Response::Failed(failure) => convert(failure),
+        Response::Client(answer) => in_answer(answer),
+        Response::Join(answer) => in_join(answer),
+        Response::Member(MemberAnswer::Forwarded(answer)) => in_answer(answer),
+        Response::Member(MemberAnswer::RejoinWithNewToken(answer)) => in_join(answer),
+        Response::Member(MemberAnswer::HealthReport(report)) => convert(&mut **report),
+        Response::Member(_) => {}
     }
 }

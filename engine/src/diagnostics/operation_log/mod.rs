@@ -70,7 +70,7 @@ pub(crate) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         ClientRequest::Operator(call) => {
             OperationInfo { partition: call.at.partition, ..slot_request_info(&call.request) }
         }
-        ClientRequest::SetPin { .. } | ClientRequest::SetPartitionPin { .. } => info(Kind::Pin, None),
+        ClientRequest::SetPin { .. } => info(Kind::Pin, None),
         ClientRequest::CompareAndSet(request) => info(Kind::Change, Some(request.object)),
         _ => OperationInfo { name: request.info().command?, ..info(Kind::Admin, None) },
     })
@@ -108,7 +108,9 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         | SlotRequest::InitPin { .. }
         | SlotRequest::InitToken { .. } => (Kind::Pin, None),
         SlotRequest::Find { .. } => (Kind::Find, None),
-        SlotRequest::Read(object) | SlotRequest::ReadAhead { object, .. } => (Kind::Read, Some(*object)),
+        SlotRequest::Read(object)
+        | SlotRequest::ReadValue(object)
+        | SlotRequest::ReadAhead { object, .. } => (Kind::Read, Some(*object)),
         SlotRequest::Create { by, .. } => (creation_kind(by), None),
         SlotRequest::SetAttributes { key, .. } => (Kind::Change, object_of(key)),
         SlotRequest::Destroy { object, .. } => (Kind::Delete, Some(*object)),

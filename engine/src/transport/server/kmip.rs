@@ -16,7 +16,7 @@ use futures::FutureExt;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::{CallError, tcp};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::Feature;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_kmip::{Session, Slot, ttlv};
@@ -197,7 +197,7 @@ impl Server {
         let caller =
             handshake::check_kmip_caller(&self.hello, subject.as_ref(), |named| self.handler.admits(named));
         let caller = caller.map_err(|failure| log(Event::CertificateRefused, failure)).ok()?;
-        let (level, needed) = (self.handler.feature_level(), FeatureLevel::KEY_STATES);
+        let (level, needed) = (self.handler.group_level(), Feature::KeyStates.level());
         if level < needed {
             let text = format!(
                 "KMIP needs feature level {needed}, and the group is at level {level}: upgrade all members"

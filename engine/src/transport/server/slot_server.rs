@@ -126,7 +126,7 @@ struct ApplicationConnection {
 impl ApplicationConnection {
     /// Answers requests until the connection ends, and returns the reason.
     fn run(&self, mut frames: FrameStream<impl Pipe>) -> String {
-        let Peer { caller, level, origin, slot, .. } = &*self.peer;
+        let Peer { caller, codec, origin, slot, .. } = &*self.peer;
         // It was probably opened for a call, which is on its way.
         slot.set_idle(limits::MEMBER_DEAD);
         while !self.closing.is_cancelled() {
@@ -154,9 +154,9 @@ impl ApplicationConnection {
                 Response::Failed(refusal)
             } else {
                 self.keepalive.begin(id);
-                self.server.handler.observe(self.connection, caller, *level, &request);
+                self.server.handler.observe(self.connection, caller, *codec, &request);
                 let Some(response) = self.answer(request) else { break };
-                response.at_level(*level)
+                codec.write_response(response)
             };
             let _writing = self.keepalive.end();
             if let Err(error) = reply::send(&mut frames, id, response) {

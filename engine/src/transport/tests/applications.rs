@@ -106,7 +106,7 @@ async fn check_is_no_member(group: &Group, identity: Identity) {
     let mut stream = member.connect_tls(tls::mutual(&identity).expect("config")).await;
     send(&mut stream, NO_REQUEST, &RequestFrame::Hello(Hello::application())).await;
     assert!(matches!(receive(&mut stream).await, Some((_, ResponseFrame::Welcome(_)))));
-    let join = Request::Join(JoinRequest::Prove { proof: vec![1] });
+    let join = Request::Join(JoinRequest::Prove { proof: vec![1], token: None });
     for (id, request) in [(1, raft(b"x")), (2, Request::Member(MemberRequest::ReadIndex)), (3, join)] {
         send(&mut stream, id, &RequestFrame::Request(request)).await;
         let Some((answered_id, ResponseFrame::Response(Response::Failed(failure)))) =

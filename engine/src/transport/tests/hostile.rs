@@ -71,8 +71,11 @@ async fn joining_member_checks_the_pinned_key_and_may_only_join() {
     let (group, member) = start().await;
     let joiner = JoinClient::connect(&member.address, member.key()).await.expect("connects");
     assert_eq!((joiner.member().group, joiner.member().member), (GROUP, SERVER));
-    let answer = joiner.call(JoinRequest::Prove { proof: vec![1] }, TIMEOUT).await.expect("answered");
-    assert!(matches!(answer, JoinAnswer::Challenge { challenge } if challenge == [1, 2, 3]));
+    let answer =
+        joiner.call(JoinRequest::Prove { proof: vec![1], token: None }, TIMEOUT).await.expect("answered");
+    assert!(
+        matches!(answer, JoinAnswer::Challenge { challenge, is_locked: false } if challenge == [1, 2, 3])
+    );
     assert_eq!(member.echo.callers.lock().as_slice(), [Caller::Unproven]);
     let pin = pki::fingerprint(&group.member(SERVER).certificate).expect("fingerprint");
     let failure = JoinClient::connect(&member.address, pin).await.err().expect("another key");
@@ -88,7 +91,7 @@ async fn joining_member_checks_the_pinned_key_and_may_only_join() {
     let mut stream = member.connect_tls(tls::anonymous().expect("config")).await;
     let failure = refusal_of(&mut stream, hello(CALLER)).await;
     assert!(failure.message.contains("must show its certificate"), "{failure}");
-    let long = JoinRequest::Prove { proof: vec![0; limits::FRAME_UNPROVEN_MAX_BYTES] };
+    let long = JoinRequest::Prove { proof: vec![0; limits::FRAME_UNPROVEN_MAX_BYTES], token: None };
     let failure = joiner.call(long, TIMEOUT).await.expect_err("too long for an unauthenticated caller");
     assert_eq!(failure.kind, FailureKind::Deadline, "the connection is lost");
     let failure = JoinClient::connect("127.0.0.1:1", member.key()).await.err().expect("nobody there");

@@ -25,7 +25,7 @@ async fn unauthenticated_callers_do_not_block_members() {
     for _ in 0..limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX + 1 {
         joiners.push(JoinClient::connect(&member.address, member.key()).await.expect("connects"));
     }
-    let prove = || JoinRequest::Prove { proof: vec![1] };
+    let prove = || JoinRequest::Prove { proof: vec![1], token: None };
     joiners[0]
         .call(prove(), TIMEOUT)
         .await
@@ -38,7 +38,7 @@ async fn unauthenticated_callers_do_not_block_members() {
 #[tokio::test]
 async fn unauthenticated_caller_needs_an_open_invitation() {
     let (_, member) = start().await;
-    let prove = || JoinRequest::Prove { proof: vec![1] };
+    let prove = || JoinRequest::Prove { proof: vec![1], token: None };
     let invited = JoinClient::connect(&member.address, member.key()).await.expect("connects");
     member.echo.no_invitation.store(true, Ordering::Relaxed);
     let no_invitation = JoinClient::connect(&member.address, member.key()).await.expect("connects");

@@ -123,7 +123,9 @@ impl Handler for Arc<Echo> {
                     Response::Client(Answer::Done)
                 }
                 Request::Client(_) => Response::Client(Answer::Done),
-                Request::Join(_) => Response::Join(JoinAnswer::Challenge { challenge: vec![1, 2, 3] }),
+                Request::Join(_) => {
+                    Response::Join(JoinAnswer::Challenge { challenge: vec![1, 2, 3], is_locked: false })
+                }
             }
         }
         .boxed()

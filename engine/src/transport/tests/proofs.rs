@@ -64,7 +64,8 @@ async fn a_member_with_a_new_token_may_only_ask_to_be_readmitted() {
         assert_eq!(failure.kind, FailureKind::Forbidden);
     }
     assert!(member.echo.callers.lock().is_empty());
-    let request = MemberRequest::RejoinWithNewToken(Box::new(JoinRequest::Prove { proof: vec![1] }));
+    let request =
+        MemberRequest::RejoinWithNewToken(Box::new(JoinRequest::Prove { proof: vec![1], token: None }));
     links.call(SERVER, Channel::Calls, Request::Member(request), TIMEOUT).await.expect("is answered");
     assert_eq!(member.echo.callers.lock().as_slice(), [Caller::Recovering(CALLER)]);
     // A removed member is refused too.

@@ -191,7 +191,7 @@ impl Group {
 
     #[track_caller]
     pub fn invite(&mut self, at: usize) -> String {
-        match self.call(at, ClientRequest::Invite { life_seconds: 600 }) {
+        match self.call(at, ClientRequest::Invite { life_seconds: 600, serving_role: ServingRole::Active }) {
             Ok(Answer::Invitation(text)) => text,
             other => panic!("{other:?}"),
         }

@@ -17,6 +17,7 @@ pub(super) fn health(member: u64, report: Option<MemberHealthReport>) -> MemberH
 pub(crate) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> MemberHealthReport {
     MemberHealthReport {
         audit_problem: None,
+        cannot_hold_keys: false,
         refuses: None,
         serves: token == TokenHealth::Healthy,
         token,
@@ -304,7 +305,7 @@ fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
         let is_well = lost == 0 && !members.is_empty();
         let members = members.iter().copied().map(MemberId).collect();
         let rows =
-            vec![keyraft_engine::member::Dependency { kind, members, count: 2, names: vec!["x\x1b".into()] }];
+            vec![keyraft_protocol::Dependency { kind, members, count: 2, names: vec!["x\x1b".into()] }];
         let dependencies = Dependencies { rows, importing: vec![MemberId(3)], keys: 5, silent: Vec::new() };
         let reports = [1, 2, 3].map(|id| health(id, (id != lost).then(|| report(TokenHealth::Healthy, &[]))));
         let risks = Risks { dependencies, ..Risks::default() };

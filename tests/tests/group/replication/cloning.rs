@@ -3,7 +3,7 @@
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, ClientId, Curve, EnvelopeContent, KeyAlgorithm,
-    LogIndex, MemberId, ObjectClass, RequestId, WrapAlgorithm, WrappedKey,
+    LogIndex, MemberId, ObjectClass, PartitionId, RequestId, WrapAlgorithm, WrappedKey,
 };
 use keyraft_core::events::Event;
 use keyraft_custody::admission::Domain;
@@ -262,7 +262,12 @@ async fn operator_cannot_redirect_alter_or_replay_a_copy() {
     let Ok(KeyCopyAnswer::Exported(sealed)) = send(&source, export(target.clone())).await else {
         panic!("the export fails")
     };
-    let import = |target: &CopyTarget, objects| KeyCopyRequest::Import { target: target.clone(), objects };
+    let import = |target: &CopyTarget, objects| KeyCopyRequest::Import {
+        target: target.clone(),
+        objects,
+        partition: PartitionId::DEFAULT,
+        protected: false,
+    };
     let mut altered = sealed.clone();
     altered.sealed[20] ^= 1;
     assert_refused_and_logged(&other, import(&target, altered)).await;

@@ -101,11 +101,13 @@ async fn replayed_and_altered_admissions_are_refused() {
         let member = Pinned.connect(address, *key).await.expect("connects");
         let answer =
             member.call(JoinRequest::Open { invite, proof, info, signing_request, hello }, STEP_LIMIT).await;
-        let Ok(JoinAnswer::Challenge { challenge }) = answer else { panic!("{answer:?}") };
+        let Ok(JoinAnswer::Challenge { challenge, is_locked: false }) = answer else { panic!("{answer:?}") };
         (member, challenge)
     };
-    let prove =
-        |challenge: &[u8]| JoinRequest::Prove { proof: begin(1).0.receive(challenge).expect("proves").1 };
+    let prove = |challenge: &[u8]| JoinRequest::Prove {
+        proof: begin(1).0.receive(challenge).expect("proves").1,
+        token: None,
+    };
     let ((honest, recorded), (replayed, _), (altered, relayed)) =
         (open(1).await, open(1).await, open(2).await);
     for (member, challenge) in [(replayed, &recorded), (altered, &relayed)] {

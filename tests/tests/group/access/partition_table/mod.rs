@@ -13,7 +13,7 @@ use connection::Connection;
 use cryptoki_sys::*;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, AttributeValue, Attributes, ClientRole, GroupOption, ObjectId,
-    PartitionId, SessionObjectId,
+    PartitionId, ServingRole, SessionObjectId,
 };
 use keyraft_engine::audit::Outcome;
 use keyraft_protocol::Persistence::Replicated;
@@ -36,7 +36,10 @@ async fn every_request_has_the_listed_result_for_every_role_and_partition() {
     let at_first = objects_of_ca(&setup);
     // Before the table, whose refusals exceed what a member records in a minute.
     setup.at = 0;
-    for request in [ClientRequest::Invite { life_seconds: 60 }, ClientRequest::Backup(BackupRequest::Begin)] {
+    for request in [
+        ClientRequest::Invite { life_seconds: 60, serving_role: ServingRole::Active },
+        ClientRequest::Backup(BackupRequest::Begin),
+    ] {
         setup.expect(
             "auditor",
             &"an audited request",

@@ -55,7 +55,7 @@ pub fn requests(setup: &Setup) -> Vec<(Request, Row)> {
             (Request::Member(MemberRequest::Relay(SlotCall::new(SlotRequest::Info).into())), NOBODY),
         ];
         Request::Process(_) => [(Request::Process(ProcessRequest::Identify), NOBODY)];
-        Request::Join(_) => [(Request::Join(JoinRequest::Prove { proof: vec![0; 32] }), NOBODY)];
+        Request::Join(_) => [(Request::Join(JoinRequest::Prove { proof: vec![0; 32], token: None }), NOBODY)];
     }
 }
 
@@ -95,6 +95,7 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::Clients => [(R::Clients, LISTS)];
         R::HealthReports => [(R::HealthReports, LISTS)];
         R::Explain { .. } => [(R::Explain { client: None, last: 1 }, LISTS)];
+        R::Dependencies => [(R::Dependencies, LISTS)];
         R::Callers => [(R::Callers, LISTS)];
         R::Addresses => [(R::Addresses, LISTS)];
         R::AuditHeads(_) => [(R::AuditHeads(setup.status.answered_by), LISTS)];
@@ -118,8 +119,8 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::DependentApplications => [(R::DependentApplications, LISTS)];
         R::Synchronize => [(R::Synchronize, MANAGES)];
         R::Recover => [(R::Recover, MANAGES)];
-        R::Invite { .. } => [(R::Invite { life_seconds: 60 }, MANAGES)];
-        R::InviteStandby { .. } => [(R::InviteStandby { life_seconds: 60 }, MANAGES)];
+        R::Invite { .. } =>
+            [ServingRole::Active, ServingRole::Standby].map(|serving_role| (R::Invite { life_seconds: 60, serving_role }, MANAGES));
         R::SetOption(_) => [(R::SetOption(GroupOption::AuditUses(false)), MANAGES)];
         R::RotateSmk { .. } => [(R::RotateSmk { after: Generation(0) }, MANAGES)];
         R::RemoveMember(_) => [(R::RemoveMember(member), TRIES)];
@@ -130,14 +131,14 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::SetWeight { .. } => [(R::SetWeight { member, weight: 1 }, TRIES)];
         R::SetMemberAddress { .. } => [(R::SetMemberAddress { member, address: String::new() }, TRIES)];
         R::ChangeAddress(_) => [(R::ChangeAddress(AddressChange::Remove([127, 0, 0, 9].into())), TRIES)];
-        R::SetPin { .. } => [(R::SetPin { role, pin: secret(keyraft_tests::clients::PIN) }, MANAGES)];
-        R::SetPartitionPin { .. } =>
-            [(R::SetPartitionPin { partition: none(), role, pin: secret("another-pin"), keep_old_seconds: 0 }, TRIES)];
+        R::SetPin { .. } => [
+            (R::set_default_pin(role, secret(keyraft_tests::clients::PIN)), MANAGES),
+            (R::SetPin { partition: none(), role, pin: secret("another-pin"), keep_old_seconds: 0 }, TRIES)
+        ];
         R::AddClient { .. } => [(R::AddClient { name: none(), signing_request: vec![], host_config: None }, TRIES)];
         R::RemoveClient(_) => [(R::RemoveClient(none()), TRIES)];
         R::CompareAndSet(_) => [(R::CompareAndSet(compare.into()), operators(Code(CKR_OBJECT_HANDLE_INVALID)))];
-        R::Adopt(_) => [(R::Adopt(adoption()), TRIES)];
-        R::AdoptInto(..) => [(R::AdoptInto(adoption(), CA), TRIES)];
+        R::Adopt(..) => [PartitionId::DEFAULT, CA].map(|partition| (R::Adopt(adoption(), partition), TRIES));
         R::RecordBackup(_) => [(R::RecordBackup(point), MANAGES)];
         R::ChangeDomain(DomainChange::Add { .. }) =>
             [(R::ChangeDomain(DomainChange::Add { name: String::new(), secret: secret("") }), ROOT_TRIES)];
@@ -170,9 +171,8 @@ fn management(setup: &Setup) -> Vec<(M, Row)> {
         M::Quotas => [(M::Quotas, LISTS)];
         M::Places => [(M::Places, LISTS)];
         M::Partitions => [(M::Partitions, LISTS)];
-        M::AddOperator { .. } => [(M::AddOperator { name: name("none"), signing_request: vec![] }, TRIES)];
-        M::AddReadOnlyOperator { .. } =>
-            [(M::AddReadOnlyOperator { name: name("none"), signing_request: vec![] }, TRIES)];
+        M::AddOperator { .. } =>
+            [false, true].map(|is_read_only| (M::AddOperator { name: name("none"), signing_request: vec![], is_read_only }, TRIES));
         M::Change { .. } => within(changes(), |change| M::Change { id: setup.change(), change });
     }
 }
@@ -264,9 +264,8 @@ fn key_copies(setup: &Setup) -> Vec<(KeyCopyRequest, Row)> {
         K::ImportLocked { .. } => [(K::ImportLocked { change: setup.change(), answer, part: 0, partition: CA }, TRIES)];
         K::Prepare(_) => [(K::Prepare(setup.change()), MANAGES)];
         K::Export { .. } => [(K::Export { target: target(), objects: vec![UNUSED_HANDLE] }, TRIES)];
-        K::Import { .. } => [(K::Import { target: target(), objects: envelope() }, TRIES)];
-        K::ImportInto { .. } =>
-            [(K::ImportInto { target: target(), objects: envelope(), partition: CA, protected: false }, TRIES)];
+        K::Import { .. } => [PartitionId::DEFAULT, CA]
+            .map(|partition| (K::Import { target: target(), objects: envelope(), partition, protected: false }, TRIES));
     }
 }
 
@@ -275,7 +274,6 @@ fn key_adoptions() -> Vec<(KeyAdoptionRequest, Row)> {
     let object = || ForeignObject { handle: UNUSED_HANDLE.0, name: Fingerprint([0; 32]) };
     rows! { K:
         K::List { .. } => [(K::List { label: None }, MANAGES)];
-        K::Adopt(_) => [(K::Adopt(object()), TRIES)];
-        K::AdoptInto(..) => [(K::AdoptInto(object(), CA), TRIES)];
+        K::Adopt(..) => [PartitionId::DEFAULT, CA].map(|partition| (K::Adopt(object(), partition), TRIES));
     }
 }

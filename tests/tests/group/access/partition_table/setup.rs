@@ -94,7 +94,7 @@ impl Setup {
         }
         for partition in ["default", "ca", "web"] {
             for (role, pin) in [(Role::User, PIN), (Role::SecurityOfficer, SO_PIN)] {
-                setup.manage(ClientRequest::SetPartitionPin {
+                setup.manage(ClientRequest::SetPin {
                     partition: name(partition),
                     role,
                     pin: secret(pin),

@@ -197,6 +197,7 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
             (S::Find { template: [(A::VALUE, V::Bytes(b"password".into()))].into(), after: None }, uses(Yes)),
         ];
         S::Read(_) => [(S::Read(object), READS)];
+        S::ReadValue(_) => [(S::ReadValue(object), READS)];
         S::ReadAhead { .. } => [(S::ReadAhead { object, next: vec![spare] }, READS)];
         S::Random { .. } => [(S::Random { bytes: 8 }, uses(Yes))];
         S::Use { .. } => [

@@ -1,0 +1,127 @@
+//! Variants that were released in two forms. bincode numbers variants by their position, and the enum has no position
+//! for the second form. So the positions after it are shifted on their way to and from the derived code.
+
+use serde::de::value::U32Deserializer;
+use serde::de::{DeserializeSeed, EnumAccess, VariantAccess};
+use serde::ser::{Error, Impossible};
+use serde::{Serialize, Serializer};
+
+/// Implements serde for an enum with `#[serde(remote = "Self")]`. `without` lists the numbers that have no position in
+/// the enum, ascending. Each row is a released form: its number, its fields, and the value that it means. That value
+/// is both a pattern and an expression, unless `reads` follows. A value is written by the first row that matches.
+macro_rules! twins {
+    ($name:ident without $gaps:tt {
+        $($number:literal ($($field:ident),*) = [$($value:tt)+] $(if $guard:expr, reads $read:expr)?;)+
+    }) => {
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                use $name::*;
+                match self {
+                    $($($value)+ $(if $guard)? => serializer.serialize_newtype_variant("", $number, "", &($($field,)*)),)+
+                    #[allow(unreachable_patterns, reason = "the rows may cover a small enum")]
+                    _ => $name::serialize(self, super::twins::Shifted { serializer, gaps: &$gaps }),
+                }
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                use serde::de::{EnumAccess, VariantAccess, Visitor, value::EnumAccessDeserializer};
+                use $name::*;
+
+                struct Forms;
+
+                impl<'de> Visitor<'de> for Forms {
+                    type Value = $name;
+
+                    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                        f.write_str(stringify!($name))
+                    }
+
+                    fn visit_enum<A: EnumAccess<'de>>(self, access: A) -> Result<$name, A::Error> {
+                        match access.variant::<u32>()? {
+                            $(($number, fields) => {
+                                let ($($field,)*) = fields.newtype_variant()?;
+                                Ok(twins!(@first $($read,)? $($value)+))
+                            })+
+                            (number, fields) => {
+                                let position = $gaps.iter().rfold(number, |at, gap| at - u32::from(at > *gap));
+                                $name::deserialize(EnumAccessDeserializer::new(super::twins::Variant(position, fields)))
+                            }
+                        }
+                    }
+                }
+
+                deserializer.deserialize_enum(stringify!($name), &[], Forms)
+            }
+        }
+    };
+    (@first $first:expr $(, $other:expr)?) => { $first };
+}
+pub(super) use twins;
+
+/// A variant whose number was read already, with its position.
+pub(super) struct Variant<A>(pub u32, pub A);
+
+impl<'de, A: VariantAccess<'de>> EnumAccess<'de> for Variant<A> {
+    type Error = A::Error;
+    type Variant = A;
+
+    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, A), A::Error> {
+        Ok((seed.deserialize(U32Deserializer::<A::Error>::new(self.0))?, self.1))
+    }
+}
+
+/// Writes a variant with the number of its position.
+pub(super) struct Shifted<S> {
+    pub serializer: S,
+    pub gaps: &'static [u32],
+}
+
+macro_rules! variants {
+    ($($method:ident $(<$generic:ident>)? ($($argument:ident: $type:ty)?) -> $ok:ty;)+) => {$(
+        fn $method $(<$generic: Serialize + ?Sized>)? (
+            self, name: &'static str, position: u32, variant: &'static str $(, $argument: $type)?
+        ) -> Result<$ok, S::Error> {
+            let number = self.gaps.iter().fold(position, |at, gap| at + u32::from(at >= *gap));
+            self.serializer.$method(name, number, variant $(, $argument)?)
+        }
+    )+};
+}
+
+macro_rules! no_variants {
+    ($($method:ident $(<$generic:ident>)? ($($type:ty),*) $ok:ident)+) => {$(
+        fn $method $(<$generic: Serialize + ?Sized>)? (self $(, _: $type)*) -> Result<Self::$ok, S::Error> {
+            Err(S::Error::custom("only an enum has twins"))
+        }
+    )+};
+}
+
+impl<S: Serializer> Serializer for Shifted<S> {
+    type Ok = S::Ok;
+    type Error = S::Error;
+    type SerializeTupleVariant = S::SerializeTupleVariant;
+    type SerializeStructVariant = S::SerializeStructVariant;
+    type SerializeSeq = Impossible<S::Ok, S::Error>;
+    type SerializeTuple = Self::SerializeSeq;
+    type SerializeTupleStruct = Self::SerializeSeq;
+    type SerializeMap = Self::SerializeSeq;
+    type SerializeStruct = Self::SerializeSeq;
+
+    variants! {
+        serialize_unit_variant() -> S::Ok;
+        serialize_newtype_variant<T>(value: &T) -> S::Ok;
+        serialize_tuple_variant(len: usize) -> S::SerializeTupleVariant;
+        serialize_struct_variant(len: usize) -> S::SerializeStructVariant;
+    }
+
+    no_variants! {
+        serialize_bool(bool) Ok serialize_char(char) Ok serialize_str(&str) Ok serialize_bytes(&[u8]) Ok
+        serialize_i8(i8) Ok serialize_i16(i16) Ok serialize_i32(i32) Ok serialize_i64(i64) Ok serialize_f32(f32) Ok
+        serialize_u8(u8) Ok serialize_u16(u16) Ok serialize_u32(u32) Ok serialize_u64(u64) Ok serialize_f64(f64) Ok
+        serialize_none() Ok serialize_some<T>(&T) Ok serialize_unit() Ok serialize_unit_struct(&'static str) Ok
+        serialize_newtype_struct<T>(&'static str, &T) Ok serialize_tuple_struct(&'static str, usize) SerializeSeq
+        serialize_seq(Option<usize>) SerializeSeq serialize_tuple(usize) SerializeSeq
+        serialize_map(Option<usize>) SerializeSeq serialize_struct(&'static str, usize) SerializeSeq
+    }
+}

@@ -1,0 +1,88 @@
+//! The status of a group and of its members. Both can gain a field: `compat/growable.rs` numbers them.
+
+use super::rotation::SmkStatus;
+use super::telemetry::RemovedMember;
+use keyraft_core::domain::{
+    ClusterEpoch, FeatureLevel, Generation, GroupId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, Options,
+    RecoveryCopy, Release, ServingRole, UnsupportedReason,
+};
+
+/// The answer to `status`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupStatus {
+    /// The member that answers.
+    pub answered_by: MemberId,
+    /// The group.
+    pub group: GroupId,
+    /// Its cluster epoch.
+    pub epoch: ClusterEpoch,
+    /// Its label.
+    pub label: String,
+    /// The primary, as this member knows it.
+    pub primary: Option<MemberId>,
+    /// Raft's term.
+    pub term: u64,
+    /// The last index that this member has applied.
+    pub applied: LogIndex,
+    /// The number of finalized objects.
+    pub objects: u64,
+    /// The number of objects that wait to be finalized.
+    pub pending: u64,
+    /// The options.
+    pub options: Options,
+    /// The members of the group.
+    pub members: Vec<MemberStatus>,
+    /// True if the virtual token has a user PIN.
+    pub user_pin: bool,
+    /// True if it has a security officer's PIN.
+    pub so_pin: bool,
+    /// The keys that the offline recovery key can decrypt, by SMK generation. Empty if there is no recovery
+    /// key.
+    pub recovery: Vec<(Generation, RecoveryCopy)>,
+    /// The generations of the SMK.
+    pub smk: SmkStatus,
+    /// The number of leader changes within [`keyraft_core::limits::LEADER_CHANGES_WINDOW`] that this member
+    /// has seen.
+    pub leader_changes: u32,
+    /// The members that were removed last, oldest first, as far as this member has seen it since its start.
+    pub removed: Vec<RemovedMember>,
+    /// The group's feature level.
+    pub feature_level: FeatureLevel,
+}
+
+/// A member in `status`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// Its id.
+    pub member: MemberId,
+    /// Its name.
+    pub name: String,
+    /// Its address.
+    pub address: String,
+    /// Its cloning domains. Empty for callers that are not operators.
+    pub domains: Vec<keyraft_core::domain::DomainId>,
+    /// True if it votes.
+    pub voter: bool,
+    /// True if it is in sync.
+    pub in_sync: bool,
+    /// The reason if it is not in sync, if known.
+    pub reason: Option<LeaveReason>,
+    /// The last index that it is known to have reached.
+    pub reached: Option<LogIndex>,
+    /// A description of its token.
+    pub token: String,
+    /// Key types that it does not support, with the reason.
+    pub cannot: Vec<(KeyAlgorithm, UnsupportedReason)>,
+    /// Its role.
+    pub serving_role: ServingRole,
+    /// True if it is only readmitted to the in-sync set when an operator requests it.
+    pub awaits_operator: bool,
+    /// Its priority as primary. The lowest value is preferred.
+    pub priority: u8,
+    /// Its weight in service mode `distributed`.
+    pub weight: u32,
+    /// The release that it ran at its last start. It is displayed as the version.
+    pub release: Release,
+    /// True if a device seals its token's PIN.
+    pub has_sealed_pin: bool,
+}
