@@ -2,15 +2,18 @@
 
 mod addresses; // `address`
 mod audit; // `audit`
+#[path = "command/backup/mod.rs"]
 mod backup; // `backup`
 mod ceremony; // `lock`, `ceremony` and `recovery-key`
 mod client_certificate; // `client add` and `client renew`
 mod csr; // `key csr`
 mod dashboard; // `dashboard`
 mod dashes; // what `-` means in place of a path
+#[path = "demo/arguments.rs"]
 mod demo; // `demo`
 mod diagnostics; // `status`, `explain` and `drill`
 mod domains; // `domain`
+#[path = "cli/values.rs"]
 mod durations; // arguments that are durations
 mod force_quorum; // `force-quorum`
 mod help; // tasks and examples in the help
@@ -22,10 +25,13 @@ mod migrate; // `migrate`
 mod names; // names in place of ids
 mod operators; // `operator` and `settings`
 mod partitions; // `partition`
+#[path = "command/client/mod.rs"]
 mod pins; // applications and their PINs
 mod quotas; // quotas of clients
+#[path = "setup/arguments.rs"]
 mod setup; // `setup`
 mod smk; // `smk`
+#[path = "command/install/token.rs"]
 mod token; // `token`
 
 pub use member_roles::{InviteLife, OneMember, RecoveryKind, RecoveryMode};

@@ -1,6 +1,7 @@
 //! Creates, starts, checks and recovers the member of this configuration.
 //! Combines the engine with the storage.
 
+#[path = "command/repair/migrate.rs"]
 pub mod migrate; // `migrate`
 mod new_member; // creates a member
 pub mod seal_pin; // `token seal-pin`

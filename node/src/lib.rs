@@ -22,6 +22,7 @@ pub mod exit; // exit codes and errors
 mod exit_pipe; // tells the supervisor which exit code the member has chosen
 pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once
+#[path = "command/install/manuals.rs"]
 mod manuals; // man pages and shell completions
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them

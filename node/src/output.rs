@@ -12,6 +12,7 @@ mod key_adoption; // `key adopt`
 mod key_lists; // lists of existing and deleted objects
 mod lock; // ceremonies, and locked groups in `status`
 mod member_state; // roles and recovery of members
+#[path = "command/diagnose/explain.rs"]
 mod operations; // `explain`
 mod partitions; // partitions, clients and their grants
 mod quotas; // quotas of clients

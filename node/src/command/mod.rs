@@ -1,49 +1,82 @@
 //! Commands that send requests to a running member.
 
+#[path = "address.rs"]
 mod addresses; // virtual addresses
+#[path = "diagnose/audit.rs"]
 pub(crate) mod audit; // `audit`
+#[path = "backup/create.rs"]
 pub(crate) mod backup; // `backup`
+#[path = "backup/contents.rs"]
 pub(crate) mod backup_contents; // `backup verify` and `backup list`
+#[path = "backup/keys.rs"]
 mod backup_objects; // `backup restore --key`
+#[path = "backup/stream.rs"]
 mod backup_stream; // backups on standard input and output
+#[path = "ceremony/mod.rs"]
 pub(crate) mod ceremony; // `ceremony`, `lock` and `token accept`
+#[path = "ceremony/answer.rs"]
 pub(crate) mod ceremony_answer; // the steps of a ceremony that need no member
+#[path = "diagnose/check.rs"]
 mod check; // `check` of a running member
+#[path = "client/add.rs"]
 mod client; // applications with a certificate
+#[path = "client/enrollment.rs"]
 mod client_enrollment; // `client renew`, and `client add` for KMIP
+#[path = "client/files.rs"]
 mod client_files; // the requests, certificates and keys of clients
 mod credentials; // writes the folder of an application or an operator
 mod dependencies; // what only some members can do
 mod domain; // cloning domains
+#[path = "diagnose/drill/mod.rs"]
 mod drill; // `drill`
+#[path = "ceremony/fingerprints.rs"]
 mod fingerprints; // confirms transport keys
+#[path = "repair/force_quorum.rs"]
 pub(crate) mod force_quorum; // `force-quorum`
+#[path = "option.rs"]
 mod group; // the group and its members
 pub(crate) use group::{coverage, risks};
 mod host_config; // `host-config`
+#[path = "key/mod.rs"]
 mod key; // lists, shows, protects and moves keys
+#[path = "key/adopt.rs"]
 mod key_adoption; // `key adopt`
+#[path = "key/copy.rs"]
 mod key_copy; // `key copy`
+#[path = "key/creation/mod.rs"]
 mod key_creation; // `key create` and `key import`
+#[path = "key/csr.rs"]
 mod key_csr; // `key csr`
+#[path = "key/deletion.rs"]
 mod key_deletion; // `key delete`, `key restore` and `key purge`
+#[path = "key/encapsulation.rs"]
 mod key_encapsulation; // `key encapsulate` and `key decapsulate`
+#[path = "key/fingerprint.rs"]
 mod key_fingerprint; // the fingerprints in `key show` and `key list`
+#[path = "key/lock.rs"]
 mod key_lock; // `key lock`
+#[path = "key/lookup.rs"]
 mod key_lookup; // finds a key by id or label
+#[path = "key/operations.rs"]
 pub(crate) mod key_operations; // operations with keys
+#[path = "key/selection.rs"]
 mod key_selection; // which objects belong to one key (pure)
 mod kmip_ca; // `kmip-ca`
 mod member_lookup; // finds a member by id or name
+#[path = "diagnose/synchronize.rs"]
 mod member_roles; // invitations, `recovery-mode` and `synchronize`
 mod operator; // operators with a certificate
 mod own_lists; // lists without a quorum
 mod partition; // `partition`, `client grant` and `client revoke`
+#[path = "member.rs"]
 mod places; // `member remove` and `member forget`
+#[path = "client/quota.rs"]
 mod quotas; // quotas of clients
+#[path = "repair/recover.rs"]
 pub(crate) mod restore; // `force-restore`
 mod settings; // `settings push`
 mod smk; // `smk`
+#[path = "diagnose/status.rs"]
 pub(crate) mod status; // `status`
 mod streams; // reads and writes files
 

@@ -2,6 +2,7 @@
 //! and let the group execute it on the condition that no further such object has appeared.
 
 mod entries; // keys with their certificates (pure)
+#[path = "../import.rs"]
 mod input; // reads the file, and checks its type
 mod libp11; // a warning about OpenSSL's engine
 mod plan; // names, and what exists already (pure)
