@@ -10,7 +10,7 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::GroupOption;
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::CommandError;
-use keyraft_node::member_client::{MemberClient, status};
+use keyraft_node::member_client::status;
 use keyraft_protocol::{Answer, ClientRequest};
 use std::time::{Duration, Instant};
 

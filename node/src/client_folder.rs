@@ -4,7 +4,7 @@
 use crate::config::Config;
 use crate::encoding::authority_pem_with;
 use crate::engine::SocketClient;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::Requests;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::config::{ClientFile, with_members};
@@ -36,7 +36,7 @@ fn addresses(topology: &Topology) -> Vec<&str> {
 }
 
 /// The members and the CA as a member knows them, which may be out of date.
-async fn local_topology(client: Requests<'_>) -> Result<Topology, CommandError> {
+async fn local_topology(client: Requests<'_>) -> Result<Topology> {
     let signed = client.request(typed::topology(None)).await?;
     // The connection has authenticated the signer.
     codec::decode(&signed.body, limits::TOPOLOGY_MAX_BYTES)
@@ -44,14 +44,14 @@ async fn local_topology(client: Requests<'_>) -> Result<Topology, CommandError> 
 }
 
 /// The members and the CA after all committed changes. Needs a quorum.
-pub(crate) async fn committed_topology(client: Requests<'_>) -> Result<Topology, CommandError> {
+pub(crate) async fn committed_topology(client: Requests<'_>) -> Result<Topology> {
     // This waits for the read index, so that the member has applied every removal.
     client.objects()?.settings().await?;
     local_topology(client).await
 }
 
 /// The certificates (DER) that KMIP clients must trust, as a member knows them. Empty if its release has no KMIP CA.
-pub(crate) async fn kmip_authorities(client: Requests<'_>) -> Result<Vec<Vec<u8>>, CommandError> {
+pub(crate) async fn kmip_authorities(client: Requests<'_>) -> Result<Vec<Vec<u8>>> {
     match client.request(typed::kmip_authority(KmipAuthorityRequest::Show)).await {
         Err(failure) if failure.kind == FailureKind::Unsupported => Ok(Vec::new()),
         result => Ok(result?),
@@ -78,7 +78,7 @@ pub(crate) async fn keep_updated(config: &Config) -> Infallible {
 }
 
 /// Only problems with the files are errors. A member that is starting or has no quorum reports that itself.
-async fn update(folder: &Path, client: Requests<'_>) -> Result<(), CommandError> {
+async fn update(folder: &Path, client: Requests<'_>) -> Result<()> {
     let Ok(known) = local_topology(client).await else { return Ok(()) };
     let Ok(kmip) = kmip_authorities(client).await else { return Ok(()) };
     if outdated_files(folder, &known, &kmip)?.is_empty() {
@@ -98,11 +98,7 @@ async fn update(folder: &Path, client: Requests<'_>) -> Result<(), CommandError>
 }
 
 /// The files that differ from a topology, with their new content. The keys of members come before their addresses.
-fn outdated_files(
-    folder: &Path,
-    topology: &Topology,
-    kmip: &[Vec<u8>],
-) -> Result<Vec<(PathBuf, String)>, CommandError> {
+fn outdated_files(folder: &Path, topology: &Topology, kmip: &[Vec<u8>]) -> Result<Vec<(PathBuf, String)>> {
     let (config_path, authority_path) = (folder.join(CONFIG), folder.join(AUTHORITY));
     let config = match fs::read_to_string(&config_path) {
         // Setup adds the client after the member has started.

@@ -1,6 +1,6 @@
 //! Encodings: hexadecimal, base64, PEM.
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use keyraft_core::text;
 use pem_rfc7468::LineEnding;
@@ -27,7 +27,7 @@ impl Encoding {
     }
 
     /// Decodes bytes. Text may have white space, and hexadecimal also `0x` and colons. `name` is used in errors.
-    pub fn decode(self, text: &[u8], name: &str) -> Result<Vec<u8>, CommandError> {
+    pub fn decode(self, text: &[u8], name: &str) -> Result<Vec<u8>> {
         let compact = || text::without_blanks(&text::decode(text));
         let decoded = match self {
             Self::Raw => return Ok(text.to_vec()),
@@ -48,7 +48,7 @@ impl Encoding {
 
     /// Decodes input that is raw by default. Without `--encoding`, base64 or hexadecimal is a usage error rather than
     /// a wrong value.
-    pub fn decode_or_raw(encoding: Option<Self>, input: &[u8], name: &str) -> Result<Vec<u8>, CommandError> {
+    pub fn decode_or_raw(encoding: Option<Self>, input: &[u8], name: &str) -> Result<Vec<u8>> {
         if encoding.is_none() && is_text(input) {
             let remedy = "add --encoding base64 or --encoding hex";
             return Err(CommandError::usage(format!("{name} is text, not raw bytes"), remedy));

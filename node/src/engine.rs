@@ -1,8 +1,6 @@
 //! Creates, starts, checks and recovers the member of this configuration.
 //! Combines the engine with the storage.
 
-#[path = "command/repair/migrate.rs"]
-pub mod migrate; // `migrate`
 mod new_member; // creates a member
 pub mod seal_pin; // `token seal-pin`
 
@@ -11,7 +9,7 @@ pub use new_member::{NewMember, already_created, clear_attempt, existing_member}
 
 use crate::addresses::LinuxHost;
 use crate::config::Config;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
 use crate::process;
 use crate::secret::{SecretPurpose, SecretSource};
@@ -29,6 +27,7 @@ use keyraft_engine::member::{
 };
 use keyraft_engine::raft::{ConsensusError, Timings};
 use keyraft_engine::{member, virtual_slot};
+use keyraft_migrate::MigrateError;
 use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_storage::{RaftLog, Storage, StorageError};
 use keyraft_token as token;
@@ -64,13 +63,13 @@ pub struct CreatedMember {
 
 /// Creates the configured token for a member that has lost its own, with the configured user PIN. Uses the
 /// token of an earlier attempt if there is one.
-pub fn replace_token(config: &Config, so_pin: &str) -> Result<(), CommandError> {
+pub fn replace_token(config: &Config, so_pin: &str) -> Result<()> {
     create_token(config, so_pin, true)
 }
 
 /// Creates the token ahead of `init` or `join` with `--create-token`, which continue with it. Reads the security
 /// officer's PIN from standard input.
-pub fn create_first_token(config: &Config) -> Result<(), CommandError> {
+pub fn create_first_token(config: &Config) -> Result<()> {
     data_dir::check_vacant(&config.data).map_err(data_dir_error)?;
     // A recorded attempt allows `init` to delete the store.
     let earlier = setup_attempt::load(&config.data).map_err(data_dir_error)?;
@@ -82,7 +81,7 @@ pub fn create_first_token(config: &Config) -> Result<(), CommandError> {
     create_token(config, &Zeroizing::new(so_pin), false)
 }
 
-fn create_token(config: &Config, so_pin: &str, recovered_member: bool) -> Result<(), CommandError> {
+fn create_token(config: &Config, so_pin: &str, recovered_member: bool) -> Result<()> {
     let pin = new_token_pin(read_token_pin(config)?)?;
     let earlier = setup_attempt::load(&config.data)
         .map_err(data_dir_error)?
@@ -97,7 +96,7 @@ fn token_label(config: &Config) -> String {
     config.token.label.clone().unwrap_or_else(|| config.name.chars().take(32).collect())
 }
 
-fn new_token_pin(pin: Option<Pin>) -> Result<Pin, CommandError> {
+fn new_token_pin(pin: Option<Pin>) -> Result<Pin> {
     pin.ok_or_else(|| {
         CommandError::usage(
             "a token that asks for its PIN itself (token.login = \"protected\") cannot be created here",
@@ -107,7 +106,7 @@ fn new_token_pin(pin: Option<Pin>) -> Result<Pin, CommandError> {
 }
 
 /// Reads a new PIN of the group's virtual token, and checks that it is allowed.
-pub fn group_pin(source: &SecretSource, purpose: SecretPurpose) -> Result<SecretBytes, CommandError> {
+pub fn group_pin(source: &SecretSource, purpose: SecretPurpose) -> Result<SecretBytes> {
     let pin = SecretBytes(Zeroizing::new(source.read(purpose)?.as_bytes().to_vec()));
     virtual_slot::pin::check_new(&pin)
         .map_err(|e| CommandError::usage(format!("{source}: {e}"), "use another PIN"))?;
@@ -115,13 +114,13 @@ pub fn group_pin(source: &SecretSource, purpose: SecretPurpose) -> Result<Secret
 }
 
 /// Reads an invitation from a file, or from standard input if the path is `-`.
-pub fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
+pub fn read_invitation(path: &Path) -> Result<Invitation> {
     let text = read_invitation_text(path)?;
     Invitation::parse(&text).map_err(|e| CommandError::usage(e, "create a new one with 'keyraft invite'"))
 }
 
 /// The same without parsing it.
-pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>, CommandError> {
+pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>> {
     let mut bytes = Zeroizing::new(Vec::new());
     let mut read =
         |from: &mut dyn Read| from.take(keyraft_key_file::FILE_MAX_BYTES as u64).read_to_end(&mut bytes);
@@ -140,7 +139,7 @@ pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>, CommandErr
 }
 
 /// Requests the group's keys for a new token from the other members.
-pub async fn recover(config: &Config, storage: Storage) -> Result<CreatedMember, CommandError> {
+pub async fn recover(config: &Config, storage: Storage) -> Result<CreatedMember> {
     let member = member_config(config)?;
     let report =
         member::rejoin_with_new_token(&member, storage.log, storage.store).await.map_err(start_error)?;
@@ -160,29 +159,29 @@ pub async fn examine_restore(
     key: RecoveryKey,
     discard_others: bool,
     storage: Storage,
-) -> Result<GroupRestore, CommandError> {
+) -> Result<GroupRestore> {
     let member = member_config(config)?;
     let restore = Restore::examine(&member, key, discard_others, storage.log, storage.store).await;
     restore.map_err(start_error)
 }
 
 /// Imports the group's keys into the configured token, and starts a new cluster epoch with this member alone.
-pub async fn restore(restore: GroupRestore, config: &Config) -> Result<RecoveryCheck, CommandError> {
+pub async fn restore(restore: GroupRestore, config: &Config) -> Result<RecoveryCheck> {
     restore.force_new_cluster(&member_config(config)?).await.map_err(start_error)
 }
 
 /// Checks the token of a member that is not running.
-pub async fn check(config: &Config) -> Result<Findings, CommandError> {
+pub async fn check(config: &Config) -> Result<Findings> {
     Ok(member::check(&member_config(config)?).await)
 }
 
 /// The same before a start, which uses the open token.
-pub async fn examine(config: &Config) -> Result<member::Examination, CommandError> {
+pub async fn examine(config: &Config) -> Result<member::Examination> {
     Ok(member::examine(&member_config(config)?, &member::StoredCertificates::default()).await)
 }
 
 /// Sets the token's PIN to the configured one, unless the token accepts that.
-pub async fn unlock_token(config: &Config, so_pin: &str) -> Result<(), CommandError> {
+pub async fn unlock_token(config: &Config, so_pin: &str) -> Result<()> {
     member::unlock_token(&member_config(config)?, Pin::new(so_pin.to_string())).await.map_err(|error| {
         let is_so_pin = matches!(
             error,
@@ -194,12 +193,12 @@ pub async fn unlock_token(config: &Config, so_pin: &str) -> Result<(), CommandEr
 }
 
 /// Tests whether this process can use the token of a member that may be running.
-pub async fn try_token(config: &Config) -> Result<(), CommandError> {
+pub async fn try_token(config: &Config) -> Result<()> {
     member::try_token(&member_config(config)?).await.map_err(start_error)
 }
 
 /// Decrypts the secrets of a member with `token.pin_key`. A device that is away is waited for like a token.
-pub fn unseal_to_serve(config: &Config) -> Result<(), CommandError> {
+pub fn unseal_to_serve(config: &Config) -> Result<()> {
     if !config.domain_secret.is_sealed() {
         return Ok(());
     }
@@ -227,7 +226,7 @@ pub fn wait_for_address(reason: &str) -> CommandError {
 }
 
 /// Checks the disk, the store and the token of a member that is not running.
-pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
+pub async fn check_stopped(config: &Config) -> Result<Findings> {
     let member = member_config(config)?;
     let Ok(identity) = data_dir::load(&config.data) else {
         return Ok(member::check(&member).await);
@@ -267,16 +266,13 @@ pub async fn check_stopped(config: &Config) -> Result<Findings, CommandError> {
 }
 
 /// The store of a member that is not running, as the survivor of a lost majority.
-pub async fn examine_survivor(config: &Config) -> Result<RecoveryPlan<RaftLog>, CommandError> {
+pub async fn examine_survivor(config: &Config) -> Result<RecoveryPlan<RaftLog>> {
     let storage = open_member_storage(config).await?;
     RecoveryPlan::examine(&member_config(config)?, storage.log, storage.store).await.map_err(start_error)
 }
 
 /// Starts a new cluster epoch with the survivor.
-pub async fn force_new_cluster(
-    survivor: RecoveryPlan<RaftLog>,
-    config: &Config,
-) -> Result<RecoveryCheck, CommandError> {
+pub async fn force_new_cluster(survivor: RecoveryPlan<RaftLog>, config: &Config) -> Result<RecoveryCheck> {
     survivor.force_new_cluster(&member_config(config)?).await.map_err(start_error)
 }
 
@@ -292,7 +288,7 @@ impl RunningMember {
         storage: Storage,
         token: Option<token::Token>,
         again: bool,
-    ) -> Result<Self, CommandError> {
+    ) -> Result<Self> {
         let member = member_config(config)?;
         let started = Engine::start_after_check(member, token, storage.log, storage.store).await;
         started.map(Self).map_err(|error| match error {
@@ -356,20 +352,20 @@ pub(crate) fn slot_choice(config: &Config) -> SlotChoice {
 }
 
 /// The token's PIN. None if the token has a protected authentication path.
-pub(crate) fn read_token_pin(config: &Config) -> Result<Option<Pin>, CommandError> {
+pub(crate) fn read_token_pin(config: &Config) -> Result<Option<Pin>> {
     let Some(source) = &config.token.pin else { return Ok(None) };
     let pin = source.read(SecretPurpose::TokenPin)?.to_string();
     Ok(Some(if source.is_sealed() { Pin::from_device(pin) } else { Pin::new(pin) }))
 }
 
-fn member_config(config: &Config) -> Result<MemberConfig, CommandError> {
+pub(crate) fn member_config(config: &Config) -> Result<MemberConfig> {
     let mut inputs = Inputs::default();
     let member = read_member(config, &mut inputs);
     inputs.check()?;
     member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))
 }
 
-pub(crate) fn read_cloning_domain(config: &Config) -> Result<Domain, CommandError> {
+pub(crate) fn read_cloning_domain(config: &Config) -> Result<Domain> {
     let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
     let secret = Zeroizing::new(secret.as_bytes().to_vec());
     Domain::new(config.domain.clone(), secret)
@@ -408,7 +404,7 @@ fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
 
 /// Opens the store of an existing member, which locks its data directory and its token for other processes.
 /// Waits up to [`limits::DATA_DIR_LOCK_WAIT`] for a process that is ending.
-pub async fn open_member_storage(config: &Config) -> Result<Storage, CommandError> {
+pub async fn open_member_storage(config: &Config) -> Result<Storage> {
     let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
     open_storage_when_unlocked(config).await.map_err(|error| member_storage_error(config, &identity, error))
 }
@@ -416,7 +412,7 @@ pub async fn open_member_storage(config: &Config) -> Result<Storage, CommandErro
 /// The same for a member that will serve. Waits as long as the disk is too full, and logs this, because its
 /// supervisor or systemd would only restart it again and again. If it was running before (`again`), it also
 /// waits as long as another process uses the directory, such as `keyraft check` with a slow token.
-pub async fn open_storage_to_serve(config: &Config, again: bool) -> Result<Storage, CommandError> {
+pub async fn open_storage_to_serve(config: &Config, again: bool) -> Result<Storage> {
     let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
     let mut was_logged = false;
     loop {
@@ -503,7 +499,7 @@ fn start_error(error: StartError) -> CommandError {
         StartError::DataDir(error) => return data_dir_error(error),
         // The member was refused, not the user of the command.
         StartError::Group(failure) if failure.kind == FailureKind::Forbidden => {
-            return CommandError::new(Exit::Refused, failure.message, "");
+            return CommandError::refused(failure.message, "");
         }
         StartError::Group(failure) => return failure.into(),
         StartError::Token(TokenError::Exists { .. }) => Exit::Refused,
@@ -539,4 +535,18 @@ fn start_error(error: StartError) -> CommandError {
         }
     };
     CommandError::new(exit, error, "")
+}
+
+pub(crate) fn migrate_error(error: MigrateError) -> CommandError {
+    let problem = match error {
+        MigrateError::Unfinished { .. } => return CommandError::unexpected(error),
+        MigrateError::Member(error) => start_error(error),
+        MigrateError::Storage(error) => storage_error(error),
+        MigrateError::Io { .. } => CommandError::unexpected(error),
+        MigrateError::InUse(_)
+        | MigrateError::OtherMemberRuns { .. }
+        | MigrateError::Damaged(_)
+        | MigrateError::NotInGroup(_) => CommandError::refused(error, ""),
+    };
+    CommandError { help: "nothing was migrated, and the data directory is as it was".into(), ..problem }
 }

@@ -73,6 +73,9 @@ impl Exit {
     }
 }
 
+/// The result of a step of a command.
+pub type Result<T, E = CommandError> = std::result::Result<T, E>;
+
 /// Why a command failed. Never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct CommandError {
@@ -106,6 +109,11 @@ impl CommandError {
     /// An error in the command line or the input.
     pub fn usage(what: impl fmt::Display, remedy: impl fmt::Display) -> Self {
         Self::new(Exit::Usage, what, remedy)
+    }
+
+    /// A refusal.
+    pub fn refused(what: impl fmt::Display, remedy: impl fmt::Display) -> Self {
+        Self::new(Exit::Refused, what, remedy)
     }
 
     /// An unexpected error without a solution.

@@ -1,7 +1,7 @@
 //! The pipe on which the member's process tells its supervisor which exit code it has chosen. The exit status
 //! alone does not show that, because a token's library can pass any number to exit().
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use keyraft_core::limits;
 use rustix::fs::OFlags;
 use rustix::io::FdFlags;
@@ -35,7 +35,7 @@ pub struct ExitSender(File);
 
 impl ExitSender {
     /// Opens the inherited descriptor.
-    pub fn open(descriptor: u32) -> Result<Self, CommandError> {
+    pub fn open(descriptor: u32) -> Result<Self> {
         let file = File::options().write(true).open(format!("/proc/self/fd/{descriptor}"));
         file.map(Self).map_err(|e| CommandError::io("opening the pipe to the supervisor", &e))
     }

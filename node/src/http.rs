@@ -2,7 +2,7 @@
 //! `/in-sync` for rollouts. It is read-only, and contains metrics and the status of the member, but no information about keys.
 
 use crate::engine::{Health, Monitor};
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -28,7 +28,7 @@ pub struct MonitoringPort(TcpListener);
 
 impl MonitoringPort {
     /// Binds the port. Done first, so that a member that cannot have it stops before it changes anything.
-    pub async fn bind(address: SocketAddr) -> Result<Self, CommandError> {
+    pub async fn bind(address: SocketAddr) -> Result<Self> {
         TcpListener::bind(address).await.map(Self).map_err(|e| {
             let what = format!("cannot listen for monitoring on {address}: {e}");
             if keyraft_engine::transport::is_address_missing(&e) {

@@ -1,7 +1,7 @@
 //! Collects the problems of all inputs of `init` and `join` before anything is created, so that they are
 //! reported together.
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 
 /// The problems of inputs that are read one after the other.
 #[derive(Debug, Default)]
@@ -11,12 +11,12 @@ pub struct Inputs {
 
 impl Inputs {
     /// Returns the value of an input. None if it is missing or invalid, which is recorded.
-    pub fn take<T>(&mut self, result: Result<T, CommandError>) -> Option<T> {
+    pub fn take<T>(&mut self, result: Result<T>) -> Option<T> {
         result.map_err(|problem| self.problems.push(problem)).ok()
     }
 
     /// Returns an error with all recorded problems. The first one determines the exit code.
-    pub fn check(&mut self) -> Result<(), CommandError> {
+    pub fn check(&mut self) -> Result<()> {
         let problems = std::mem::take(&mut self.problems);
         let Some(first) = problems.first() else { return Ok(()) };
         if problems.len() == 1 {

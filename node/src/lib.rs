@@ -10,7 +10,7 @@ pub mod addresses; // virtual addresses on Linux
 mod ceremony_file; // reads and writes requests and answers
 pub mod cli; // the command line
 mod client_folder; // keeps the list of members of this machine's applications up to date
-pub mod command; // commands that send requests to a running member
+pub mod command; // the commands, one in each file
 pub mod config; // the configuration file
 mod confirmation; // asks before what cannot be undone
 pub mod dashboard; // `keyraft dashboard`
@@ -22,13 +22,11 @@ pub mod exit; // exit codes and errors
 mod exit_pipe; // tells the supervisor which exit code the member has chosen
 pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once
-#[path = "command/install/manuals.rs"]
-mod manuals; // man pages and shell completions
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them
 pub mod operator_client; // sends requests with an operator's certificate
 pub mod option_warning; // warnings about combinations of options (pure)
-pub mod output; // tables and JSON
+pub mod output; // results as text and JSON
 mod passwd; // the users and groups of this machine (pure)
 pub mod pin_key; // secrets that a device seals
 pub mod process; // environment, core files and signals

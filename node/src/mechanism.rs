@@ -1,14 +1,11 @@
 //! The mechanism of a command: the named one, or the default for the key.
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
 use keyraft_core::domain::KeyAlgorithm;
 
 /// The default mechanism for a key. An error if it does not have the purpose.
-pub fn default_for(
-    algorithm: Option<KeyAlgorithm>,
-    purpose: Purpose,
-) -> Result<NamedMechanism, CommandError> {
+pub fn default_for(algorithm: Option<KeyAlgorithm>, purpose: Purpose) -> Result<NamedMechanism> {
     algorithm.and_then(|algorithm| NamedMechanism::default_for(algorithm, purpose)).ok_or_else(|| {
         let kind = algorithm.map_or("an object that is not a key".into(), |k| format!("a key of type {k}"));
         let verb = if purpose == Purpose::Sign { "sign" } else { "encrypt" };
@@ -21,7 +18,7 @@ pub fn default_for(
 }
 
 /// An error if a mechanism has another purpose.
-pub fn check_purpose(named: NamedMechanism, purpose: Purpose) -> Result<NamedMechanism, CommandError> {
+pub fn check_purpose(named: NamedMechanism, purpose: Purpose) -> Result<NamedMechanism> {
     if named.purpose() == purpose {
         return Ok(named);
     }
@@ -33,10 +30,7 @@ pub fn check_purpose(named: NamedMechanism, purpose: Purpose) -> Result<NamedMec
 }
 
 /// Converts an ECDSA signature from DER to the format of PKCS#11.
-pub fn signature_from_der(
-    signature: &[u8],
-    algorithm: Option<KeyAlgorithm>,
-) -> Result<Vec<u8>, CommandError> {
+pub fn signature_from_der(signature: &[u8], algorithm: Option<KeyAlgorithm>) -> Result<Vec<u8>> {
     let Some(KeyAlgorithm::Ec(curve)) = algorithm else {
         return Err(CommandError::usage("the key is not an EC key", "use a --mechanism that suits the key"));
     };

@@ -1,42 +1,44 @@
 //! Sends requests to a member, and retries them with the same request id if the error allows that, until the
 //! deadline.
 
-use crate::exit::CommandError;
+use crate::exit::Result;
 use crate::secret::fill_random;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{CeremonyPurpose, FeatureLevel, Name, ObjectId, PartitionId, Places};
 use keyraft_core::limits;
-use keyraft_protocol::typed::TypedRequest;
-use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow, typed,
-};
-use std::sync::LazyLock;
+use keyraft_protocol::typed::{self, TypedRequest};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// A member that answers requests, for example over its socket.
-pub trait MemberClient: Send + Sync {
-    /// One attempt. If the connection is lost, the next attempt opens a new one.
-    fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>>;
+/// One attempt with its limit.
+type Call = dyn Fn(ClientRequest, Duration) -> BoxFuture<'static, Result<Answer, ApiError>> + Send + Sync;
 
-    /// True for an operator with a certificate.
-    fn is_remote(&self) -> bool {
-        false
+/// A member that answers requests, for example over its socket. It forwards requests to others itself.
+#[derive(Clone)]
+pub struct MemberClient {
+    call: Arc<Call>,
+    /// True for an operator with a certificate, whose failover between the members retries already.
+    pub(crate) is_remote: bool,
+}
+
+impl MemberClient {
+    /// The member that this function reaches.
+    pub fn new<F>(call: impl Fn(ClientRequest, Duration) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
+    {
+        Self { call: Arc::new(move |request, limit| Box::pin(call(request, limit))), is_remote: false }
     }
 
-    /// Attempts until the request is answered, must not be retried, or `limit` has passed.
-    fn call_with_retries(
-        &self,
-        request: ClientRequest,
-        limit: Duration,
-    ) -> BoxFuture<'_, Result<Answer, ApiError>> {
-        Box::pin(async move {
-            GroupClient::new(OneMember(self), ClientOptions::new(1, limit)).send(request).await
-        })
+    /// One attempt. If the connection is lost, the next attempt opens a new one.
+    pub async fn call(&self, request: ClientRequest, limit: Duration) -> Result<Answer, ApiError> {
+        (self.call)(request, limit).await
     }
 }
 
@@ -52,19 +54,19 @@ pub(crate) async fn on_thread<T: Send + 'static>(
 
 /// Sends a request with retries, and returns its result.
 pub async fn request<T>(
-    client: &dyn MemberClient,
+    client: &MemberClient,
     limit: Duration,
     request: impl Into<TypedRequest<T>>,
 ) -> Result<T, ApiError> {
     let TypedRequest { request, read } = request.into();
-    read(client.call_with_retries(request, limit).await?)
+    read(Requests::new(client, limit).send(request).await?)
 }
 
 /// The token objects of the group.
 pub type Objects<'a> = ObjectClient<Requests<'a>>;
 
 /// The token objects of the group, with requests to this member that are retried until `limit`.
-pub fn objects(client: &dyn MemberClient, limit: Duration) -> Result<Objects<'_>, CommandError> {
+pub fn objects(client: &MemberClient, limit: Duration) -> Result<Objects<'_>> {
     Requests::new(client, limit).objects()
 }
 
@@ -72,7 +74,7 @@ pub fn objects(client: &dyn MemberClient, limit: Duration) -> Result<Objects<'_>
 #[derive(Clone, Copy, derive_new::new)]
 pub struct Requests<'a> {
     /// Receives them.
-    pub member: &'a dyn MemberClient,
+    pub member: &'a MemberClient,
     /// How long each one is retried.
     pub limit: Duration,
     /// The partition of its objects.
@@ -82,14 +84,14 @@ pub struct Requests<'a> {
 
 impl<'a> Requests<'a> {
     /// See [`objects`].
-    pub fn objects(self) -> Result<Objects<'a>, CommandError> {
+    pub fn objects(self) -> Result<Objects<'a>> {
         let mut nonce = [0; 8];
         fill_random(&mut nonce)?;
         Ok(ObjectClient::new(self, u64::from_be_bytes(nonce)).in_partition(self.partition))
     }
 
     /// The same requests for the objects of a partition.
-    pub async fn in_partition(self, name: &Name) -> Result<Self, CommandError> {
+    pub async fn in_partition(self, name: &Name) -> Result<Self> {
         let partition = match name.to_string().as_str() {
             PartitionId::DEFAULT_NAME => PartitionId::DEFAULT,
             _ => self.objects()?.in_partition_named(name).await?.partition(),
@@ -106,12 +108,12 @@ impl<'a> Requests<'a> {
     }
 
     /// See [`status`].
-    pub async fn status(self) -> Result<GroupStatus, CommandError> {
+    pub async fn status(self) -> Result<GroupStatus> {
         status(self.member, self.limit).await
     }
 
     /// Executes a change without a result.
-    pub async fn change(self, change: ClientRequest) -> Result<(), CommandError> {
+    pub async fn change(self, change: ClientRequest) -> Result<()> {
         Ok(self.request(typed::change(change)).await?)
     }
 
@@ -125,7 +127,7 @@ impl<'a> Requests<'a> {
         self,
         group: &GroupStatus,
         typed: TypedRequest<T>,
-    ) -> Result<Option<T>, CommandError> {
+    ) -> Result<Option<T>> {
         if typed.request.check_level(group.feature_level).is_err() {
             return Ok(None);
         }
@@ -133,7 +135,7 @@ impl<'a> Requests<'a> {
     }
 
     /// The same for a request that only the release of the answering member has to know.
-    pub async fn request_if_supported<T>(self, typed: TypedRequest<T>) -> Result<Option<T>, CommandError> {
+    pub async fn request_if_supported<T>(self, typed: TypedRequest<T>) -> Result<Option<T>> {
         match self.request(typed).await {
             Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
                 Ok(None)
@@ -143,7 +145,7 @@ impl<'a> Requests<'a> {
     }
 
     /// The state of a locked group. None for an ordinary one, and as for [`Self::request_if_allowed`].
-    pub async fn lock_status(self, group: &GroupStatus) -> Result<Option<LockStatus>, CommandError> {
+    pub async fn lock_status(self, group: &GroupStatus) -> Result<Option<LockStatus>> {
         let lock = self.request_if_allowed(group, typed::lock_status()).await?.flatten();
         // An ordinary group also holds a ceremony to receive a key from a locked one.
         Ok(lock.filter(|lock| {
@@ -153,7 +155,7 @@ impl<'a> Requests<'a> {
 
     /// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
     /// without a quorum.
-    pub async fn places(self, group: &GroupStatus) -> Result<Places, CommandError> {
+    pub async fn places(self, group: &GroupStatus) -> Result<Places> {
         if group.feature_level >= FeatureLevel::THIRD {
             return Ok(self.request_if_allowed(group, typed::places()).await?.unwrap_or_default());
         }
@@ -173,17 +175,17 @@ impl<'a> Requests<'a> {
 
 impl SendRequest for Requests<'_> {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        self.member.call_with_retries(request, self.limit).await
+        if self.member.is_remote {
+            return self.member.call(request, self.limit).await;
+        }
+        GroupClient::new(self.member.clone(), ClientOptions::new(1, self.limit)).send(request).boxed().await
     }
 }
 
-/// Lets the failover use a single member, which forwards requests to others itself.
-struct OneMember<'a, C: ?Sized>(&'a C);
-
-impl<C: MemberClient + ?Sized> Io for OneMember<'_, C> {
+impl Io for MemberClient {
     async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
         let time_left = attempt.deadline.saturating_duration_since(Clock.now());
-        AttemptResult::done(self.0.call(attempt.request.clone(), time_left).await.map_err(CallError::Failed))
+        AttemptResult::done(self.call(attempt.request.clone(), time_left).await.map_err(CallError::Failed))
     }
 
     async fn probe(&self, _member: usize, _limit: Duration, _wait: bool) -> Result<bool, CallError> {
@@ -204,7 +206,7 @@ pub async fn delete_all(objects: &Objects<'_>, ids: &[ObjectId]) -> Result<(), A
 }
 
 /// The status of the group, according to the member.
-pub async fn status(client: &dyn MemberClient, limit: Duration) -> Result<GroupStatus, CommandError> {
+pub async fn status(client: &MemberClient, limit: Duration) -> Result<GroupStatus> {
     Ok(request(client, limit, typed::status()).await?)
 }
 
@@ -215,22 +217,22 @@ mod tests {
     use keyraft_protocol::{Change, FailureKind, OperatorCall, SlotRequest};
     use parking_lot::Mutex;
 
-    /// Returns an error this number of times, then an answer. Records the requests.
+    /// Returns these errors, then an answer. Records the requests.
     struct ScriptedMember {
-        failures: Mutex<Vec<FailureKind>>,
-        requests: Mutex<Vec<ClientRequest>>,
-    }
-
-    impl MemberClient for ScriptedMember {
-        fn call(&self, request: ClientRequest, _: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
-            self.requests.lock().push(request);
-            let next = self.failures.lock().pop();
-            Box::pin(async move { next.map_or(Ok(Answer::Done), |kind| Err(ApiError::new(kind, "no"))) })
-        }
+        member: MemberClient,
+        requests: Arc<Mutex<Vec<ClientRequest>>>,
     }
 
     fn scripted(failures: &[FailureKind]) -> ScriptedMember {
-        ScriptedMember { failures: Mutex::new(failures.to_vec()), requests: Mutex::default() }
+        let (failures, requests) = (Mutex::new(failures.to_vec()), Arc::new(Mutex::new(Vec::new())));
+        let received = requests.clone();
+        let member = MemberClient::new(move |request, _| {
+            received.lock().push(request);
+            std::future::ready(
+                failures.lock().pop().map_or(Ok(Answer::Done), |kind| Err(ApiError::new(kind, "no"))),
+            )
+        });
+        ScriptedMember { member, requests }
     }
 
     async fn delete(client: &ScriptedMember, limit: Duration) -> Result<Answer, ApiError> {
@@ -238,7 +240,7 @@ mod tests {
         let change = Change { request: RequestId { client: id, sequence: 1 }, watermark: 1 };
         let destroy = SlotRequest::Destroy { change, object: ObjectId(1) };
         let call = OperatorCall { at: None.into(), seen: LogIndex(0), request: destroy, time_left_ms: 0 };
-        request(client, limit, ClientRequest::Operator(Box::new(call))).await
+        request(&client.member, limit, ClientRequest::Operator(Box::new(call))).await
     }
 
     #[tokio::test(start_paused = true)]

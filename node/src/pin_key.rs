@@ -1,7 +1,7 @@
 //! `token.pin_key`: the key of a device seals the embedded token's PIN. It seals the domain's secret too, because
 //! that secret and a copy of the data directory get all keys from the other members.
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use keyraft_core::atomic_file;
 use keyraft_engine::member::{StartError, log_in_to_device};
 use keyraft_token::{KeyUri, Pin, PinKeyDevice, PinKeyError, SealedSecret, TokenError};
@@ -40,27 +40,20 @@ impl PinKey {
     }
 
     /// Encrypts the secrets, and proves that the device decrypts them.
-    pub(crate) fn seal(
-        &self,
-        device_pin: Option<Pin>,
-        secrets: &MemberSecrets,
-    ) -> Result<SealedSecret, CommandError> {
+    pub(crate) fn seal(&self, device_pin: Option<Pin>, secrets: &MemberSecrets) -> Result<SealedSecret> {
         let text = Zeroizing::new([secrets.pin.as_str(), secrets.domain_secret.as_str()].join("\n"));
         self.call_device(device_pin, move |device| device.seal(text.as_bytes())).map_err(|error| {
             CommandError::new(Exit::Token, error.message, "nothing was changed. Check the device and the URI")
         })
     }
 
-    pub(crate) fn store(&self, sealed: &SealedSecret) -> Result<(), CommandError> {
+    pub(crate) fn store(&self, sealed: &SealedSecret) -> Result<()> {
         atomic_file::write(&self.file(), sealed, FILE_MAX_BYTES)
             .map_err(|error| CommandError::new(Exit::Unexpected, error, "run this command again"))
     }
 
     /// Decrypts the stored secrets. The exit code is [`Exit::TryAgain`] if the device may only be away.
-    pub(crate) fn unseal(
-        &self,
-        device_pin: impl FnOnce() -> Result<Option<Pin>, CommandError>,
-    ) -> Result<MemberSecrets, CommandError> {
+    pub(crate) fn unseal(&self, device_pin: impl FnOnce() -> Result<Option<Pin>>) -> Result<MemberSecrets> {
         let mut unsealed = UNSEALED.lock();
         if let Some((_, secrets)) = unsealed.as_ref().filter(|(key, _)| key == self) {
             return Ok(secrets.clone());
@@ -84,7 +77,7 @@ impl PinKey {
         &self,
         pin: Option<Pin>,
         work: impl FnOnce(&PinKeyDevice) -> Result<T, PinKeyError> + Send + 'static,
-    ) -> Result<T, CommandError> {
+    ) -> Result<T> {
         let Self { uri, data, timeout } = self.clone();
         let call = move || {
             let mut device = PinKeyDevice::connect(&uri).map_err(device_error)?;

@@ -1,7 +1,7 @@
 //! The process: its environment, core files, signals, and notifications for systemd.
 
 use crate::config::Config;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::passwd;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
@@ -20,7 +20,7 @@ use std::process::{Child, Command};
 
 /// Prevents the member's memory from being written to a file: disables core files, and debuggers of the same
 /// user. New files are only accessible for their owner.
-pub fn harden_process() -> Result<(), CommandError> {
+pub fn harden_process() -> Result<()> {
     rustix::process::setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
         .map_err(|e| CommandError::io("disabling core files", &e.into()))?;
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
@@ -49,7 +49,7 @@ pub fn lock_memory() -> std::io::Result<()> {
 }
 
 /// An error if root uses the data directory of another user's member, which could not read new files of root.
-pub fn check_data_owner(config: &Config) -> Result<(), CommandError> {
+pub fn check_data_owner(config: &Config) -> Result<()> {
     let data = &config.data;
     let (user, owner) = (rustix::process::geteuid().as_raw(), data_dir::owner_uid(data));
     let Some(owner) = owner.filter(|owner| user == 0 && *owner != 0) else { return Ok(()) };
@@ -66,11 +66,7 @@ pub fn check_data_owner(config: &Config) -> Result<(), CommandError> {
     );
     // A shell would interpret this character as the start of a comment.
     let owner = owner.replace('#', "\\#");
-    Err(CommandError::new(
-        Exit::Refused,
-        what,
-        format!("run: sudo -u {owner} keyraft {}", arguments.join(" ")),
-    ))
+    Err(CommandError::refused(what, format!("run: sudo -u {owner} keyraft {}", arguments.join(" "))))
 }
 
 /// A user for `sudo -u`: the name, or the number if /etc/passwd does not contain it.
@@ -91,14 +87,14 @@ pub fn raise_file_limit() {
 }
 
 /// Asks the kernel to end this process when its parent exits.
-fn set_parent_death_signal() -> Result<(), CommandError> {
+fn set_parent_death_signal() -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .map_err(|e| CommandError::io("asking the kernel to end this process with its parent", &e.into()))
 }
 
 /// Asks the kernel to end this process when its parent with this id exits, and checks that the parent is
 /// still running.
-pub fn exit_with_parent(parent: u32) -> Result<(), CommandError> {
+pub fn exit_with_parent(parent: u32) -> Result<()> {
     set_parent_death_signal()?;
     let current = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if current == Some(parent) {
@@ -151,18 +147,18 @@ fn environment_changes(
 
 /// Sets the configured environment for the token's library. The process executes itself again, because
 /// changing the environment of a running process is not safe. Must be called before any thread is started.
-pub fn apply_environment(config: &Config) -> Result<(), CommandError> {
+pub fn apply_environment(config: &Config) -> Result<()> {
     execute_again(environment_changes(config, |name| std::env::var_os(name)))
 }
 
 /// The same for an embedded token without a configuration.
-pub fn apply_embedded_environment() -> Result<(), CommandError> {
+pub fn apply_embedded_environment() -> Result<()> {
     let mut changes = embedded_environment();
     changes.retain(|name, value| std::env::var_os(name) != value.as_ref().map(OsString::from));
     execute_again(changes)
 }
 
-fn execute_again(changes: BTreeMap<String, Option<String>>) -> Result<(), CommandError> {
+fn execute_again(changes: BTreeMap<String, Option<String>>) -> Result<()> {
     if changes.is_empty() {
         return Ok(());
     }
@@ -246,7 +242,7 @@ pub async fn stop_signal() -> &'static str {
 }
 
 /// The path of this program.
-pub fn own_path() -> Result<std::path::PathBuf, CommandError> {
+pub fn own_path() -> Result<std::path::PathBuf> {
     std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))
 }
 

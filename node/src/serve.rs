@@ -5,7 +5,7 @@ use crate::command;
 use crate::config::{Config, LogSection};
 use crate::engine::{self, FatalError, RunningMember};
 use crate::event_recorder;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::http::MonitoringPort;
 use crate::process;
 use crate::supervisor;
@@ -18,7 +18,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
 /// Logs to standard error, and remembers the events for the dashboard.
-pub fn start_log(log: &LogSection) -> Result<(), CommandError> {
+pub fn start_log(log: &LogSection) -> Result<()> {
     let filter = EnvFilter::try_new(&log.filter).map_err(|e| {
         CommandError::new(Exit::Config, format!("log.filter: {e}"), "use a level, such as info")
     })?;
@@ -58,7 +58,7 @@ pub fn lock_memory() {
 
 /// Serves until SIGTERM or SIGINT (then the result is Ok), or until the member cannot continue. `again` is
 /// true if the member's process ended unexpectedly before: it skips the checks.
-pub async fn serve(config: &Config, again: bool) -> Result<(), CommandError> {
+pub async fn serve(config: &Config, again: bool) -> Result<()> {
     // The lock of the store prevents two processes from using the same token, so it comes first.
     let storage = engine::open_storage_to_serve(config, again).await?;
     engine::unseal_to_serve(config)?;
@@ -127,10 +127,7 @@ fn retry_if_full(problem: CommandError, disk_full: &AtomicBool) -> CommandError 
 }
 
 /// Opens the token with a timeout, because its library may hang in C_Initialize.
-async fn with_open_timeout<T>(
-    config: &Config,
-    work: impl Future<Output = Result<T, CommandError>>,
-) -> Result<T, CommandError> {
+async fn with_open_timeout<T>(config: &Config, work: impl Future<Output = Result<T>>) -> Result<T> {
     let limit = config.token.settings.timeouts.open;
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
         let what = format!("its library did not open it within {} s", limit.as_secs());
@@ -139,7 +136,7 @@ async fn with_open_timeout<T>(
 }
 
 /// The open token, or an error if `check` finds a problem.
-async fn check_before_start(config: &Config) -> Result<Option<Token>, CommandError> {
+async fn check_before_start(config: &Config) -> Result<Option<Token>> {
     let Examination { findings, token, is_token_unavailable } = engine::examine(config).await?;
     if let Some(reason) = findings.errors.last().filter(|_| is_token_unavailable) {
         return Err(engine::wait_for_token(reason));
@@ -151,7 +148,7 @@ async fn check_before_start(config: &Config) -> Result<Option<Token>, CommandErr
     for error in &findings.errors {
         tracing::error!(code = Event::CheckFailed.code(), "{error}");
     }
-    let count = command::problem_count(&findings.errors);
+    let count = command::report::problem_count(&findings.errors);
     let what = format!("the member did not start, because its check found {count}; the first is: {first}");
     Err(CommandError::new(Exit::CheckFailed, what, "correct this, then run 'keyraft check'"))
 }

@@ -1,47 +1,70 @@
 //! Sends requests to the member on this machine.
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::{MemberClient, on_thread};
 use crate::restart_note::RestartNote;
-use futures::future::BoxFuture;
 use keyraft_client::{CallError, Connection};
 use keyraft_core::clock::Clock;
 use keyraft_engine::transport::{LinkError, check_socket_path};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
 use parking_lot::Mutex;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A member at a Unix socket. No other member could take over, so a call waits for it even while it is silent.
-#[derive(Clone, derive_new::new)]
+#[derive(Clone)]
 pub struct SocketClient {
+    connections: Connections,
+    member: MemberClient,
+}
+
+#[derive(Clone)]
+struct Connections {
     path: PathBuf,
-    #[new(default)]
     idle: Arc<Mutex<Vec<Connection>>>,
 }
 
+impl Deref for SocketClient {
+    type Target = MemberClient;
+
+    fn deref(&self) -> &MemberClient {
+        &self.member
+    }
+}
+
 impl SocketClient {
+    /// Connects when it is first used.
+    pub fn new(path: PathBuf) -> Self {
+        let connections = Connections { path, idle: Arc::default() };
+        let shared = connections.clone();
+        Self {
+            connections,
+            member: MemberClient::new(move |request, limit| shared.clone().call(request, limit)),
+        }
+    }
+
     /// The path of the socket.
     pub fn path(&self) -> &Path {
-        &self.path
+        &self.connections.path
     }
 
     /// Connects. An error if no member is running.
-    pub async fn connect(&self) -> Result<(), CommandError> {
+    pub async fn connect(&self) -> Result<MemberClient> {
         let denied = |e: std::io::Error| e.kind() == std::io::ErrorKind::PermissionDenied;
-        let client = self.clone();
+        let client = self.connections.clone();
         let opened = on_thread(move || client.open()).await;
-        opened.map(|connection| self.idle.lock().push(connection)).map_err(|failure| match failure.kind {
-            _ if std::os::unix::net::UnixStream::connect(&self.path).is_err_and(denied) => {
-                let (user, path) = (rustix::process::geteuid().as_raw(), self.path.display());
+        let connection = opened.map_err(|failure| match failure.kind {
+            _ if std::os::unix::net::UnixStream::connect(self.path()).is_err_and(denied) => {
+                let (user, path) = (rustix::process::geteuid().as_raw(), self.path().display());
                 let remedy = "add the user id to member.socket_users of that member, or run this command as \
                               root";
-                CommandError::new(Exit::Refused, format!("user {user} may not use the socket {path}"), remedy)
+                CommandError::refused(format!("user {user} may not use the socket {path}"), remedy)
             }
             FailureKind::Forbidden | FailureKind::BadRequest => failure.into(),
             _ => {
-                let remedy = match RestartNote::read(&self.path) {
+                let remedy = match RestartNote::read(self.path()) {
                     Some(reason) => {
                         format!("it is started again by itself. Its last attempt ended with: {reason}")
                     }
@@ -54,9 +77,13 @@ impl SocketClient {
                     remedy,
                 )
             }
-        })
+        })?;
+        self.connections.idle.lock().push(connection);
+        Ok(self.member.clone())
     }
+}
 
+impl Connections {
     fn open(&self) -> Result<Connection, ApiError> {
         check_socket_path(&self.path).map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
         Connection::open_for_commands(&self.path).map_err(|error| {
@@ -95,29 +122,25 @@ impl SocketClient {
         self.idle.lock().push(connection);
         result
     }
-}
 
-impl MemberClient for SocketClient {
-    fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
+    async fn call(self, request: ClientRequest, limit: Duration) -> Result<Answer, ApiError> {
         let request = Arc::new(request);
-        Box::pin(async move {
-            loop {
-                let (idle, client) = (self.idle.lock().pop(), self.clone());
-                let is_new = idle.is_none();
-                let connection = match idle {
-                    Some(connection) => connection,
-                    None => on_thread(move || client.open()).await?,
-                };
-                let (client, request, deadline) = (self.clone(), request.clone(), Clock.now() + limit);
-                let call = on_thread(move || client.call_on(connection, &request, deadline));
-                // The kernel ends a long wait for a socket up to an eighth late.
-                match tokio::time::timeout(limit, call).await.map_err(|_| LinkError::Deadline)?? {
-                    Some(answer) => return Ok(answer),
-                    None if is_new => return Err(LinkError::Lost.into()),
-                    None => {}
-                }
+        loop {
+            let (idle, client) = (self.idle.lock().pop(), self.clone());
+            let is_new = idle.is_none();
+            let connection = match idle {
+                Some(connection) => connection,
+                None => on_thread(move || client.open()).await?,
+            };
+            let (client, request, deadline) = (self.clone(), request.clone(), Clock.now() + limit);
+            let call = on_thread(move || client.call_on(connection, &request, deadline));
+            // The kernel ends a long wait for a socket up to an eighth late.
+            match tokio::time::timeout(limit, call).await.map_err(|_| LinkError::Deadline)?? {
+                Some(answer) => return Ok(answer),
+                None if is_new => return Err(LinkError::Lost.into()),
+                None => {}
             }
-        })
+        }
     }
 }
 
@@ -162,7 +185,9 @@ mod tests {
     #[test]
     fn unusable_socket_is_explained() {
         let dir = tempfile::tempdir().expect("creates a directory");
-        let open = |name: &str| SocketClient::new(dir.path().join(name)).open().expect_err("nobody serves");
+        let open = |name: &str| {
+            SocketClient::new(dir.path().join(name)).connections.open().expect_err("nobody serves")
+        };
         assert!(open("socket").message.contains("keyraft serve"));
         assert_eq!(open(&"x".repeat(200)).kind, FailureKind::BadRequest);
     }

@@ -3,7 +3,7 @@
 //! chosen. If this process is killed, the kernel kills the member's process.
 
 use crate::addresses::release_addresses_of;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::exit_pipe::ExitReceiver;
 use crate::process::notify_systemd;
 use crate::restart_note::RestartNote;
@@ -98,7 +98,7 @@ impl StopSignals {
 }
 
 /// Runs the member's process, and restarts it if necessary. Returns the exit code.
-pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8, CommandError> {
+pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8> {
     let mut signals = StopSignals::new().map_err(|e| CommandError::io("listening for signals", &e))?;
     let mut backoff = RestartBackoff::default();
     // systemd stops a unit that takes too long to start, unless its timeout is extended.

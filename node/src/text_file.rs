@@ -1,6 +1,6 @@
 //! Writes configurations, certificates and secrets, so that no reader sees a part of a file.
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{PermissionsExt, fchown};
@@ -21,7 +21,7 @@ impl Access {
 
 /// Creates or replaces a file atomically. It follows no link at `path`, whose directory another user may own.
 /// Other processes may replace the same file at the same time.
-pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<(), CommandError> {
+pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<()> {
     let dir = path.parent().unwrap_or(Path::new("/"));
     let replace = || {
         let mut file = tempfile::NamedTempFile::new_in(dir)?;
@@ -38,7 +38,7 @@ pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<()
 }
 
 /// An error if [`create_file`] would fail, for commands that have an effect before they write.
-pub(crate) fn check_creatable(path: &Path) -> Result<(), CommandError> {
+pub(crate) fn check_creatable(path: &Path) -> Result<()> {
     let result = match path.symlink_metadata() {
         Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
         Err(_) if path.as_os_str().as_encoded_bytes().ends_with(b"/") => {
@@ -51,7 +51,7 @@ pub(crate) fn check_creatable(path: &Path) -> Result<(), CommandError> {
 }
 
 /// Creates a file with mode 600 atomically, and never in the place of another.
-pub(crate) fn create_file(path: &Path, text: &str) -> Result<(), CommandError> {
+pub(crate) fn create_file(path: &Path, text: &str) -> Result<()> {
     let create = || {
         let mut file = tempfile::NamedTempFile::new_in(directory_of(path))?;
         file.write_all(text.as_bytes())?;

@@ -1,8 +1,6 @@
 //! Creates, uses and deletes keys over a member's socket.
 
 use crate::{Group, STEP_LIMIT, eventually};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use keyraft_client::objects::{NamedMechanism, NewObject, ObjectClient, Purpose, SendRequest};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, KeyAlgorithm, MemberId, ObjectClass, ObjectId, UseKind,
@@ -51,31 +49,15 @@ impl CreatedKey {
     }
 }
 
-/// Several members. After an error, the next attempt uses the next one.
-pub struct AnyMember {
-    sockets: Vec<SocketClient>,
-    next: AtomicUsize,
-}
-
-impl AnyMember {
-    /// Starts with one of these sockets.
-    pub fn new(paths: Vec<PathBuf>, first: usize) -> Self {
-        Self { sockets: paths.into_iter().map(SocketClient::new).collect(), next: AtomicUsize::new(first) }
-    }
-}
-
-impl MemberClient for AnyMember {
-    fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
-        async move {
-            let turn = self.next.load(Ordering::Relaxed);
-            let answer = self.sockets[turn % self.sockets.len()].call(request, limit).await;
-            if answer.is_err() {
-                self.next.store(turn + 1, Ordering::Relaxed);
-            }
-            answer
-        }
-        .boxed()
-    }
+/// Several members, beginning with `first`. After an error, the next attempt uses the next one.
+pub fn any_member(paths: Vec<PathBuf>, first: usize) -> MemberClient {
+    let sockets: Vec<_> = paths.into_iter().map(SocketClient::new).collect();
+    let next = std::sync::Arc::new(AtomicUsize::new(first));
+    MemberClient::new(move |request, limit| {
+        let (turn, next) = (next.load(Ordering::Relaxed), next.clone());
+        let socket = sockets[turn % sockets.len()].clone();
+        async move { socket.call(request, limit).await.inspect_err(|_| next.store(turn + 1, Ordering::Relaxed)) }
+    })
 }
 
 /// Creates a key. Repeats the request with the same id until it is answered.
@@ -91,7 +73,7 @@ pub async fn create(
 
 /// Creates a key with a new client id.
 pub async fn create_at(
-    client: &dyn MemberClient,
+    client: &MemberClient,
     label: &str,
     algorithm: KeyAlgorithm,
 ) -> Result<CreatedKey, ApiError> {
@@ -104,13 +86,13 @@ pub async fn delete(objects: &Objects<'_>, key: &CreatedKey) -> Result<(), ApiEr
 }
 
 /// The objects of the group, with requests to a member that are repeated until `limit`.
-pub fn objects(client: &dyn MemberClient, limit: Duration) -> Objects<'_> {
+pub fn objects(client: &MemberClient, limit: Duration) -> Objects<'_> {
     member_client::objects(client, limit).expect("there are random bytes")
 }
 
 /// Uses an object. Returns the output, and the member that executed the operation.
 pub async fn use_key(
-    client: &dyn MemberClient,
+    client: &MemberClient,
     object: ObjectId,
     kind: UseKind,
     named: NamedMechanism,
@@ -126,7 +108,7 @@ pub async fn use_key(
 }
 
 /// A member to which each request is sent once.
-struct Once<'a>(&'a dyn MemberClient, Duration);
+struct Once<'a>(&'a MemberClient, Duration);
 
 impl SendRequest for Once<'_> {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
@@ -136,7 +118,7 @@ impl SendRequest for Once<'_> {
 
 /// Signs with a single attempt within `limit`. Returns the member that executed it, or the error.
 pub async fn sign_once(
-    client: &dyn MemberClient,
+    client: &MemberClient,
     key: &CreatedKey,
     at: Option<MemberId>,
     limit: Duration,
@@ -150,7 +132,7 @@ pub async fn sign_once(
 
 /// Uses a key at one member as its type permits, and verifies the result: signatures outside of the tokens,
 /// everything else at the members in `others`.
-pub async fn check_usable(client: &dyn MemberClient, key: &CreatedKey, at: MemberId, others: &[MemberId]) {
+pub async fn check_usable(client: &MemberClient, key: &CreatedKey, at: MemberId, others: &[MemberId]) {
     let description = format!("'{}' ({}) at {at}", key.label, key.algorithm);
     if let Ok(named) = mechanism::default_for(Some(key.algorithm), Purpose::Sign) {
         let data = named.token_input(DATA.to_vec());
@@ -196,17 +178,17 @@ pub async fn check_usable(client: &dyn MemberClient, key: &CreatedKey, at: Membe
 }
 
 /// An object with all readable attributes.
-pub async fn show(client: &dyn MemberClient, object: ObjectId) -> ObjectRow {
+pub async fn show(client: &MemberClient, object: ObjectId) -> ObjectRow {
     objects(client, STEP_LIMIT).read(object).await.unwrap_or_else(|e| panic!("object {object}: {e}"))
 }
 
 /// All objects, according to a member.
-pub async fn list(client: &dyn MemberClient) -> Vec<ObjectRow> {
+pub async fn list(client: &MemberClient) -> Vec<ObjectRow> {
     objects(client, STEP_LIMIT).list(&Attributes::new(), usize::MAX).await.expect("lists").0
 }
 
 /// The coverage, according to a member.
-pub async fn coverage(client: &dyn MemberClient) -> Vec<CoverageRow> {
+pub async fn coverage(client: &MemberClient) -> Vec<CoverageRow> {
     let mut all: Vec<CoverageRow> = Vec::new();
     loop {
         let after = all.last().map(|row| row.object);
@@ -228,7 +210,7 @@ pub async fn coverage(client: &dyn MemberClient) -> Vec<CoverageRow> {
 
 /// Waits until a member reports that every object is present on this number of members, and returns the
 /// number of objects. A member that has just returned may not be counted yet.
-pub async fn wait_replicated(client: &dyn MemberClient, members: usize) -> usize {
+pub async fn wait_replicated(client: &MemberClient, members: usize) -> usize {
     eventually(async || {
         let rows = coverage(client).await;
         let present = |row: &CoverageRow| row.members.iter().all(|cell| cell.state == CoverageState::Present);

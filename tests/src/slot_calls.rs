@@ -3,7 +3,6 @@
 use crate::STEP_LIMIT;
 use keyraft_core::domain::{ClientId, LogIndex, RequestId};
 use keyraft_node::engine::SocketClient;
-use keyraft_node::member_client::MemberClient;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, Role, SecretBytes, SlotCall, SlotRequest};
 
 /// The call of an application that has seen this index, and under which this number of members was lost.

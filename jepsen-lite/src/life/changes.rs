@@ -166,7 +166,7 @@ impl Life<'_> {
         let mut used = None;
         self.change_by(at, &whole, true, |life| {
             let socket = life.site.socket(at);
-            let member = Requests::new(&*socket, life.patience(3));
+            let member = Requests::new(&socket, life.patience(3));
             let result = block_on(life.site, call_as_user(member, place, pin, &change, &life.values));
             life.note(format_args!("m{at}: the user calls the slot: {result:?}"));
             result.map(|value| used = value)

@@ -51,7 +51,7 @@ impl Life<'_> {
     /// Adds what these members hold to `confirmed`. Returns why the others cannot be read.
     pub fn read_members(&mut self, machines: &[usize], limit: Duration) -> BTreeMap<usize, String> {
         let sockets = Vec::from_iter(machines.iter().map(|machine| self.site.socket(*machine)));
-        let reads = sockets.iter().map(|socket| view::read(Requests::new(&**socket, limit), &self.values));
+        let reads = sockets.iter().map(|socket| view::read(Requests::new(socket, limit), &self.values));
         let mut failures = BTreeMap::new();
         for (machine, view) in machines.iter().zip(super::block_on(self.site, join_all(reads))) {
             match view {

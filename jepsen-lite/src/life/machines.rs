@@ -92,7 +92,7 @@ impl Life<'_> {
     /// The status at the read index, if the member has a quorum.
     fn latest_status(&mut self, at: usize) -> Option<GroupStatus> {
         let socket = self.site.socket(at);
-        let member = Requests::new(&*socket, self.patience(1));
+        let member = Requests::new(&socket, self.patience(1));
         block_on(self.site, member.request(typed::status_at_read_index())).ok()
     }
 

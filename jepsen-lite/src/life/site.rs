@@ -7,7 +7,6 @@ use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::MemberClient;
 use serde_json::Value;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of machines. Some of them have no member.
@@ -60,7 +59,7 @@ pub trait Site {
     /// The time since some fixed moment.
     fn now(&self) -> Duration;
     /// The socket of a machine's member.
-    fn socket(&self, machine: usize) -> Arc<dyn MemberClient>;
+    fn socket(&self, machine: usize) -> MemberClient;
     /// Runs a task in a tokio runtime, while the members run.
     fn run(&mut self, task: LocalBoxFuture<'_, ()>);
     /// Runs `keyraft --json` on a machine, with these further arguments.

@@ -5,7 +5,6 @@ use super::ceremonies::recovery_key;
 use super::host::Host;
 use super::leaks::PlaintextSearch;
 use super::machine::{MemberCommand, SavedMachine, subject};
-use super::network::Network;
 use super::peers::{Links, SimJoinConnector, machine_at};
 use super::simulation::{Simulation, send_operator_request};
 use crate::life::coverage::{self, Coverage};
@@ -19,11 +18,14 @@ use futures::future::{BoxFuture, LocalBoxFuture, join_all};
 use keyraft_core::domain::{Fingerprint, Release};
 use keyraft_engine::member::{InitGroup, RecoveryPlan, Restore, VerifiedBackup, data_dir};
 use keyraft_engine::transport::{JoinConnector, JoinTarget};
-use keyraft_node::cli::{BackupCommand, CeremonyCommand, Cli, Command};
-use keyraft_node::command;
+use keyraft_node::cli::Cli;
+use keyraft_node::command::Command;
+use keyraft_node::command::backup::{BackupCommand, compare_backups};
+use keyraft_node::command::ceremony::{CeremonyCommand, answer_ceremony};
+use keyraft_node::command::diagnose::status::status_view;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::{MemberClient, Requests};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
+use keyraft_protocol::{ApiError, FailureKind};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -44,15 +46,6 @@ pub struct SimulatedSite {
     snapshots: BTreeMap<(usize, String), SavedMachine>,
     /// When machines are to be killed.
     kills: BTreeMap<usize, Duration>,
-}
-
-struct Socket(Network, usize);
-
-impl MemberClient for Socket {
-    fn call(&self, request: ClientRequest, limit: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
-        assert!(!matches!(coverage::of_request(&request), Coverage::Missing(_)), "{request:?} is drawn");
-        send_operator_request(self.0.clone(), self.1, request, limit).boxed()
-    }
 }
 
 /// Connects only to machines whose members run.
@@ -119,7 +112,8 @@ impl SimulatedSite {
                 let plan = plan.await?;
                 Ok(plan.force_new_cluster(&config).await?.warnings)
             }),
-            Command::ForceRestore(options) => {
+            Command::ForceRestore(command) => {
+                let options = &command.options;
                 let running =
                     self.simulation.machines.iter().filter(|one| one.is_running()).map(|one| one.index);
                 let others = RunningMembers(SimJoinConnector { network, machine: index }, running.collect());
@@ -183,8 +177,12 @@ impl Site for SimulatedSite {
         self.simulation.now()
     }
 
-    fn socket(&self, machine: usize) -> Arc<dyn MemberClient> {
-        Arc::new(Socket(self.simulation.network.clone(), machine))
+    fn socket(&self, machine: usize) -> MemberClient {
+        let network = self.simulation.network.clone();
+        MemberClient::new(move |request, limit| {
+            assert!(!matches!(coverage::of_request(&request), Coverage::Missing(_)), "{request:?} is drawn");
+            send_operator_request(network.clone(), machine, request, limit)
+        })
     }
 
     fn run(&mut self, mut task: LocalBoxFuture<'_, ()>) {
@@ -212,22 +210,22 @@ impl Site for SimulatedSite {
             return self.run_offline(machine, task);
         }
         let socket = self.socket(machine);
+        let client = Requests::new(&socket, cli.global.deadline());
         let output = match &cli.command {
             Command::Ceremony(CeremonyCommand::Answer(options)) => {
-                block_on(self, command::answer_ceremony(options, true)).map(Some)
+                block_on(self, answer_ceremony(options, true))
             }
             Command::Backup(BackupCommand::List { options, compare: Some(other) }) => {
-                command::compare_backups(options, other).map(Some)
+                compare_backups(options, other)
             }
-            _ => block_on(self, command::run(Requests::new(&*socket, cli.global.deadline()), &cli)),
+            command => block_on(self, command.execute(client, &cli.global)),
         };
-        Ok(output?.map(|output| output.json).unwrap_or_default())
+        Ok(output?.json)
     }
 
     fn statuses(&mut self, machines: &[usize], limit: Duration) -> Vec<Option<Value>> {
         let sockets = Vec::from_iter(machines.iter().map(|machine| self.socket(*machine)));
-        let views =
-            join_all(sockets.iter().map(|socket| command::status_view(Requests::new(&**socket, limit))));
+        let views = join_all(sockets.iter().map(|socket| status_view(Requests::new(socket, limit))));
         block_on(self, views).into_iter().map(|view| Some(view.ok()?.json)).collect()
     }
 

@@ -11,7 +11,6 @@ use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, TokenKind, copy_folder, nu
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
@@ -72,8 +71,8 @@ impl Site for Processes {
         Clock.now() - self.started
     }
 
-    fn socket(&self, machine: usize) -> Arc<dyn MemberClient> {
-        Arc::new(SocketClient::new(self.group.members[machine].socket.path().to_path_buf()))
+    fn socket(&self, machine: usize) -> MemberClient {
+        MemberClient::clone(&SocketClient::new(self.group.members[machine].socket.path().to_path_buf()))
     }
 
     fn run(&mut self, task: LocalBoxFuture<'_, ()>) {

@@ -1,7 +1,7 @@
 //! What `-` means in place of a path. It is a standard stream for the arguments that are listed here, and is refused for
 //! all others. So no command, however new, reads or creates a file of that name.
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use clap::{Arg, ArgMatches, Command};
 use std::any::TypeId;
 use std::path::PathBuf;
@@ -47,11 +47,11 @@ const STREAMS: &[(&str, &str, Stream)] = &[
 ];
 
 /// Refuses a dash that stands for no stream, and two arguments that would both read standard input.
-pub(super) fn check(command: &Command, matches: &ArgMatches) -> Result<(), CommandError> {
+pub(super) fn check(command: &Command, matches: &ArgMatches) -> Result<()> {
     check_below("", command, matches)
 }
 
-fn check_below(path: &str, command: &Command, matches: &ArgMatches) -> Result<(), CommandError> {
+fn check_below(path: &str, command: &Command, matches: &ArgMatches) -> Result<()> {
     let mut readers = Vec::new();
     for arg in command.get_arguments().filter(|arg| is_path(arg)) {
         let values = matches.get_raw(arg.get_id().as_str());

@@ -1,67 +1,72 @@
-//! Completes the help: commands by task, examples, and the table of the group's options.
+//! Completes the help: commands by task, and examples.
 
 use clap::{Arg, Command};
-use keyraft_core::domain::{OPTIONS, Options};
+use derive_more::Display;
 use keyraft_core::duration;
 
-/// A command shows the first lines that begin with its name.
-const EXAMPLES: &str = include_str!("examples.txt");
 const EXAMPLES_SHOWN: usize = 3;
 
-/// For commands with many subcommands: the command, a heading, and the subcommands below it.
-const TASKS: &[(&str, &str, &str)] = &[
-    ("keyraft", "Everyday commands", "status key client partition pin backup dashboard"),
-    ("keyraft", "Set up a member", "setup invite init join serve token recovery-key config demo"),
-    (
-        "keyraft",
-        "Manage the group",
-        "member option operator host-config address domain smk ceremony kmip-ca settings step-down",
-    ),
-    ("keyraft", "Diagnose and repair", "check coverage explain audit drill recover"),
-    ("keyraft", DANGEROUS, "lock synchronize force-quorum force-restore migrate"),
-    ("keyraft key", "Everyday commands", "list show create import csr"),
-    ("keyraft key", "Use a key", "sign verify encrypt decrypt encapsulate decapsulate"),
-    ("keyraft key", "Manage keys", "protect unprotect lock move copy adopt restore"),
-    ("keyraft key", DANGEROUS, "delete purge release"),
-    ("keyraft client", "Everyday commands", "list show add renew config authority"),
-    ("keyraft client", "Manage access", "grant revoke set quota"),
-    ("keyraft client", DANGEROUS, "remove"),
-    (
-        "keyraft member",
-        "Commands",
-        "list can-stop standby activate readmit set-address set-priority set-weight",
-    ),
-    ("keyraft member", DANGEROUS, "remove forget"),
-    ("keyraft host-config", "Everyday commands", "list show create set"),
-    (
-        "keyraft host-config",
-        "Clusters and servers",
-        "add-cluster move-cluster remove-cluster add-server remove-server",
-    ),
-    ("keyraft host-config", DANGEROUS, "clear-clusters clear-servers delete"),
-];
-const DANGEROUS: &str = "Dangerous commands";
+/// A heading in a list of commands, with a position below it.
+#[derive(Clone, Copy, Default, Display, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Task {
+    #[default]
+    Hidden,
+    #[display("Everyday commands")]
+    Everyday(u8),
+    #[display("Set up a member")]
+    SetUp(u8),
+    #[display("Use a key")]
+    UseKey(u8),
+    #[display("Manage keys")]
+    ManageKeys(u8),
+    #[display("Manage the group")]
+    ManageGroup(u8),
+    #[display("Diagnose and repair")]
+    Diagnose(u8),
+    #[display("Dangerous commands")]
+    Dangerous(u8),
+}
+
+/// What a command adds to the help that clap derives. The fields are the constants of its `Action`.
+#[derive(Default)]
+pub(crate) struct Help {
+    pub task: Task,
+    pub examples: &'static [&'static str],
+    pub verb_tasks: &'static [(&'static str, &'static str)],
+    pub verbs: Vec<Help>,
+}
 
 /// Completes the help of the command at `path`, and of all below it.
-pub(super) fn complete(path: &str, mut command: Command) -> Command {
+pub(super) fn complete(path: &str, mut command: Command, help: &Help) -> Command {
     if command.is_hide_set() {
         return command;
     }
-    let tasks = TASKS.iter().filter(|(parent, ..)| *parent == path);
-    let lists: String = tasks.map(|(_, heading, names)| task_list(&command, heading, names)).collect();
+    let mut verbs = Vec::from_iter(help.verbs.iter().map(|verb| verb.task).zip(command.get_subcommands()));
+    verbs.retain(|(task, _)| *task != Task::Hidden);
+    verbs.sort_by_key(|(task, _)| *task);
+    let tasks = verbs.chunk_by(|a, b| a.0.to_string() == b.0.to_string());
+    let mut lists: String =
+        tasks.map(|task| task_list(&command, &task[0].0.to_string(), task.iter().map(|row| row.1))).collect();
+    for (title, names) in help.verb_tasks {
+        lists +=
+            &task_list(&command, title, names.split(' ').filter_map(|name| command.find_subcommand(name)));
+    }
     if !lists.is_empty() {
         let options = heading(&command, "Options");
         command = command.help_template(format!(
             "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{lists}{options}\n{{options}}{{after-help}}"
         ));
     }
-    let examples = EXAMPLES.lines().map(|line| format!("keyraft {line}"));
+    let examples = help.examples.iter().map(|line| format!("keyraft {line}"));
     let examples = examples.filter(|line| format!("{line} ").starts_with(&format!("{path} ")));
     let mut text = heading(&command, "Examples");
     text.extend(examples.take(EXAMPLES_SHOWN).map(|line| format!("\n  {line}")));
     text.extend(command.get_after_help().map(|rest| format!("\n\n{rest}")));
     let command = command.after_help(text).mut_args(with_unit_in_default);
-    command.mut_subcommands(|below| complete(&format!("{path} {}", below.get_name()), below))
+    let (mut verbs, shared) = (help.verbs.iter(), Help { examples: help.examples, ..Help::default() });
+    command.mut_subcommands(|below| {
+        complete(&format!("{path} {}", below.get_name()), below, verbs.next().unwrap_or(&shared))
+    })
 }
 
 fn heading(command: &Command, text: &str) -> String {
@@ -70,9 +75,9 @@ fn heading(command: &Command, text: &str) -> String {
 }
 
 /// clap has only one heading for all subcommands.
-fn task_list(command: &Command, title: &str, names: &str) -> String {
+fn task_list<'a>(command: &Command, title: &str, verbs: impl Iterator<Item = &'a Command>) -> String {
     let width = command.get_subcommands().map(|below| below.get_name().len()).max().unwrap_or_default();
-    let rows = names.split(' ').filter_map(|name| command.find_subcommand(name)).map(|below| {
+    let rows = verbs.map(|below| {
         let about = below.get_about().map(ToString::to_string).unwrap_or_default();
         [format!("  {:width$}", below.get_name()), about.split(". ").next().unwrap_or_default().into()]
     });
@@ -86,13 +91,4 @@ fn with_unit_in_default(arg: Arg) -> Arg {
     let Some((seconds, help)) = seconds.filter(|_| is_duration).zip(arg.get_help()) else { return arg };
     let help = format!("{help} [default: {}]", duration::format_seconds(seconds));
     arg.help(help).hide_default_value(true)
-}
-
-/// The options of a group with their values and meanings.
-pub(super) fn option_table() -> String {
-    let entries = OPTIONS.iter().map(|option| {
-        let (default, meaning) = ((option.value)(&Options::default()), option.meaning.replace('`', "'"));
-        format!("\n  {}: {} [default: {default}]\n      {meaning}", option.name, option.values)
-    });
-    format!("Options of the group:{}", entries.collect::<String>())
 }

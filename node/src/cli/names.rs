@@ -19,15 +19,15 @@ impl FromStr for MemberName {
     fn from_str(text: &str) -> Result<Self, String> {
         match text.strip_prefix('m').unwrap_or(text).parse() {
             Ok(number) if number > 0 => Ok(Self::Id(MemberId(number))),
-            _ => super::label(text.strip_prefix("name:").unwrap_or(text)).map(Self::Name).map_err(|_| {
-                "use a member's name or an id like m3, as shown by 'keyraft member list'".into()
-            }),
+            _ => super::values::label(text.strip_prefix("name:").unwrap_or(text)).map(Self::Name).map_err(
+                |_| "use a member's name or an id like m3, as shown by 'keyraft member list'".into(),
+            ),
         }
     }
 }
 
 /// Replaces `user:NAME` with `uid:N`, which is how members know a local user. Other texts are unchanged.
-pub(super) fn caller(text: &str) -> Result<String, String> {
+pub(crate) fn caller(text: &str) -> Result<String, String> {
     let Some(user) = text.strip_prefix("user:") else { return Ok(text.into()) };
     // Unlike reading /etc/passwd, `id` also finds the users of LDAP and systemd.
     let output = Command::new("id").args(["-u", "--", user]).output();
@@ -39,7 +39,7 @@ pub(super) fn caller(text: &str) -> Result<String, String> {
 }
 
 /// Parses an application's name, `user:NAME` or `uid:N`.
-pub(super) fn client(text: &str) -> Result<Principal, String> {
+pub(crate) fn client(text: &str) -> Result<Principal, String> {
     Principal::parse_client(&caller(text)?).ok_or("expected a client's name, user:NAME or uid:N".into())
 }
 

@@ -1,6 +1,8 @@
 use super::*;
+use crate::command::host_config::HostConfigCommand;
 use clap::{CommandFactory, error::ErrorKind};
 use keyraft_core::domain::KeyAlgorithm;
+use std::time::Duration;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(std::iter::once("keyraft").chain(line.split(' ')))

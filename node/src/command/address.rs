@@ -1,41 +1,115 @@
-//! Commands for virtual addresses.
+//! `address`: virtual addresses.
 
-use super::member_lookup::find_member;
-use super::places::vacant_places;
-use crate::cli::AddressCommand;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, AddressRow, CommandOutput};
+use super::member_lookup::{find_member, vacant_places};
+use super::prelude::*;
+use crate::cli::names::MemberName;
+use crate::output::AddressRow;
+use clap::ValueEnum;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AddressChange, Place, VirtualAddress};
+use keyraft_core::domain::{AddressChange, MemberId, Place, VirtualAddress, WithoutQuorum};
 use keyraft_core::limits;
-use keyraft_protocol::{ClientRequest, typed};
+use keyraft_protocol::ClientRequest;
+use std::net::IpAddr;
 
-/// Executes the commands of `address`.
-pub(super) async fn run(
-    client: Requests<'_>,
-    command: &AddressCommand,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        AddressCommand::Add(options) => {
-            let order = options.order.iter().map(|member| find_member(client, member));
-            add(client, options.to_address(futures::future::try_join_all(order).await?)).await
-        }
-        AddressCommand::Remove { address } => {
-            client.change(ClientRequest::ChangeAddress(AddressChange::Remove(*address))).await?;
-            Ok(CommandOutput::done(format!("{address} was removed: its holder releases it within a second")))
-        }
-        AddressCommand::List => {
-            let addresses = client.request(typed::addresses()).await?;
-            let members = client.request(typed::health_reports()).await?;
-            let rows: Vec<_> = addresses.iter().map(|address| AddressRow::new(address, &members)).collect();
-            let places = vacant_places(client).await?;
-            Ok(output::addresses(&rows).with_vacancies(&places, |place| matches!(place, Place::Order { .. })))
+/// Manage virtual addresses, which move to another member when their holder fails
+#[derive(Debug, Subcommand)]
+pub enum AddressCommand {
+    /// Add a virtual address or replace its settings, and wait until a member holds it
+    Add(AddressAdd),
+    /// Remove a virtual address
+    Remove {
+        /// The address, with or without its prefix length
+        #[arg(value_parser = address_without_prefix)]
+        address: IpAddr,
+    },
+    /// List the virtual addresses, their holders, and the members that cannot hold them
+    List,
+}
+
+/// Options of `address add`.
+#[derive(Debug, Args)]
+pub struct AddressAdd {
+    /// An unused IPv4 or IPv6 address with its prefix length, such as 192.0.2.10/24
+    #[arg(value_parser = address_with_prefix)]
+    address: (IpAddr, u8),
+    /// Network interface of the members
+    #[arg(long, value_name = "NAME")]
+    interface: String,
+    /// Names or ids of the members that may hold it, in order of preference, such as m2,m3,m1. All members by default
+    #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
+    pub order: Vec<MemberName>,
+    /// Leave it with its holder when an earlier member of the order returns
+    #[arg(long)]
+    no_preempt: bool,
+    /// What members do that reach no quorum
+    #[arg(long, value_enum, value_name = "ACTION", default_value = "release")]
+    without_quorum: QuorumLoss,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum QuorumLoss {
+    /// Give the address up. Two members never hold it
+    Release,
+    /// Hold it on a surviving member. In a network partition, two members may hold it
+    Take,
+}
+
+impl AddressAdd {
+    /// The address with these settings. `order` has the ids of the members in `--order`.
+    pub fn to_address(&self, order: Vec<MemberId>) -> VirtualAddress {
+        VirtualAddress {
+            ip: self.address.0,
+            prefix: self.address.1,
+            interface: self.interface.clone(),
+            order,
+            preempt: !self.no_preempt,
+            without_quorum: match self.without_quorum {
+                QuorumLoss::Release => WithoutQuorum::Release,
+                QuorumLoss::Take => WithoutQuorum::Take,
+            },
         }
     }
 }
 
-async fn add(client: Requests<'_>, address: VirtualAddress) -> Result<CommandOutput, CommandError> {
+fn address_with_prefix(text: &str) -> Result<(IpAddr, u8), &'static str> {
+    let parts = text.split_once('/').and_then(|(ip, prefix)| ip.parse().ok().zip(prefix.parse().ok()));
+    parts.ok_or("expected an IP address with its prefix length, such as 192.0.2.10/24")
+}
+
+fn address_without_prefix(text: &str) -> Result<IpAddr, &'static str> {
+    text.parse().or_else(|_| address_with_prefix(text).map(|(ip, _)| ip))
+}
+
+impl Action for AddressCommand {
+    const TASK: Task = Task::ManageGroup(5);
+    const EXAMPLES: &[&str] =
+        &["address add 192.0.2.10/24 --interface eth0", "address list", "address remove 192.0.2.10"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Add(options) => {
+                let order = options.order.iter().map(|member| find_member(client, member));
+                add(client, options.to_address(futures::future::try_join_all(order).await?)).await
+            }
+            Self::Remove { address } => {
+                client.change(ClientRequest::ChangeAddress(AddressChange::Remove(*address))).await?;
+                Ok(CommandOutput::done(format!(
+                    "{address} was removed: its holder releases it within a second"
+                )))
+            }
+            Self::List => {
+                let addresses = client.request(typed::addresses()).await?;
+                let members = client.request(typed::health_reports()).await?;
+                let rows: Vec<_> =
+                    addresses.iter().map(|address| AddressRow::new(address, &members)).collect();
+                let places = vacant_places(client).await?;
+                Ok(address_table(&rows).with_vacancies(&places, |place| matches!(place, Place::Order { .. })))
+            }
+        }
+    }
+}
+
+async fn add(client: Requests<'_>, address: VirtualAddress) -> Result<CommandOutput> {
     address.check().map_err(|why| CommandError::usage(why, "see 'keyraft address add --help'"))?;
     let deadline = Clock.now() + client.limit;
     client.change(ClientRequest::ChangeAddress(AddressChange::Add(address.clone()))).await?;
@@ -46,7 +120,7 @@ async fn add(client: Requests<'_>, address: VirtualAddress) -> Result<CommandOut
     loop {
         let row = AddressRow::new(&address, &client.request(typed::health_reports()).await?);
         if !row.holders.is_empty() {
-            return Ok(output::addresses(&[row]));
+            return Ok(address_table(&[row]));
         }
         if (row.backups.is_empty() && !had_backups) || Clock.now() >= deadline {
             let what = format!("{address} was added, but no member holds it{}", row.problem_lines());
@@ -57,4 +131,19 @@ async fn add(client: Requests<'_>, address: VirtualAddress) -> Result<CommandOut
         had_backups = !row.backups.is_empty();
         tokio::time::sleep(limits::RETRY_PAUSE).await;
     }
+}
+
+/// A table of addresses, followed by their problems.
+fn address_table(rows: &[AddressRow<'_>]) -> CommandOutput {
+    let json = json!({"addresses": rows.iter().map(AddressRow::json).collect::<Vec<_>>()});
+    if rows.is_empty() {
+        return CommandOutput::line(
+            "the group has no virtual addresses: see 'keyraft address add --help'",
+            json,
+        );
+    }
+    let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "NO QUORUM"];
+    let mut text = table(&header, rows.iter().map(AddressRow::cells));
+    text.extend(rows.iter().map(AddressRow::problem_lines));
+    CommandOutput { text, json }
 }

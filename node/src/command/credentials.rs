@@ -4,7 +4,7 @@
 //! interrupted can be repeated: it finds the pending key, and the group accepts the same name with the same key.
 
 use crate::encoding::{authority_pem_with, to_pem};
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::transport::pki::{self, PkiError};
 use keyraft_protocol::{ApiError, RetryAdvice, typed};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// A file of a folder.
-pub(super) struct NewFile {
+pub(crate) struct NewFile {
     pub name: &'static str,
     content: Zeroizing<Vec<u8>>,
     mode: u32,
@@ -31,7 +31,7 @@ impl NewFile {
     }
 
     /// Creates or replaces it in one step.
-    pub fn write(&self, folder: &Path) -> Result<(), CommandError> {
+    pub fn write(&self, folder: &Path) -> Result<()> {
         let path = folder.join(self.name);
         let new = stage(folder, &self.content, self.mode);
         new.and_then(|file| Ok(file.persist(&path)?)).map(drop).map_err(|e| io_error("writing", &path, &e))
@@ -39,7 +39,7 @@ impl NewFile {
 }
 
 /// Creates a folder, or checks that it has none of these files.
-pub(super) fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<(), CommandError> {
+pub(crate) fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<()> {
     if !folder.is_dir() {
         fs::DirBuilder::new().mode(0o700).create(folder).map_err(|e| io_error("creating", folder, &e))?;
     }
@@ -53,7 +53,7 @@ pub(super) fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<(), Com
 }
 
 /// A key that waits for its certificate.
-pub(super) struct NewCredentials {
+pub(crate) struct NewCredentials {
     folder: PathBuf,
     pending: PathBuf,
     /// The file that says how the group is reached.
@@ -65,7 +65,7 @@ pub(super) struct NewCredentials {
 
 impl NewCredentials {
     /// Stores a new key for `owner`, or reads the one that an earlier command left.
-    pub fn begin(folder: &Path, owner: &str, config_name: &'static str) -> Result<Self, CommandError> {
+    pub fn begin(folder: &Path, owner: &str, config_name: &'static str) -> Result<Self> {
         Self::begin_with(folder, owner, config_name, &[], || pki::new_tls_key().map_err(pki_error))
     }
 
@@ -75,8 +75,8 @@ impl NewCredentials {
         owner: &str,
         config_name: &'static str,
         more: &[&str],
-        generate: impl FnOnce() -> Result<Zeroizing<Vec<u8>>, CommandError>,
-    ) -> Result<Self, CommandError> {
+        generate: impl FnOnce() -> Result<Zeroizing<Vec<u8>>>,
+    ) -> Result<Self> {
         let pending = folder.join(format!("{owner}.pending-key.pem"));
         let is_resumed = pending.exists();
         let key = if is_resumed {
@@ -99,7 +99,7 @@ impl NewCredentials {
     }
 
     /// The certificate request for the key.
-    pub fn signing_request(&self) -> Result<Vec<u8>, CommandError> {
+    pub fn signing_request(&self) -> Result<Vec<u8>> {
         pki::signing_request(&self.key).map_err(pki_error)
     }
 
@@ -109,7 +109,7 @@ impl NewCredentials {
         answer: Result<typed::Certified, ApiError>,
         config: &str,
         kmip_authorities: &[Vec<u8>],
-    ) -> Result<(), CommandError> {
+    ) -> Result<()> {
         let (certificate, topology) = answer.map_err(|failure| self.fail(failure))?;
         let files = [
             NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate)),
@@ -136,14 +136,14 @@ impl NewCredentials {
     }
 
     /// Writes the other files, and gives the key its name.
-    pub fn complete(self, files: &[NewFile]) -> Result<(), CommandError> {
+    pub fn complete(self, files: &[NewFile]) -> Result<()> {
         files.iter().try_for_each(|file| file.write(&self.folder))?;
         fs::rename(&self.pending, self.folder.join(KEY)).map_err(|e| io_error("renaming", &self.pending, &e))
     }
 }
 
 /// A key that another user has placed there, or can read, must not get a certificate.
-fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
     let mut pem = Zeroizing::new(Vec::new());
     let metadata =
         File::open(path).and_then(|mut file| file.read_to_end(&mut pem).and_then(|_| file.metadata()));
@@ -181,7 +181,7 @@ mod tests {
     use keyraft_core::domain::{ClusterEpoch, LogIndex};
     use keyraft_protocol::{FailureKind, Topology, TopologyVersion};
 
-    fn begin(folder: &Path) -> Result<NewCredentials, CommandError> {
+    fn begin(folder: &Path) -> Result<NewCredentials> {
         NewCredentials::begin(folder, "client-web", "client.toml")
     }
 

@@ -1,21 +1,17 @@
 //! Asks what depends on some of the members.
 
-use crate::exit::CommandError;
-use crate::member_client::Requests;
+use super::prelude::*;
 use crate::output::DependencyView;
 use keyraft_core::domain::MemberId;
-use keyraft_protocol::{Dependencies, GroupStatus, typed};
+use keyraft_protocol::{Dependencies, GroupStatus};
 
 /// Empty if this caller has no permission, or the member runs an older release.
-pub(super) async fn dependencies(
-    client: Requests<'_>,
-    group: &GroupStatus,
-) -> Result<Dependencies, CommandError> {
+pub(crate) async fn dependencies(client: Requests<'_>, group: &GroupStatus) -> Result<Dependencies> {
     Ok(client.request_if_allowed(group, typed::dependencies()).await?.unwrap_or_default())
 }
 
 /// Prints and returns what only this member can do. A missing answer does not stop the command.
-pub(super) async fn warn_if_last(client: Requests<'_>, group: &GroupStatus, member: MemberId) -> Vec<String> {
+pub(crate) async fn warn_if_last(client: Requests<'_>, group: &GroupStatus, member: MemberId) -> Vec<String> {
     let all = dependencies(client, group).await.unwrap_or_default();
     let warnings = DependencyView::new(&all, |_| true).lost_with(member);
     for warning in &warnings {

@@ -1,34 +1,192 @@
-//! `member remove` and `member forget`, which leave and drop vacant places.
+//! `member`: the roles of members, and their removal, which leaves vacant places.
 
 use super::dependencies::warn_if_last;
-use super::force_quorum::confirm;
-use super::member_lookup::find_member;
-use crate::cli::MemberName;
-use crate::confirmation;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput, SingleMember};
-use keyraft_core::domain::{FeatureLevel, ManagementChange, MemberId, Place, Places};
-use keyraft_protocol::{ClientRequest, ExpiryKind, GroupStatus, typed};
+use super::diagnose::status::risks;
+use super::install::invite::{InviteLife, invitation, invite_request};
+use super::member_lookup::{find_member, vacant_places};
+use super::prelude::*;
+use super::repair::force_quorum::confirm_group;
+use super::report::with_problem;
+use crate::cli::names::MemberName;
+use crate::confirmation::confirm;
+use crate::output::SingleMember;
+use keyraft_core::domain::{FeatureLevel, ManagementChange, MemberId, Place, ServingRole};
+use keyraft_core::limits;
+use keyraft_protocol::{ClientRequest, ExpiryKind, GroupStatus};
 use std::io::stdin;
 
+/// Manage members: list, roles, recovery, removal
+#[derive(Debug, Subcommand)]
+pub enum Member {
+    /// List the members
+    List,
+    /// Check that keys can still be used and changed while a member is stopped. Exits with 9 if they cannot
+    CanStop(OneMember),
+    /// The earlier name of 'keyraft invite --standby'
+    #[command(hide = true)]
+    AddStandby(InviteLife),
+    /// Make a standby member active
+    Activate(OneMember),
+    /// Make a member a standby member, which has all keys but serves only while no active member does
+    Standby(OneMember),
+    /// Readmit a member to the in-sync set
+    #[command(alias = "recover")]
+    Readmit(OneMember),
+    /// Remove a member permanently. Its id is never used again. Its places in host configurations and address
+    /// orders, and its weight, go to the next member that joins with its name
+    Remove {
+        /// Name or id of the member
+        member: MemberName,
+    },
+    /// Drop the vacant places of a removed member, so that no later member takes them
+    Forget {
+        /// Name or id of the removed member
+        member: MemberName,
+    },
+    /// Tell this member where another one is, after all members have moved. It needs no quorum
+    SetAddress {
+        /// Name or id of the member that has moved
+        member: MemberName,
+        /// Its new address
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+    },
+    /// Set the priority of a member for the selection of the primary
+    #[command(alias = "priority")]
+    SetPriority {
+        /// Name or id of the member
+        member: MemberName,
+        /// 0 to 255. The lowest value is preferred. The default is 128
+        priority: u8,
+    },
+    /// Set a member's share of new processes in service mode 'distributed'
+    #[command(alias = "weight")]
+    SetWeight {
+        /// Name or id of the member
+        member: MemberName,
+        /// 0 to 1000. The default is 1. With 0, it gets calls only while no other member is healthy
+        #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(limits::WEIGHT_MAX)))]
+        weight: u32,
+    },
+}
+
+/// One member.
+#[derive(Debug, Args)]
+pub struct OneMember {
+    /// Name or id of the member
+    pub member: MemberName,
+}
+
+impl Action for Member {
+    const TASK: Task = Task::ManageGroup(1);
+    const EXAMPLES: &[&str] = &[
+        "member list",
+        "member can-stop berlin",
+        "member standby berlin",
+        "member activate berlin",
+        "member readmit berlin",
+        "member set-address berlin 192.0.2.7:7400",
+        "member set-priority berlin 1",
+        "member set-weight berlin 40",
+        "member remove berlin",
+        "member forget berlin",
+    ];
+    const VERB_TASKS: &[(&str, &str)] = &[
+        ("Commands", "list can-stop standby activate readmit set-address set-priority set-weight"),
+        ("Dangerous commands", "remove forget"),
+    ];
+
+    fn question(&self) -> Option<String> {
+        let question = "drops the member's vacant places in host configurations and address orders";
+        matches!(self, Self::Forget { .. }).then(|| question.into())
+    }
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::List => {
+                let (group, mut reports) = (client.status().await?, None);
+                if group.members.iter().any(|member| !member.in_sync && member.reason.is_none()) {
+                    reports = client.request_if_allowed(&group, typed::health_reports()).await?;
+                }
+                Ok(output::members(&output::with_refused_keys(group, &reports.unwrap_or_default())))
+            }
+            Self::CanStop(one) => can_stop(client, &one.member, global.json).await,
+            Self::Remove { member } => remove_member(client, member, global.should_ask()).await,
+            Self::Forget { member } => forget_member(client, member).await,
+            Self::SetPriority { member, priority } => {
+                let member = find_member(client, member).await?;
+                let change = ClientRequest::SetPriority { member, priority: *priority };
+                client.change(change).await?;
+                Ok(CommandOutput::done(format!("{member} has priority {priority}")))
+            }
+            Self::SetAddress { member, address } => {
+                let member = find_member(client, member).await?;
+                let warnings = client.request(typed::set_member_address(member, address.clone())).await?;
+                Ok(CommandOutput::done(format!("{member} is looked for at {address}"))
+                    .with_warnings(&warnings))
+            }
+            Self::SetWeight { member, weight } => {
+                let member = find_member(client, member).await?;
+                client.change(ClientRequest::SetWeight { member, weight: *weight }).await?;
+                Ok(CommandOutput::done(format!("{member} has weight {weight}")))
+            }
+            Self::AddStandby(options) => {
+                Ok(invitation(&client.request(invite_request(options.life, true)).await?))
+            }
+            Self::Activate(one) => {
+                let member = find_member(client, &one.member).await?;
+                client
+                    .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Active })
+                    .await?;
+                Ok(CommandOutput::done(format!("{member} is active: it serves while it is in sync")))
+            }
+            Self::Standby(one) => {
+                let member = find_member(client, &one.member).await?;
+                client
+                    .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Standby })
+                    .await?;
+                Ok(CommandOutput::done(format!(
+                    "{member} is a standby: it serves only while no active member does"
+                )))
+            }
+            Self::Readmit(one) => {
+                let member = find_member(client, &one.member).await?;
+                client.change(ClientRequest::RecoverMember(member)).await?;
+                Ok(CommandOutput::done(format!(
+                    "{member} rejoins as soon as it is reachable and has caught up"
+                )))
+            }
+        }
+    }
+}
+
+/// An error if the group would lose its quorum, a key or an application while the member is stopped.
+async fn can_stop(client: Requests<'_>, member: &MemberName, json: bool) -> Result<CommandOutput> {
+    let (member, group) = (find_member(client, member).await?, client.status().await?);
+    if group.members.iter().all(|row| row.member != member) {
+        let remedy = "'keyraft member list' shows the names and ids of the members";
+        return Err(CommandError::new(Exit::NotFound, format!("there is no member {member}"), remedy));
+    }
+    let reports = async { Ok(client.request(typed::health_reports()).await?) };
+    let (reports, risks) = tokio::try_join!(reports, risks(client, &group))?;
+    let view = output::can_stop(member, &group, &reports, &client.request(typed::addresses()).await?, &risks);
+    let problem =
+        CommandError::new(Exit::CheckFailed, format!("{member} cannot stop now"), "see 'keyraft status'");
+    let problem = (view.json["can_stop"] != true).then_some(problem);
+    with_problem(view, problem, json)
+}
+
 /// `member remove`.
-pub(super) async fn remove_member(
-    client: Requests<'_>,
-    member: &MemberName,
-    should_ask: bool,
-) -> Result<CommandOutput, CommandError> {
+async fn remove_member(client: Requests<'_>, member: &MemberName, should_ask: bool) -> Result<CommandOutput> {
     let member = find_member(client, member).await?;
     let mut rest = client.status().await?;
     let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
     let mut warnings = warn_if_last(client, &rest, member).await;
     if should_ask && !warnings.is_empty() {
         eprintln!("If you continue, {member} is removed from group {}.", rest.group);
-        confirm(&rest.group.to_string(), stdin().lock())?;
+        confirm_group(&rest.group.to_string(), stdin().lock())?;
     } else if let Some(name) = name.as_ref().filter(|_| should_ask) {
-        confirmation::confirm(&format!(
-            "This removes {member} ('{name}'). It can return only as a new member."
-        ))?;
+        confirm(&format!("This removes {member} ('{name}'). It can return only as a new member."))?;
     }
     // Asked before the removal, because this member may be the removed one.
     let mut places = client.places(&rest).await?;
@@ -67,11 +225,7 @@ pub(super) async fn remove_member(
 }
 
 /// Says what a removal does not take from a member, if the group serves KMIP.
-async fn kmip_warning(
-    client: Requests<'_>,
-    group: &GroupStatus,
-    member: MemberId,
-) -> Result<Option<String>, CommandError> {
+async fn kmip_warning(client: Requests<'_>, group: &GroupStatus, member: MemberId) -> Result<Option<String>> {
     let report = client.request_if_allowed(group, typed::certificates()).await?;
     let kinds = || report.iter().flat_map(|report| &report.expiries).map(|row| row.kind);
     // A member that is down reports no port, so those of the others count too.
@@ -88,10 +242,7 @@ async fn kmip_warning(
 }
 
 /// `member forget`.
-pub(super) async fn forget_member(
-    client: Requests<'_>,
-    member: &MemberName,
-) -> Result<CommandOutput, CommandError> {
+async fn forget_member(client: Requests<'_>, member: &MemberName) -> Result<CommandOutput> {
     let places = vacant_places(client).await?;
     let (former, text) = match member {
         MemberName::Id(id) => (Some(*id).filter(|id| places.is_former(*id)), id.to_string()),
@@ -106,13 +257,4 @@ pub(super) async fn forget_member(
         "the vacant places of {text} were dropped: {}",
         Place::list(&places.of(former))
     )))
-}
-
-/// The places, if the group's level has vacant ones.
-pub(super) async fn vacant_places(client: Requests<'_>) -> Result<Places, CommandError> {
-    let group = client.status().await?;
-    if group.feature_level < FeatureLevel::THIRD {
-        return Ok(Places::default());
-    }
-    client.places(&group).await
 }

@@ -1,12 +1,11 @@
-//! Finds a member by its id or by its name.
+//! Finds a member by its id or by its name, and the places of former members.
 
-use crate::cli::MemberName;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use keyraft_core::domain::MemberId;
+use super::prelude::*;
+use crate::cli::names::MemberName;
+use keyraft_core::domain::{FeatureLevel, MemberId, Places};
 
 /// The id of a member. It needs no quorum. An id is not checked, because it may belong to a removed member.
-pub(super) async fn find_member(client: Requests<'_>, member: &MemberName) -> Result<MemberId, CommandError> {
+pub(crate) async fn find_member(client: Requests<'_>, member: &MemberName) -> Result<MemberId> {
     let name = match member {
         MemberName::Id(id) => return Ok(*id),
         MemberName::Name(name) => name,
@@ -19,12 +18,21 @@ pub(super) async fn find_member(client: Requests<'_>, member: &MemberName) -> Re
 }
 
 /// The same for an argument that may be omitted.
-pub(super) async fn find_optional_member(
+pub(crate) async fn find_optional_member(
     client: Requests<'_>,
     member: Option<&MemberName>,
-) -> Result<Option<MemberId>, CommandError> {
+) -> Result<Option<MemberId>> {
     match member {
         Some(member) => find_member(client, member).await.map(Some),
         None => Ok(None),
     }
+}
+
+/// The places, if the group's level has vacant ones.
+pub(crate) async fn vacant_places(client: Requests<'_>) -> Result<Places> {
+    let group = client.status().await?;
+    if group.feature_level < FeatureLevel::THIRD {
+        return Ok(Places::default());
+    }
+    client.places(&group).await
 }

@@ -1,65 +1,102 @@
-//! Commands for operators with a certificate.
+//! `operator`: certificates for operators on other machines.
 
 use super::credentials::NewCredentials;
-use crate::cli::OperatorCommand;
-use crate::exit::CommandError;
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput};
+use super::prelude::*;
+use crate::encoding::hex;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
-use keyraft_core::domain::{Certification, ManagementChange, Name};
-use keyraft_protocol::typed;
-use serde_json::json;
-use std::path::Path;
+use keyraft_core::domain::{Certification, Fingerprint, ManagementChange, Name};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
 
-pub(super) async fn run(
-    client: Requests<'_>,
-    command: &OperatorCommand,
-    own_folder: Option<&Path>,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        OperatorCommand::Add { name, out, replace: true, .. } => replace(client, name, out).await,
-        OperatorCommand::Add { name, out, read_only, .. } => {
-            let members = format_members(&client.objects()?.settings().await?);
-            let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
-            let add = typed::add_operator(name.clone(), new.signing_request()?, *read_only);
-            new.finish(client.request(add).await, &members, &[])?;
-            let folder = out.display().to_string();
-            let text = format!(
-                "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
+/// Manage the certificates of operators on other machines
+#[derive(Debug, Subcommand)]
+pub enum OperatorCommand {
+    /// Create a key and a certificate for --operator. They permit every command, including the use of keys
+    Add {
+        /// Name of the operator: 1 to 64 characters of a-z, 0-9 and '-'
+        name: Name,
+        /// Directory for the new files members.txt, key.pem, certificate.pem and authority.pem
+        #[arg(long, value_name = "FOLDER")]
+        out: PathBuf,
+        /// Permit only the status, the dashboard and lists: no change, no use of a key, no secret value
+        #[arg(long)]
+        read_only: bool,
+        /// Give an existing operator a new key with the same permissions. Its old folder and open invitations end
+        #[arg(long, conflicts_with = "read_only")]
+        replace: bool,
+    },
+    /// Update the members in the folder of --operator. Run it after the address of a member has changed
+    Refresh,
+    /// List operators with a certificate
+    List,
+    /// Revoke the access of an operator, and all open invitations
+    Remove {
+        /// Name of the operator
+        name: Name,
+    },
+}
+
+impl Action for OperatorCommand {
+    const TASK: Task = Task::ManageGroup(3);
+    const EXAMPLES: &[&str] = &[
+        "operator add ann --out ann/",
+        "operator list",
+        "operator refresh --operator ann/",
+        "operator remove ann",
+    ];
+
+    fn question(&self) -> Option<String> {
+        let (Self::Remove { name } | Self::Add { name, replace: true, .. }) = self else { return None };
+        Some(format!("revokes the present folder of the operator {name}, and open invitations"))
+    }
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Add { name, out, replace: true, .. } => replace_operator(client, name, out).await,
+            Self::Add { name, out, read_only, .. } => {
+                let members = format_members(&client.objects()?.settings().await?);
+                let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
+                let add = typed::add_operator(name.clone(), new.signing_request()?, *read_only);
+                new.finish(client.request(add).await, &members, &[])?;
+                let folder = out.display().to_string();
+                let text = format!(
+                    "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
                  and use it there with --operator or KEYRAFT_OPERATOR"
-            );
-            Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder, "read_only": read_only})))
-        }
-        OperatorCommand::Refresh => {
-            let folder = own_folder
-                .ok_or_else(|| CommandError::usage("no folder was specified", "add --operator FOLDER"))?;
-            let members = format_members(&client.objects()?.settings().await?);
-            let path = folder.join(MEMBERS);
-            replace_file(&path, &members, Access::PUBLIC)?;
-            Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
-        }
-        OperatorCommand::List => {
-            let all = client.request(typed::operators()).await?;
-            let group = client.request(typed::status_at_read_index()).await?;
-            let read_only = client.request_if_allowed(&group, typed::read_only_operators()).await?;
-            Ok(output::operators(&all, &read_only.unwrap_or_default()))
-        }
-        OperatorCommand::Remove { name } => {
-            client.objects()?.manage(ManagementChange::RemoveOperator(name.clone())).await?;
-            Ok(CommandOutput::done(format!(
-                "the operator {name} was removed, and open invitations were revoked"
-            )))
+                );
+                Ok(CommandOutput::line(
+                    text,
+                    json!({"operator": name, "folder": folder, "read_only": read_only}),
+                ))
+            }
+            Self::Refresh => {
+                let folder = global
+                    .operator
+                    .as_deref()
+                    .ok_or_else(|| CommandError::usage("no folder was specified", "add --operator FOLDER"))?;
+                let members = format_members(&client.objects()?.settings().await?);
+                let path = folder.join(MEMBERS);
+                replace_file(&path, &members, Access::PUBLIC)?;
+                Ok(CommandOutput::done(format!("{} lists the current members", path.display())))
+            }
+            Self::List => {
+                let all = client.request(typed::operators()).await?;
+                let group = client.request(typed::status_at_read_index()).await?;
+                let read_only = client.request_if_allowed(&group, typed::read_only_operators()).await?;
+                Ok(list_operators(&all, &read_only.unwrap_or_default()))
+            }
+            Self::Remove { name } => {
+                client.objects()?.manage(ManagementChange::RemoveOperator(name.clone())).await?;
+                Ok(CommandOutput::done(format!(
+                    "the operator {name} was removed, and open invitations were revoked"
+                )))
+            }
         }
     }
 }
 
 /// `operator add --replace`.
-pub(crate) async fn replace(
-    client: Requests<'_>,
-    name: &Name,
-    out: &Path,
-) -> Result<CommandOutput, CommandError> {
+pub(crate) async fn replace_operator(client: Requests<'_>, name: &Name, out: &Path) -> Result<CommandOutput> {
     let objects = client.objects()?;
     let members = format_members(&objects.settings().await?);
     let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
@@ -71,4 +108,21 @@ pub(crate) async fn replace(
          to its machine in a way that keeps {KEY} secret"
     );
     Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder})))
+}
+
+/// `operator list`.
+fn list_operators(operators: &[(Name, Fingerprint)], read_only: &[(Name, Fingerprint)]) -> CommandOutput {
+    let all = || operators.iter().map(|row| (&row.0, hex(&row.1.0), read_only.contains(row)));
+    let rows = all().map(|(name, key, read_only)| {
+        vec![name.to_string(), key, if read_only { "read-only" } else { "full" }.into()]
+    });
+    let json: Vec<Value> = all()
+        .map(|(name, key, read_only)| json!({"operator": name, "key": key, "read_only": read_only}))
+        .collect();
+    let text = if operators.is_empty() {
+        "no operator has a certificate: 'keyraft operator add' creates one".into()
+    } else {
+        table(&["OPERATOR", "KEY SHA-256", "ACCESS"], rows)
+    };
+    CommandOutput { text, json: json!({"operators": json}) }
 }

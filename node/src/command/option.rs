@@ -1,316 +1,116 @@
-//! Commands for the group and its members.
+//! `option`, and `recovery-mode`, which sets one option.
 
-use super::dependencies::dependencies;
-use super::member_lookup::{find_member, find_optional_member};
-use super::member_roles;
-use super::places::{forget_member, remove_member};
-use crate::cli::{Command, Global, Member, Options, PinCommand, PinRole};
-use crate::confirmation::{confirm, should_ask};
-use crate::exit::CommandError;
-use crate::member_client::Requests;
+use super::prelude::*;
+use crate::cli::values;
+use crate::confirmation::confirm;
 use crate::option_warning::option_warning;
-use crate::output::{self, CommandOutput, Risks};
-use crate::secret;
-use crate::time_format::format_utc;
-use keyraft_core::clock::{Clock, UnixMillis};
+use crate::output::{list_options, option_json};
+use clap::ValueEnum;
 use keyraft_core::domain::{
-    DirectChanges, GroupOption, Name, OPTIONS, ObjectId, OptionInfo, PartialKeys, PartitionId, Role,
-    ServiceMode, ServingRole, WeakKeys,
+    AutoRecovery, DirectChanges, GroupOption, OPTIONS, OptionInfo, PartialKeys, ServiceMode, WeakKeys,
 };
 use keyraft_core::limits;
-use keyraft_protocol::{ClientRequest, CoverageRow, GroupStatus, typed};
-use serde_json::json;
-use std::io::IsTerminal;
-use std::time::Duration;
+use keyraft_protocol::{ClientRequest, GroupStatus};
 
-pub(super) async fn run(
-    client: Requests<'_>,
-    command: &Command,
-    json: bool,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        Command::Invite { options, standby, accept_token, .. } => {
-            if let Some(name) = accept_token {
-                super::ceremony::accept_token(client, name).await?;
+/// Show or set the options of the group
+#[derive(Debug, Subcommand)]
+#[command(after_help = option_table())]
+pub enum Options {
+    /// List the options with their values and meanings
+    #[command(alias = "show")]
+    List,
+    /// Print the value of one option, as 'keyraft option set' accepts it
+    #[command(after_help = option_table())]
+    Get {
+        /// Name of the option
+        name: String,
+    },
+    /// Set an option
+    #[command(after_help = option_table())]
+    Set {
+        /// Name of the option
+        name: String,
+        /// Value of the option
+        #[arg(allow_hyphen_values = true)]
+        value: String,
+    },
+}
+
+impl Action for Options {
+    const TASK: Task = Task::ManageGroup(2);
+    const EXAMPLES: &[&str] = &["option list", "option get smk_rotation", "option set smk_rotation 90d"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Get { name } => Ok(show_option(find_option(name)?, &client.status().await?)),
+            Self::List => Ok(list_options(&client.status().await?)),
+            Self::Set { name, value } => {
+                let option = parse_option(name, value)?;
+                let group = client.status().await?;
+                let kept = group.options.audit_keep_mib.0;
+                if let GroupOption::AuditKeepMib(limit) = option
+                    && limit.0 != 0
+                    && (kept == 0 || limit.0 < kept)
+                    && global.should_ask()
+                {
+                    confirm(&format!(
+                        "This deletes each member's audit records beyond {value} MiB. That cannot be undone."
+                    ))?;
+                }
+                client.change(ClientRequest::SetOption(option)).await?;
+                let text = format!("{name} is {value}{}", option_note(option));
+                Ok(match option_warning(option, group.options, group.members.len()) {
+                    Some(warning) => CommandOutput::line(
+                        format!("{text}\nwarning: {warning}"),
+                        json!({"done": true, "warnings": [warning]}),
+                    ),
+                    None => CommandOutput::done(text),
+                })
             }
-            Ok(member_roles::invitation(&client.request(member_roles::invite(options.life, *standby)).await?))
         }
-        Command::Check(options) => super::check::run(client, options, json).await,
-        Command::Synchronize => {
-            let spinner = spinner("comparing the group's state with every member's token", json);
-            let answer = client.request(typed::synchronize()).await;
-            spinner.finish_and_clear();
-            member_roles::synchronized(answer?, json)
-        }
-        Command::Coverage => Ok(output::coverage(&coverage(client, json).await?)),
-        Command::StepDown { to } => {
-            let to = find_optional_member(client, to.as_ref()).await?;
-            client.change(ClientRequest::StepDown { to }).await?;
-            let primary = client.status().await?.primary.map(|m| m.to_string());
-            let text = primary
-                .as_ref()
-                .map_or("the primary has stepped down".into(), |m| format!("the primary is now {m}"));
-            Ok(CommandOutput::line(text, json!({"done": true, "primary": primary})))
-        }
-        Command::Recover(_) => match client.request(typed::recover()).await? {
-            None => Ok(CommandOutput::done("this member rejoins as soon as it has caught up")),
-            Some(lines) if lines.is_empty() => {
-                Ok(CommandOutput::done("the token works: there is nothing to recover"))
+    }
+}
+
+/// Who readmits a member to the in-sync set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum RecoveryKind {
+    /// The group, automatically
+    Auto,
+    /// An operator, with 'keyraft recover' or 'keyraft member readmit'
+    Manual,
+}
+
+/// The earlier name of 'keyraft option set auto_recovery'
+#[derive(Debug, Args)]
+#[command(hide = true)]
+pub struct RecoveryMode {
+    /// Who readmits members
+    #[arg(value_enum)]
+    pub mode: RecoveryKind,
+    /// Maximum number of attempts before an operator has to request it. -1 for no limit
+    #[arg(long, default_value_t = -1, allow_negative_numbers = true,
+        value_parser = clap::value_parser!(i32).range(-1..=i64::from(limits::AUTO_RECOVERY_RETRIES_MAX)))]
+    pub retries: i32,
+    /// Pause between two attempts
+    #[arg(long, value_name = "DURATION", default_value_t = limits::AUTO_RECOVERY_INTERVAL_SECONDS,
+        value_parser = values::seconds::<u32>(1..=u64::from(limits::AUTO_RECOVERY_INTERVAL_MAX_SECONDS)))]
+    pub interval: u32,
+}
+
+impl Action for RecoveryMode {
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let retries = match self.mode {
+            RecoveryKind::Manual => 0,
+            RecoveryKind::Auto if self.retries == 0 => {
+                let remedy = "use another number, or 'keyraft option set auto_recovery 0'";
+                return Err(CommandError::usage("recovery-mode auto cannot have --retries 0", remedy));
             }
-            Some(lines) => findings(&lines, output::findings(&lines), json),
-        },
-        // `run` in the crate root handles all other commands.
-        other => Err(CommandError::usage(format!("{other:?} needs no running member"), "")),
+            RecoveryKind::Auto => self.retries,
+        };
+        let recovery = AutoRecovery { retries, interval_seconds: self.interval };
+        client.change(ClientRequest::SetOption(GroupOption::AutoRecovery(recovery))).await?;
+        Ok(CommandOutput::line(output::recovery_text(&recovery), output::recovery_json(&recovery)))
     }
-}
-
-/// The output of `status`.
-pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput, CommandError> {
-    let group = client.status().await?;
-    // At the same time, because each waits for silent members.
-    let (reports, callers, risks) = tokio::try_join!(
-        client.request_if_allowed(&group, typed::health_reports()),
-        client.request_if_allowed(&group, typed::callers()),
-        risks(client, &group)
-    )?;
-    let group = output::with_refused_keys(group, reports.as_deref().unwrap_or_default());
-    let callers = callers.unwrap_or_default();
-    let addresses = if reports.is_some() { client.request(typed::addresses()).await? } else { Vec::new() };
-    let mut view =
-        output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix());
-    if let Some(backup) = risks.backup.map(|backup| output::backup_status(backup, Clock.unix())) {
-        view.text = format!("{}\n{}", view.text, backup.text);
-        view.json["backup"] = backup.json;
-    }
-    Ok(view)
-}
-
-/// Without what this caller has no permission for, or what a release is too old for.
-pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<Risks, CommandError> {
-    let copies = async {
-        let (is_copy, copies) =
-            client.request_if_allowed(group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
-        // A copy refuses the other requests, which would be repeated until their deadline.
-        if is_copy {
-            return Err(Ok(Risks { is_copy, copies, ..Risks::default() }));
-        }
-        // An upgrade is when this is needed most, so the group's level does not matter.
-        let standing = client.request_if_supported(typed::standing()).await.map_err(Err)?;
-        // All other findings of such a member are about a history that is not the group's.
-        if standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&group.answered_by)) {
-            return Err(Ok(Risks { standing, copies, ..Risks::default() }));
-        }
-        Ok((copies, standing))
-    };
-    let dependents = client.request_if_allowed(group, typed::dependent_applications());
-    // One after the other, because a command has five connections.
-    let in_turn = async { (client.places(group).await, dependencies(client, group).await) };
-    let others = async { Ok(tokio::join!(dependents, in_turn)) };
-    let ((copies, standing), (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
-        Ok(all) => all,
-        Err(result) => return result,
-    };
-    // Every application depends on the only member.
-    let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
-    let backup = client.request_if_allowed(group, typed::backup_status()).await?;
-    let (certificates, lock, failed_lookups, scrubs) = tokio::try_join!(
-        client.request_if_allowed(group, typed::certificates()),
-        client.lock_status(group),
-        async { Ok(failed_lookups(client).await) },
-        // During an upgrade, the member answers for itself if its own release can.
-        client.request_if_supported(typed::scrub_status())
-    )?;
-    Ok(Risks {
-        scrubs: scrubs.unwrap_or_default(),
-        places: places?,
-        backup,
-        lock,
-        failed_lookups,
-        certificates,
-        dependencies: dependencies?,
-        dependents,
-        copies,
-        is_copy: false,
-        standing,
-    })
-}
-
-/// They only explain other findings, so any error leaves them out. The group's feature level does not matter, because
-/// a new member that reaches nobody does not know it.
-async fn failed_lookups(client: Requests<'_>) -> Vec<keyraft_protocol::FailedLookup> {
-    let typed = typed::failed_lookups();
-    let answer = client.member.call(typed.request, client.limit.min(limits::ATTEMPT)).await;
-    answer.and_then(typed.read).unwrap_or_default()
-}
-
-/// The problems that a member found: an error if there are any.
-pub(super) fn findings(
-    lines: &[String],
-    view: CommandOutput,
-    json: bool,
-) -> Result<CommandOutput, CommandError> {
-    if lines.is_empty() {
-        return Ok(view);
-    }
-    super::print(&view, json)?;
-    Err(super::found(lines))
-}
-
-/// Shows progress on a terminal.
-pub(super) fn spinner(text: &str, json: bool) -> indicatif::ProgressBar {
-    if json || !std::io::stderr().is_terminal() {
-        return indicatif::ProgressBar::hidden();
-    }
-    let spinner = indicatif::ProgressBar::new_spinner().with_message(text.to_string());
-    spinner.enable_steady_tick(Duration::from_millis(100));
-    spinner
-}
-
-/// All rows of `coverage`, requested in several pages.
-pub(crate) async fn coverage(client: Requests<'_>, json: bool) -> Result<Vec<CoverageRow>, CommandError> {
-    let total = client.status().await?.objects;
-    let progress = spinner("asking every member", json);
-    let mut all: Vec<CoverageRow> = Vec::new();
-    loop {
-        let after: Option<ObjectId> = all.last().map(|row| row.object);
-        let (rows, more) = client.request(typed::coverage(after)).await?;
-        let end = rows.is_empty() || !more;
-        all.extend(rows);
-        progress.set_message(format!("{} of {total} objects", all.len()));
-        if end {
-            progress.finish_and_clear();
-            return Ok(all);
-        }
-    }
-}
-
-pub(super) async fn member(
-    client: Requests<'_>,
-    command: &Member,
-    global: &Global,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        Member::List => {
-            let (group, mut reports) = (client.status().await?, None);
-            if group.members.iter().any(|member| !member.in_sync && member.reason.is_none()) {
-                reports = client.request_if_allowed(&group, typed::health_reports()).await?;
-            }
-            Ok(output::members(&output::with_refused_keys(group, &reports.unwrap_or_default())))
-        }
-        Member::CanStop(one) => super::status::can_stop(client, &one.member, global.json).await,
-        Member::Remove { member } => remove_member(client, member, should_ask(global.yes, global.json)).await,
-        Member::Forget { member } => forget_member(client, member).await,
-        Member::SetPriority { member, priority } => {
-            let member = find_member(client, member).await?;
-            let change = ClientRequest::SetPriority { member, priority: *priority };
-            client.change(change).await?;
-            Ok(CommandOutput::done(format!("{member} has priority {priority}")))
-        }
-        Member::SetAddress { member, address } => {
-            let member = find_member(client, member).await?;
-            let warnings = client.request(typed::set_member_address(member, address.clone())).await?;
-            Ok(CommandOutput::done(format!("{member} is looked for at {address}")).with_warnings(&warnings))
-        }
-        Member::SetWeight { member, weight } => {
-            let member = find_member(client, member).await?;
-            client.change(ClientRequest::SetWeight { member, weight: *weight }).await?;
-            Ok(CommandOutput::done(format!("{member} has weight {weight}")))
-        }
-        Member::AddStandby(options) => {
-            Ok(member_roles::invitation(&client.request(member_roles::invite(options.life, true)).await?))
-        }
-        Member::Activate(one) => {
-            let member = find_member(client, &one.member).await?;
-            client
-                .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Active })
-                .await?;
-            Ok(CommandOutput::done(format!("{member} is active: it serves while it is in sync")))
-        }
-        Member::Standby(one) => {
-            let member = find_member(client, &one.member).await?;
-            client
-                .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Standby })
-                .await?;
-            Ok(CommandOutput::done(format!(
-                "{member} is a standby: it serves only while no active member does"
-            )))
-        }
-        Member::Readmit(one) => {
-            let member = find_member(client, &one.member).await?;
-            client.change(ClientRequest::RecoverMember(member)).await?;
-            Ok(CommandOutput::done(format!("{member} rejoins as soon as it is reachable and has caught up")))
-        }
-    }
-}
-
-pub(super) async fn option(
-    client: Requests<'_>,
-    command: &Options,
-    global: &Global,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        Options::Get { name } => Ok(output::option(find_option(name)?, &client.status().await?)),
-        Options::List => Ok(output::options(&client.status().await?)),
-        Options::Set { name, value } => {
-            let option = parse_option(name, value)?;
-            let group = client.status().await?;
-            let kept = group.options.audit_keep_mib.0;
-            if let GroupOption::AuditKeepMib(limit) = option
-                && limit.0 != 0
-                && (kept == 0 || limit.0 < kept)
-                && should_ask(global.yes, global.json)
-            {
-                confirm(&format!(
-                    "This deletes each member's audit records beyond {value} MiB. That cannot be undone."
-                ))?;
-            }
-            client.change(ClientRequest::SetOption(option)).await?;
-            let text = format!("{name} is {value}{}", option_note(option));
-            Ok(match option_warning(option, group.options, group.members.len()) {
-                Some(warning) => CommandOutput::line(
-                    format!("{text}\nwarning: {warning}"),
-                    json!({"done": true, "warnings": [warning]}),
-                ),
-                None => CommandOutput::done(text),
-            })
-        }
-    }
-}
-
-pub(super) async fn pin(client: Requests<'_>, command: &PinCommand) -> Result<CommandOutput, CommandError> {
-    let PinCommand::Set(options) = command;
-    let (role, name) = match options.role {
-        PinRole::User => (Role::User, "user's"),
-        PinRole::So => (Role::SecurityOfficer, "security officer's"),
-    };
-    let (file, environment) = (options.pin_file.as_ref(), options.pin_env.as_ref());
-    let source =
-        secret::first_source(file, environment, options.pin_credential.as_ref()).ok_or_else(|| {
-            CommandError::usage("no PIN was specified", "use --pin-file, --pin-env or --pin-credential")
-        })?;
-    let pin = crate::engine::group_pin(&source, secret::SecretPurpose::NewPin)?;
-    let default: Name = PartitionId::DEFAULT_NAME.parse().expect("is a valid name");
-    let other = options.partition.clone().filter(|partition| *partition != default);
-    let place =
-        other.as_ref().map(|partition| format!(" of the partition '{partition}'")).unwrap_or_default();
-    let has_space = pin.0.starts_with(b" ") || pin.0.ends_with(b" ");
-    let note = if has_space { ", including the space at its beginning or end" } else { "" };
-    let done = format!("the {name} PIN{place} was set{note}");
-    let keep_old_seconds =
-        u64::try_from(options.keep_old.unwrap_or_default().as_millis().div_ceil(1000)).unwrap_or(u64::MAX);
-    client
-        .change(ClientRequest::SetPin { partition: other.unwrap_or(default), role, pin, keep_old_seconds })
-        .await?;
-    if keep_old_seconds == 0 {
-        return Ok(CommandOutput::done(done));
-    }
-    let until = format_utc(UnixMillis(Clock.unix().0.saturating_add(keep_old_seconds.saturating_mul(1000))));
-    let mut output = CommandOutput::done(format!(
-        "{done}. An old PIN and its logins stay valid until about {until}: before then, give all applications the new \
-         PIN, and restart them"
-    ));
-    output.json["old_pin_until"] = json!(until);
-    Ok(output)
 }
 
 /// The consequence of an option that its name does not reveal.
@@ -358,7 +158,7 @@ fn option_note(option: GroupOption) -> &'static str {
     }
 }
 
-fn find_option(name: &str) -> Result<&'static OptionInfo, CommandError> {
+fn find_option(name: &str) -> Result<&'static OptionInfo> {
     OPTIONS.iter().find(|option| option.name == name).ok_or_else(|| {
         let names: Vec<&str> = OPTIONS.iter().map(|option| option.name).collect();
         CommandError::usage(
@@ -368,11 +168,26 @@ fn find_option(name: &str) -> Result<&'static OptionInfo, CommandError> {
     })
 }
 
-fn parse_option(name: &str, value: &str) -> Result<GroupOption, CommandError> {
+fn parse_option(name: &str, value: &str) -> Result<GroupOption> {
     let option = find_option(name)?;
     (option.parse)(value).ok_or_else(|| {
         CommandError::usage(format!("{name} cannot be '{value}'"), format!("use {}", option.values))
     })
+}
+
+/// The options of a group with their values and meanings.
+fn option_table() -> String {
+    let entries = OPTIONS.iter().map(|option| {
+        let (default, meaning) = ((option.value)(&Default::default()), option.meaning.replace('`', "'"));
+        format!("\n  {}: {} [default: {default}]\n      {meaning}", option.name, option.values)
+    });
+    format!("Options of the group:{}", entries.collect::<String>())
+}
+
+/// `option get`.
+fn show_option(option: &OptionInfo, status: &GroupStatus) -> CommandOutput {
+    let value = (option.value)(&status.options);
+    CommandOutput::line(value.to_string(), json!({option.name: option_json(value)}))
 }
 
 #[cfg(test)]
@@ -396,6 +211,17 @@ mod tests {
         ] {
             let problem = parse_option(name, value).expect_err(name);
             assert!(problem.help.contains(remedy), "{problem}");
+        }
+    }
+
+    #[test]
+    fn recovery_mode_is_parsed_from_numbers() {
+        let expected = |retries, interval_seconds| Some(AutoRecovery { retries, interval_seconds });
+        assert_eq!(AutoRecovery::parse("-1"), expected(-1, 1));
+        assert_eq!(AutoRecovery::parse("0"), expected(0, 1));
+        assert_eq!(AutoRecovery::parse("5,60"), expected(5, 60));
+        for invalid in ["", "x", "-2", "501", "5,", "5,0", "5,x", "5,60,7", "5,86401"] {
+            assert_eq!(AutoRecovery::parse(invalid), None, "{invalid}");
         }
     }
 }

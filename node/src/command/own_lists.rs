@@ -1,15 +1,14 @@
 //! `key list` and `client list` without a quorum: the member's own state, with a warning.
 
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{Objects, Requests};
-use crate::output::CommandOutput;
+use super::key::lookup::with_label;
+use super::prelude::*;
 use keyraft_core::domain::{MemberId, ObjectId};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, ObjectRow, OwnList, OwnListRequest, typed};
+use keyraft_protocol::{ApiError, FailureKind, ObjectRow, OwnList, OwnListRequest};
 
 /// Who vouches for a list.
 #[derive(Clone, Copy)]
-pub(super) enum Source {
+pub(crate) enum Source {
     Quorum,
     /// A member without a quorum.
     Member(MemberId),
@@ -33,12 +32,9 @@ impl Source {
 }
 
 /// The member's own list if it has no quorum. Otherwise the usual requests answer.
-pub(super) async fn ask(
-    client: Requests<'_>,
-    request: OwnListRequest,
-) -> Result<(Source, Option<OwnList>), CommandError> {
+pub(crate) async fn ask(client: Requests<'_>, request: OwnListRequest) -> Result<(Source, Option<OwnList>)> {
     // Members refuse an operator with a certificate until a quorum confirms it, which this waits for only briefly.
-    let is_remote = client.member.is_remote();
+    let is_remote = client.member.is_remote;
     let limit =
         if is_remote { client.limit.min(limits::QUORUM_WAIT + limits::ATTEMPT) } else { client.limit };
     match (Requests { limit, ..client }).request(typed::own_list(request)).await {
@@ -59,18 +55,18 @@ pub(super) async fn ask(
 }
 
 /// The result of [`usual_or_own`].
-pub(super) enum Listed<T> {
+pub(crate) enum Listed<T> {
     Usual(T),
     Own(OwnList),
 }
 
 /// The result of the usual requests, or the member's own list if it has no quorum. They would wait until their deadline
 /// for a quorum that is lost meanwhile, so the member is asked again while they run.
-pub(super) async fn usual_or_own<T>(
+pub(crate) async fn usual_or_own<T>(
     client: Requests<'_>,
     request: OwnListRequest,
-    usual: impl Future<Output = Result<T, CommandError>>,
-) -> Result<(Source, Listed<T>), CommandError> {
+    usual: impl Future<Output = Result<T>>,
+) -> Result<(Source, Listed<T>)> {
     let (source, own) = ask(client, request.clone()).await?;
     if let Some(list) = own {
         return Ok((source, Listed::Own(list)));
@@ -91,19 +87,19 @@ pub(super) async fn usual_or_own<T>(
 }
 
 /// The request for a page of the objects with a label, or of all.
-pub(super) fn page(objects: &Objects<'_>, label: Option<&str>, after: Option<ObjectId>) -> OwnListRequest {
+pub(crate) fn page(objects: &Objects<'_>, label: Option<&str>, after: Option<ObjectId>) -> OwnListRequest {
     OwnListRequest::Objects { partition: objects.partition(), label: label.map(String::from), after }
 }
 
 /// The first `max` objects, and whether there are more.
-pub(super) async fn list_objects(
+pub(crate) async fn list_objects(
     objects: &Objects<'_>,
     label: Option<&str>,
     max: usize,
-) -> Result<(Source, Vec<ObjectRow>, bool), CommandError> {
+) -> Result<(Source, Vec<ObjectRow>, bool)> {
     let (mut rows, mut after) = (Vec::new(), None);
     loop {
-        let usual = async { Ok(objects.list(&label.map(super::with_label).unwrap_or_default(), max).await?) };
+        let usual = async { Ok(objects.list(&label.map(with_label).unwrap_or_default(), max).await?) };
         let (source, list) = usual_or_own(*objects.requests(), page(objects, label, after), usual).await?;
         let (ids, more) = match list {
             // Also if the quorum has returned after the first page.

@@ -1,69 +1,152 @@
-//! Commands for partitions and their grants.
+//! `partition`: separates the keys of applications.
 
-use crate::cli::PartitionCommand;
+use super::prelude::*;
+use crate::cli::values;
+use crate::encoding::percent_encode;
 use crate::engine::group_pin;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput};
+use crate::output::name_value_table;
 use crate::secret::{SecretPurpose, SecretSource};
-use keyraft_core::domain::{ClientRole, Name, PartitionChange, PartitionSettings, Principal, Role};
-use keyraft_protocol::{ClientRequest, PartitionRow, SecretBytes, typed};
+use keyraft_core::domain::{ClientRole, Name, PartitionChange, PartitionSettings, Resource, Role};
+use keyraft_core::limits::{KEEP_DELETED_MAX_SECONDS, PARTITION_NAME_MAX_BYTES};
+use keyraft_protocol::{ClientRequest, PartitionRow, SecretBytes};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-pub(super) async fn run(
-    client: Requests<'_>,
-    command: &PartitionCommand,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        PartitionCommand::Create { name, pin_file, so_pin_file, options } => {
-            let mut pins = Vec::new();
-            for (role, file, purpose) in [
-                (Role::User, pin_file, SecretPurpose::NewPin),
-                (Role::SecurityOfficer, so_pin_file, SecretPurpose::PartitionSoPin),
-            ] {
-                if let Some(file) = file {
-                    pins.push((role, group_pin(&SecretSource::File(file.clone()), purpose)?));
+/// Manage partitions, which separate the keys of applications
+#[derive(Debug, Subcommand)]
+pub enum PartitionCommand {
+    /// Create a partition. Applications see it as a token of its own
+    Create {
+        /// Its name, which is its token's label: 1 to 32 characters of a-z, 0-9 and '-'
+        name: Name,
+        /// File (mode 600) with its user PIN
+        #[arg(long, value_name = "FILE")]
+        pin_file: Option<PathBuf>,
+        /// File (mode 600) with its security officer's PIN
+        #[arg(long, value_name = "FILE")]
+        so_pin_file: Option<PathBuf>,
+        /// Its settings.
+        #[command(flatten)]
+        options: PartitionOptions,
+    },
+    /// List the partitions
+    List,
+    /// Show a partition's token, PKCS#11 URI, quotas and clients
+    Show {
+        /// Name of the partition
+        name: Name,
+    },
+    /// Change a partition's quotas, how long it keeps deleted keys, or whether it takes unlocked keys
+    Set {
+        /// Name of the partition
+        name: Name,
+        /// In a locked group: whether further keys that are not locked may enter it
+        #[arg(long, value_name = "RULE", value_parser = ["allow", "refuse"])]
+        unlocked_keys: Option<String>,
+        /// The settings that change.
+        #[command(flatten)]
+        options: PartitionOptions,
+    },
+    /// Delete an empty partition with its PINs and grants
+    Delete {
+        /// Name of the partition
+        name: Name,
+    },
+}
+
+/// The settings of a partition.
+#[derive(Debug, Args)]
+pub struct PartitionOptions {
+    /// How long keys that are deleted from now on can be restored, such as 30d, or 'off'. A new partition has the
+    /// time of 'default'
+    #[arg(long, value_name = "DURATION", value_parser = parse_keep_deleted)]
+    pub keep_deleted: Option<u64>,
+    /// Token objects in it, or 'unlimited'. A key pair is two objects
+    #[arg(long, value_name = "N", value_parser = |text: &str| values::parse_quota(Resource::Objects, text))]
+    pub objects: Option<u64>,
+    /// Total size of these objects, or 'unlimited'
+    #[arg(long, value_name = "N", value_parser = |text: &str| values::parse_quota(Resource::Bytes, text))]
+    pub bytes: Option<u64>,
+    /// Calls per second of all its clients to each member, or 'unlimited'
+    #[arg(long, value_name = "N", value_parser = |text: &str| values::parse_quota(Resource::Calls, text))]
+    pub calls: Option<u64>,
+}
+
+impl PartitionOptions {
+    /// The settings that were given.
+    pub fn settings(&self) -> PartitionSettings {
+        let given =
+            [(Resource::Objects, self.objects), (Resource::Bytes, self.bytes), (Resource::Calls, self.calls)];
+        let quotas = given.into_iter().filter_map(|(resource, quota)| Some((resource, quota?))).collect();
+        PartitionSettings { keep_deleted_seconds: self.keep_deleted, quotas }
+    }
+}
+
+fn parse_keep_deleted(text: &str) -> Result<u64, String> {
+    if text == "off" {
+        return Ok(0);
+    }
+    let seconds = keyraft_core::duration::parse(text).ok().map(|time| time.as_secs());
+    seconds
+        .filter(|seconds| (1..=KEEP_DELETED_MAX_SECONDS).contains(seconds))
+        .ok_or_else(|| format!("expected a time from 1s to {}d, or 'off'", KEEP_DELETED_MAX_SECONDS / 86_400))
+}
+
+impl Action for PartitionCommand {
+    const TASK: Task = Task::Everyday(4);
+    const EXAMPLES: &[&str] = &[
+        "partition create ca --pin-file ca-pin --keep-deleted 30d",
+        "partition list",
+        "partition show ca",
+        "partition set ca --objects 100",
+        "partition delete ca",
+    ];
+
+    fn question(&self) -> Option<String> {
+        let Self::Delete { name } = self else { return None };
+        Some(format!("deletes the partition {name} with its PINs and grants"))
+    }
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Create { name, pin_file, so_pin_file, options } => {
+                let mut pins = Vec::new();
+                for (role, file, purpose) in [
+                    (Role::User, pin_file, SecretPurpose::NewPin),
+                    (Role::SecurityOfficer, so_pin_file, SecretPurpose::PartitionSoPin),
+                ] {
+                    if let Some(file) = file {
+                        pins.push((role, group_pin(&SecretSource::File(file.clone()), purpose)?));
+                    }
                 }
+                create(client, name, options.settings(), pins).await
             }
-            create(client, name, options.settings(), pins).await
-        }
-        PartitionCommand::List => Ok(output::partitions(&client.request(typed::partitions()).await?)),
-        PartitionCommand::Show { name } => show(client, name).await,
-        PartitionCommand::Set { name, unlocked_keys, options } => {
-            let settings = Some(options.settings()).filter(|given| *given != PartitionSettings::default());
-            let rule = unlocked_keys.as_ref().map(|rule| PartitionChange::RefuseUnlocked(rule == "refuse"));
-            if settings.is_none() && rule.is_none() {
-                let help = "use --keep-deleted, --objects, --bytes, --calls or --unlocked-keys";
-                return Err(CommandError::usage("no setting was specified", help));
+            Self::List => Ok(list_partitions(&client.request(typed::partitions()).await?)),
+            Self::Show { name } => show(client, name).await,
+            Self::Set { name, unlocked_keys, options } => {
+                let settings =
+                    Some(options.settings()).filter(|given| *given != PartitionSettings::default());
+                let rule =
+                    unlocked_keys.as_ref().map(|rule| PartitionChange::RefuseUnlocked(rule == "refuse"));
+                if settings.is_none() && rule.is_none() {
+                    let help = "use --keep-deleted, --objects, --bytes, --calls or --unlocked-keys";
+                    return Err(CommandError::usage("no setting was specified", help));
+                }
+                for change in rule.into_iter().chain(settings.map(PartitionChange::Set)) {
+                    client.objects()?.change_partition(name, change).await?;
+                }
+                show(client, name).await
             }
-            for change in rule.into_iter().chain(settings.map(PartitionChange::Set)) {
-                client.objects()?.change_partition(name, change).await?;
+            Self::Delete { name } => {
+                client.objects()?.change_partition(name, PartitionChange::Delete).await?;
+                Ok(CommandOutput::done(format!("the partition {name} was deleted, with its PINs and grants")))
             }
-            show(client, name).await
-        }
-        PartitionCommand::Delete { name } => {
-            client.objects()?.change_partition(name, PartitionChange::Delete).await?;
-            Ok(CommandOutput::done(format!("the partition {name} was deleted, with its PINs and grants")))
         }
     }
 }
 
-/// `client grant`, or without a role `client revoke`.
-pub(super) async fn set_role(
-    client: Requests<'_>,
-    who: &Principal,
-    partition: &Name,
-    role: Option<ClientRole>,
-) -> Result<CommandOutput, CommandError> {
-    let change = match role {
-        Some(role) => PartitionChange::Grant(who.clone(), role),
-        None => PartitionChange::Revoke(who.clone()),
-    };
-    let before = client.request(typed::partitions()).await?;
-    client.objects()?.change_partition(partition, change).await?;
-    Ok(output::changed_grants(who, partition, &before, &client.request(typed::partitions()).await?))
-}
-
-pub(super) async fn find(client: Requests<'_>, name: &Name) -> Result<PartitionRow, CommandError> {
+pub(crate) async fn find_partition(client: Requests<'_>, name: &Name) -> Result<PartitionRow> {
     let rows = client.request(typed::partitions()).await?;
     rows.into_iter().find(|row| row.name == *name).ok_or_else(|| {
         CommandError::new(
@@ -74,10 +157,10 @@ pub(super) async fn find(client: Requests<'_>, name: &Name) -> Result<PartitionR
     })
 }
 
-async fn show(client: Requests<'_>, name: &Name) -> Result<CommandOutput, CommandError> {
-    let row = find(client, name).await?;
+async fn show(client: Requests<'_>, name: &Name) -> Result<CommandOutput> {
+    let row = find_partition(client, name).await?;
     let locks = Requests { partition: row.id, ..client }.objects()?.locks(&[]).await?;
-    Ok(output::partition(&row, locks.map(|locks| locks.refuses_unlocked)))
+    Ok(show_partition(&row, locks.map(|locks| locks.refuses_unlocked)))
 }
 
 async fn create(
@@ -85,7 +168,7 @@ async fn create(
     name: &Name,
     mut settings: PartitionSettings,
     pins: Vec<(Role, SecretBytes)>,
-) -> Result<CommandOutput, CommandError> {
+) -> Result<CommandOutput> {
     if settings.keep_deleted_seconds.is_none() {
         let rows = client.request(typed::partitions()).await?;
         settings.keep_deleted_seconds =
@@ -104,5 +187,123 @@ async fn create(
             )
         })?;
     }
-    Ok(output::created_partition(&find(client, name).await?))
+    Ok(created_partition(&find_partition(client, name).await?))
+}
+
+/// The roles of one client by partition, or those in one partition by client.
+pub(crate) type Roles = Vec<(String, ClientRole)>;
+
+/// `partition list`.
+fn list_partitions(rows: &[PartitionRow]) -> CommandOutput {
+    let lines = rows.iter().map(|row| {
+        vec![
+            row.name.to_string(),
+            slot(row).map_or("-".into(), |slot| slot.to_string()),
+            row.usage.objects.to_string(),
+            row.deleted.to_string(),
+            keep_deleted(row),
+            row.grants.len().to_string(),
+        ]
+    });
+    let text = table(&["PARTITION", "SLOT", "OBJECTS", "DELETED", "KEEP DELETED", "CLIENTS"], lines);
+    CommandOutput { text, json: json!({"partitions": rows.iter().map(partition_json).collect::<Value>()}) }
+}
+
+/// `partition show`. Only a locked group has `refuses_unlocked`.
+fn show_partition(row: &PartitionRow, refuses_unlocked: Option<bool>) -> CommandOutput {
+    let quota = |resource| row.quotas.get(&resource).map_or("unlimited".into(), u64::to_string);
+    let pin = |is_set| if is_set { "set" } else { "not set" }.to_string();
+    let mut lines = vec![
+        ("partition", row.name.to_string()),
+        ("slot", slot(row).map_or("the group's slot in client.toml".into(), |slot| slot.to_string())),
+        ("label", printable(&row.label)),
+        ("serial", row.serial.clone()),
+        ("URI", token_uri(row)),
+        ("user PIN", pin(row.user_pin)),
+        ("SO PIN", pin(row.so_pin)),
+        ("objects", format!("{} of {}", row.usage.objects, quota(Resource::Objects))),
+        ("bytes", format!("{} of {}", row.usage.bytes, quota(Resource::Bytes))),
+        ("calls/s", quota(Resource::Calls)),
+        ("keep deleted", keep_deleted(row)),
+        ("deleted", row.deleted.to_string()),
+        ("clients", roles_text(&roles_in(row))),
+    ];
+    let mut json = partition_json(row);
+    if let Some(rule) = refuses_unlocked.map(|refuses| if refuses { "refuse" } else { "allow" }) {
+        lines.push(("unlocked keys", rule.into()));
+        json["unlocked_keys"] = json!(rule);
+    }
+    if row.id.is_default() {
+        lines.push(("socket users", "officers, unless their grants were changed".into()));
+    }
+    let text = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
+    CommandOutput { text, json }
+}
+
+/// `partition create`.
+fn created_partition(row: &PartitionRow) -> CommandOutput {
+    let (name, shown) = (&row.name, show_partition(row, None));
+    let steps = [
+        ("Set the PIN with which applications log in", "pin set --role user --pin-file FILE"),
+        ("Create a key", "key create ec:p256 --label LABEL"),
+        ("Add an application", "client add NAME --out DIR"),
+        ("Or admit an existing one", "client grant NAME --role user"),
+    ];
+    let mut text = format!("the partition {name} was created\n\n{}\n\nNext steps:", shown.text);
+    let steps = steps.iter().skip(row.user_pin.into());
+    text.extend(
+        steps.map(|(what, command)| format!("\n- {what}:\n    keyraft {command} --partition {name}")),
+    );
+    CommandOutput { text, ..shown }
+}
+
+/// The PKCS#11 URI of a partition's token (RFC 7512). A group's label can be longer than a token's.
+pub(crate) fn token_uri(row: &PartitionRow) -> String {
+    let label = &row.label[..row.label.floor_char_boundary(PARTITION_NAME_MAX_BYTES)];
+    format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' '), ""))
+}
+
+fn partition_json(row: &PartitionRow) -> Value {
+    let quotas = [Resource::Objects, Resource::Bytes, Resource::Calls]
+        .map(|resource| (resource.to_string(), row.quotas.get(&resource)));
+    json!({
+        "partition": row.name,
+        "id": row.id.0,
+        "slot": slot(row),
+        "label": row.label,
+        "serial": row.serial,
+        "uri": token_uri(row),
+        "has_user_pin": row.user_pin,
+        "has_so_pin": row.so_pin,
+        "used": row.usage,
+        "quotas": BTreeMap::from(quotas),
+        "keep_deleted_seconds": row.keep_deleted_seconds,
+        "deleted": row.deleted,
+        "grants": roles_json(&roles_in(row)),
+    })
+}
+
+/// The slot of `default` depends on each client's configuration.
+fn slot(row: &PartitionRow) -> Option<u64> {
+    (!row.id.is_default()).then(|| row.id.slot_id())
+}
+
+fn keep_deleted(row: &PartitionRow) -> String {
+    match row.keep_deleted_seconds {
+        0 => "off".into(),
+        seconds => keyraft_core::duration::format_seconds(seconds),
+    }
+}
+
+fn roles_in(row: &PartitionRow) -> Roles {
+    row.grants.iter().map(|(client, role)| (client.to_string(), *role)).collect()
+}
+
+pub(crate) fn roles_text(roles: &Roles) -> String {
+    let parts: Vec<_> = roles.iter().map(|(name, role)| format!("{name} ({role})")).collect();
+    if parts.is_empty() { "none".into() } else { parts.join(", ") }
+}
+
+pub(crate) fn roles_json(roles: &Roles) -> Value {
+    roles.iter().map(|(name, role)| (name.clone(), role.to_string())).collect()
 }

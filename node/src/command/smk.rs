@@ -1,39 +1,59 @@
-//! Commands for the storage master key.
+//! `smk`: the storage master key.
 
-use super::ceremony;
-use crate::cli::SmkCommand;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput, LockView, ROTATE_COMMAND};
+use super::ceremony::request::begin_ceremony;
+use super::prelude::*;
+use crate::output::{LockView, ROTATE_COMMAND};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::CeremonyPurpose;
 use keyraft_core::limits;
-use keyraft_protocol::{ClientRequest, GroupStatus, typed};
+use keyraft_protocol::{ClientRequest, GroupStatus};
+use std::path::PathBuf;
 
-/// Executes the commands of `smk`.
-pub(super) async fn run(client: Requests<'_>, command: &SmkCommand) -> Result<CommandOutput, CommandError> {
-    let group = match command {
-        SmkCommand::Show => client.status().await?,
-        SmkCommand::Rotate { out: Some(out), .. } => {
-            return ceremony::begin(client, CeremonyPurpose::Rotate.into(), out).await;
-        }
-        SmkCommand::Rotate { wait, out: None } => rotate(client, *wait).await?,
-    };
-    let mut view = output::smk(&group.smk);
-    let Some(lock) = client.lock_status(&group).await? else { return Ok(view) };
-    let shown = LockView::new(&lock);
-    view.text += &format!("\n{}", shown.text);
-    view.json["lock"] = shown.json;
-    let mut warnings = shown.problems;
-    if matches!(command, SmkCommand::Rotate { .. }) && lock.smk.is_some() {
-        warnings.push(format!(
-            "the locked SMK was NOT rotated, because that needs a ceremony: run '{ROTATE_COMMAND}'"
-        ));
-    }
-    Ok(view.with_warnings(&warnings))
+/// Rotate the storage master key (SMK), which protects all keys of the group
+#[derive(Debug, Subcommand)]
+pub enum SmkCommand {
+    /// Replace the SMK and the envelope key. Existing objects are rewrapped in the background
+    Rotate {
+        /// Wait until the old generations are retired, at most for --timeout
+        #[arg(long)]
+        wait: bool,
+        /// In a locked group: begin the ceremony that replaces the locked SMK too, and write its request to this file
+        #[arg(long, value_name = "FILE", conflicts_with = "wait")]
+        out: Option<PathBuf>,
+    },
+    /// Show the generations, the progress of a rotation, and the dates of the last and the next one
+    #[command(alias = "status")]
+    Show,
 }
 
-async fn rotate(client: Requests<'_>, wait: bool) -> Result<GroupStatus, CommandError> {
+impl Action for SmkCommand {
+    const TASK: Task = Task::ManageGroup(7);
+    const EXAMPLES: &[&str] = &["smk show", "smk rotate --wait --timeout 10m"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let group = match self {
+            Self::Show => client.status().await?,
+            Self::Rotate { out: Some(out), .. } => {
+                return begin_ceremony(client, CeremonyPurpose::Rotate.into(), out).await;
+            }
+            Self::Rotate { wait, out: None } => rotate(client, *wait).await?,
+        };
+        let mut view = output::smk(&group.smk);
+        let Some(lock) = client.lock_status(&group).await? else { return Ok(view) };
+        let shown = LockView::new(&lock);
+        view.text += &format!("\n{}", shown.text);
+        view.json["lock"] = shown.json;
+        let mut warnings = shown.problems;
+        if matches!(self, Self::Rotate { .. }) && lock.smk.is_some() {
+            warnings.push(format!(
+                "the locked SMK was NOT rotated, because that needs a ceremony: run '{ROTATE_COMMAND}'"
+            ));
+        }
+        Ok(view.with_warnings(&warnings))
+    }
+}
+
+async fn rotate(client: Requests<'_>, wait: bool) -> Result<GroupStatus> {
     let deadline = Clock.now() + client.limit;
     let after = latest_status(client).await?.smk.current;
     client.change(ClientRequest::RotateSmk { after }).await?;
@@ -57,6 +77,6 @@ async fn rotate(client: Requests<'_>, wait: bool) -> Result<GroupStatus, Command
 }
 
 /// With an outdated generation, the request would count as the repetition of an earlier one.
-async fn latest_status(client: Requests<'_>) -> Result<GroupStatus, CommandError> {
+async fn latest_status(client: Requests<'_>) -> Result<GroupStatus> {
     Ok(client.request(typed::status_at_read_index()).await?)
 }

@@ -1,7 +1,8 @@
 //! Reads data from a file or standard input, and writes results to a file or standard output.
 
+use super::report::write_out;
 use crate::encoding::Encoding;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use keyraft_core::limits;
 use std::fs::{self, File, Permissions};
 use std::io::{self, IsTerminal, Read};
@@ -10,19 +11,19 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 /// Reads a file, or standard input for `-` and None. An error if it is longer than an operation permits.
-pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>> {
     read_up_to(path, limits::OPERATION_DATA_MAX_BYTES)
 }
 
 /// The same with a limit of `max` bytes.
-pub(crate) fn read_up_to(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+pub(crate) fn read_up_to(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>> {
     let help = "to sign, use a digest of the data. To encrypt, encrypt the data with a new key of your own, and \
                 only that key with this one";
     read_or_advise(path, max, help)
 }
 
 /// The same for `key import`.
-pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>> {
     read_or_advise(
         path,
         max,
@@ -31,13 +32,13 @@ pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing
 }
 
 /// `help` is for input that is too long.
-fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
     let (from, name) = open(path)?;
     read_limited(from, &name, max, help)
 }
 
 /// Opens a file, or standard input for `-` and None. Also returns its name for messages.
-pub(crate) fn open(path: Option<&Path>) -> Result<(Box<dyn Read + Send>, String), CommandError> {
+pub(crate) fn open(path: Option<&Path>) -> Result<(Box<dyn Read + Send>, String)> {
     let Some(path) = file(path) else { return Ok((Box::new(io::stdin()), "standard input".into())) };
     let name = path.display().to_string();
     let file = File::open(path).map_err(|error| unreadable(&name, &error))?;
@@ -45,11 +46,7 @@ pub(crate) fn open(path: Option<&Path>) -> Result<(Box<dyn Read + Send>, String)
 }
 
 /// Reads this many bytes, or fewer at the end.
-pub(crate) fn read_piece(
-    from: impl Read,
-    name: &str,
-    bytes: usize,
-) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+pub(crate) fn read_piece(from: impl Read, name: &str, bytes: usize) -> Result<Zeroizing<Vec<u8>>> {
     // A vector that grows would leave copies of a key behind.
     let mut data = Zeroizing::new(Vec::with_capacity(bytes.min(limits::ATTRIBUTE_MAX_BYTES)));
     from.take(bytes as u64).read_to_end(&mut data).map_err(|error| unreadable(name, &error))?;
@@ -60,12 +57,7 @@ fn unreadable(name: &str, error: &io::Error) -> CommandError {
     CommandError::usage(format!("cannot read {name}: {error}"), "use a file that you can read")
 }
 
-fn read_limited(
-    from: impl Read,
-    name: &str,
-    max: usize,
-    help: &str,
-) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+fn read_limited(from: impl Read, name: &str, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
     let data = read_piece(from, name, max + 1)?;
     if data.len() > max {
         return Err(CommandError::usage(
@@ -93,7 +85,7 @@ pub(crate) fn write_result(
     bytes: &[u8],
     encoding: Encoding,
     json: bool,
-) -> Result<Option<String>, CommandError> {
+) -> Result<Option<String>> {
     if json && file(path).is_none() {
         let encoding = if encoding == Encoding::Raw { Encoding::Base64 } else { encoding };
         return Ok(Some(String::from_utf8_lossy(&encoding.encode(bytes)).into_owned()));
@@ -104,7 +96,7 @@ pub(crate) fn write_result(
 }
 
 /// Lets only its owner read an existing file, which would otherwise keep its mode when a secret is written to it.
-pub(crate) fn make_private(path: &Path) -> Result<(), CommandError> {
+pub(crate) fn make_private(path: &Path) -> Result<()> {
     if !path.is_file() {
         return Ok(());
     }
@@ -117,7 +109,7 @@ pub(crate) fn make_private(path: &Path) -> Result<(), CommandError> {
 }
 
 /// Writes to a new file, which only its owner can read, or to standard output. Text ends with a line break.
-pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<(), CommandError> {
+pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<()> {
     let mut bytes = Zeroizing::new(bytes.to_vec());
     match file(path) {
         Some(path) => {
@@ -142,7 +134,7 @@ pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<(),
             if text || io::stdout().is_terminal() {
                 bytes.push(b'\n');
             }
-            super::write_out(&bytes)
+            write_out(&bytes)
         }
     }
 }

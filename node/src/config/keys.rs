@@ -3,7 +3,7 @@
 
 use super::config_error;
 use super::value_kind::ValueKind;
-use crate::exit::CommandError;
+use crate::exit::Result;
 use keyraft_core::limits::{ON_DEMAND_KEYS_MAX, ON_DEMAND_KEYS_MIN};
 use keyraft_token::TokenSettings;
 use std::ops::RangeInclusive;
@@ -458,7 +458,7 @@ fn key_names(section: &str) -> String {
 }
 
 /// Checks that all keys of a file are known and have the right type, and that none is missing.
-pub(super) fn check(path: &Path, file: &Table) -> Result<(), CommandError> {
+pub(super) fn check(path: &Path, file: &Table) -> Result<()> {
     let dialect =
         file.get("token").and_then(|token| token.get("dialect")).map(|value| ("token.dialect", value));
     for (section, value) in file.iter().map(|(section, value)| (section.as_str(), value)).chain(dialect) {

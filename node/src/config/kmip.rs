@@ -2,14 +2,14 @@
 
 use super::config_error;
 use super::file::MemberFile;
-use crate::exit::CommandError;
+use crate::exit::Result;
 use keyraft_client::tls::SERVER_NAME;
 use keyraft_engine::transport::KmipConfig;
 use keyraft_engine::transport::pki::kmip::is_host_name;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-pub(super) fn port(path: &Path, dir: &Path, member: &MemberFile) -> Result<Option<KmipConfig>, CommandError> {
+pub(super) fn port(path: &Path, dir: &Path, member: &MemberFile) -> Result<Option<KmipConfig>> {
     let Some(text) = &member.kmip else { return Ok(None) };
     let listen: SocketAddr = text.parse().map_err(|_| {
         let why = format!("is '{text}', which is not an IP address with a port");

@@ -10,7 +10,7 @@ mod value_kind; // the types of values
 
 pub use keys::{example, reference};
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::pin_key::PinKey;
 use crate::secret::SecretSource;
 use file::{DomainFile, File, LogFile, TimingsFile, TokenFile};
@@ -112,12 +112,12 @@ fn config_error(path: &Path, key: &str, why: impl fmt::Display, remedy: impl fmt
 
 impl Config {
     /// Reads and checks a file.
-    pub fn load(path: &Path) -> Result<Self, CommandError> {
+    pub fn load(path: &Path) -> Result<Self> {
         Self::read(path).and_then(|(absolute, text)| Self::parse(&absolute, &text))
     }
 
     /// The absolute path of a file, and its content.
-    pub(crate) fn read(path: &Path) -> Result<(PathBuf, String), CommandError> {
+    pub(crate) fn read(path: &Path) -> Result<(PathBuf, String)> {
         let text = std::fs::read_to_string(path).map_err(|e| {
             CommandError::new(
                 Exit::Config,
@@ -132,7 +132,7 @@ impl Config {
     }
 
     /// Parses and checks the content of the file `path`.
-    pub fn parse(path: &Path, text: &str) -> Result<Self, CommandError> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self> {
         let syntax = |e: toml::de::Error| {
             let line = e.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
             CommandError::new(
@@ -147,7 +147,7 @@ impl Config {
         Self::from_file(path, file)
     }
 
-    fn from_file(path: &Path, mut file: File) -> Result<Self, CommandError> {
+    fn from_file(path: &Path, mut file: File) -> Result<Self> {
         let dir = path.parent().unwrap_or(Path::new("/"));
         let member = file.member;
         check_text(path, "member.name", &member.name, limits::TEXT_MAX_BYTES)?;
@@ -250,7 +250,7 @@ fn residency(token: &TokenFile) -> Option<Residency> {
     })
 }
 
-fn token_settings(path: &Path, token: &TokenFile) -> Result<TokenSettings, CommandError> {
+fn token_settings(path: &Path, token: &TokenFile) -> Result<TokenSettings> {
     if token.slot.is_some() && (token.label.is_some() || token.serial.is_some()) {
         let why = "cannot be combined with token.label or token.serial";
         return Err(config_error(path, "token.slot", why, "use only one of them"));
@@ -290,7 +290,7 @@ fn duration_or(millis: Option<u64>, default: Duration) -> Duration {
     millis.map_or(default, Duration::from_millis)
 }
 
-fn check_text(path: &Path, key: &str, text: &str, max: usize) -> Result<(), CommandError> {
+fn check_text(path: &Path, key: &str, text: &str, max: usize) -> Result<()> {
     if text.len() > max || text.chars().any(char::is_control) {
         let why = format!("is longer than {max} bytes or contains control characters");
         return Err(config_error(path, key, why, "use a shorter text without control characters"));
@@ -298,18 +298,14 @@ fn check_text(path: &Path, key: &str, text: &str, max: usize) -> Result<(), Comm
     Ok(())
 }
 
-fn metrics_address(path: &Path, text: &str) -> Result<SocketAddr, CommandError> {
+fn metrics_address(path: &Path, text: &str) -> Result<SocketAddr> {
     text.parse().map_err(|_| {
         let why = format!("is '{text}', which is not an IP address with a port");
         config_error(path, "member.metrics", why, "write it like 127.0.0.1:9464 or [::1]:9464")
     })
 }
 
-fn advertise_address(
-    path: &Path,
-    configured: Option<String>,
-    listen: SocketAddr,
-) -> Result<String, CommandError> {
+fn advertise_address(path: &Path, configured: Option<String>, listen: SocketAddr) -> Result<String> {
     let Some(address) = configured else {
         if listen.ip().is_unspecified() {
             let why = format!("is missing, but other members cannot connect to the listen address {listen}");
@@ -357,7 +353,7 @@ fn is_reserved_for_examples(host: &str) -> bool {
 }
 
 /// The source of the token's PIN. None if the token has a protected authentication path.
-fn token_pin(path: &Path, dir: &Path, token: &mut TokenFile) -> Result<Option<SecretSource>, CommandError> {
+fn token_pin(path: &Path, dir: &Path, token: &mut TokenFile) -> Result<Option<SecretSource>> {
     let sources = (token.pin_file.take(), token.pin_env.take(), token.pin_credential.take());
     if token.login.as_deref() != Some("protected") {
         return secret_source(path, dir, "token.pin", sources.0, sources.1, sources.2).map(Some);
@@ -383,7 +379,7 @@ fn token_pin(path: &Path, dir: &Path, token: &mut TokenFile) -> Result<Option<Se
     }
 }
 
-fn domain_secret(path: &Path, dir: &Path, domain: &mut DomainFile) -> Result<SecretSource, CommandError> {
+fn domain_secret(path: &Path, dir: &Path, domain: &mut DomainFile) -> Result<SecretSource> {
     let sources = (domain.secret_file.take(), domain.secret_env.take(), domain.secret_credential.take());
     secret_source(path, dir, "domain.secret", sources.0, sources.1, sources.2)
 }
@@ -395,7 +391,7 @@ fn sealed_source(
     data: &Path,
     token: &TokenFile,
     domain: &DomainFile,
-) -> Result<Option<SecretSource>, CommandError> {
+) -> Result<Option<SecretSource>> {
     let Some(uri) = &token.pin_key else { return Ok(None) };
     let error = |why: &str, remedy: &str| config_error(path, "token.pin_key", why, remedy);
     if token.module != "embedded" || token.login.as_deref() == Some("protected") {
@@ -441,7 +437,7 @@ fn secret_source(
     file: Option<PathBuf>,
     environment: Option<String>,
     credential: Option<String>,
-) -> Result<SecretSource, CommandError> {
+) -> Result<SecretSource> {
     let mut sources: Vec<SecretSource> = file
         .map(|f| SecretSource::File(dir.join(f)))
         .into_iter()
@@ -458,7 +454,7 @@ fn secret_source(
     }
 }
 
-fn check_source(path: &Path, key: &str, source: SecretSource) -> Result<SecretSource, CommandError> {
+fn check_source(path: &Path, key: &str, source: SecretSource) -> Result<SecretSource> {
     match &source {
         SecretSource::Environment(name) if name.contains(['=', '\0']) => Err(config_error(
             path,
@@ -478,7 +474,7 @@ fn check_source(path: &Path, key: &str, source: SecretSource) -> Result<SecretSo
     }
 }
 
-fn log_section(path: &Path, file: LogFile) -> Result<LogSection, CommandError> {
+fn log_section(path: &Path, file: LogFile) -> Result<LogSection> {
     let filter = file.filter.unwrap_or_else(|| DEFAULT_FILTER.into());
     let problem = match tracing_subscriber::EnvFilter::try_new(&filter) {
         Err(error) => Some(format!("is not a valid filter: {error}")),
@@ -506,7 +502,7 @@ fn has_level(directive: &str) -> bool {
     directive.is_empty() || directive.contains('=') || directive.parse::<LevelFilter>().is_ok()
 }
 
-fn timings(path: &Path, file: &TimingsFile) -> Result<TimingsSection, CommandError> {
+fn timings(path: &Path, file: &TimingsFile) -> Result<TimingsSection> {
     let timings = TimingsSection {
         heartbeat: duration_or(file.heartbeat_ms, limits::RAFT_HEARTBEAT),
         election_min: duration_or(file.election_min_ms, limits::ELECTION_MIN),

@@ -14,7 +14,7 @@ name = "d"
 secret_file = "secret"
 "#;
 
-fn parse(text: &str) -> Result<Config, CommandError> {
+fn parse(text: &str) -> Result<Config> {
     Config::parse(Path::new("/etc/keyraft/keyraft.toml"), text)
 }
 

@@ -9,26 +9,41 @@ mod server; // HTTP
 mod snapshot; // asks the member
 mod view; // what the page shows (pure)
 
-use crate::cli::Dashboard;
-use crate::command;
-use crate::exit::{CommandError, Exit};
+use crate::command::prelude::*;
+use crate::command::report::print;
 use crate::member_client::MemberClient;
-use crate::output::CommandOutput;
 use crate::{http, process};
 use access::Access;
 use keyraft_core::limits;
-use serde_json::json;
 use server::Server;
 use snapshot::Snapshot;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
+/// Serve a live, read-only page about the group on a loopback port, and print a one-time link to it
+#[derive(Debug, Args)]
+pub struct Dashboard {
+    /// Port on 127.0.0.1. A free one by default
+    #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
+    pub port: u16,
+}
+
+impl Action for Dashboard {
+    const TASK: Task = Task::Everyday(7);
+    const EXAMPLES: &[&str] = &["dashboard --port 8400"];
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let serve = async { run(global.connect().await?, self, global.json).await };
+        runtime(false)?.block_on(serve).map(|()| CommandOutput::default())
+    }
+}
+
 /// Prints the link, and serves the page until SIGINT or SIGTERM. Ends with an error if nobody opens the link in
 /// time.
-pub async fn run(client: Box<dyn MemberClient>, options: &Dashboard, json: bool) -> Result<(), CommandError> {
+async fn run(client: MemberClient, options: &Dashboard, json: bool) -> Result<()> {
     // A caller without the permission learns that here, and not in the browser.
-    Snapshot::fetch(&*client).await?;
+    Snapshot::fetch(&client).await?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await.map_err(|error| {
         let what = format!("cannot listen on 127.0.0.1:{}: {error}", options.port);
         CommandError::usage(what, "choose another --port, or omit it")
@@ -42,7 +57,7 @@ pub async fn run(client: Box<dyn MemberClient>, options: &Dashboard, json: bool)
          From another machine, first forward the port: ssh -L {port}:127.0.0.1:{port} THIS-MACHINE\n\
          Press Ctrl-C to stop."
     );
-    command::print(&CommandOutput::line(text, json!({"link": link, "port": port})), json)?;
+    print(&CommandOutput::line(text, json!({"link": link, "port": port})), json)?;
     let server = Arc::new(Server::new(client, access));
     tokio::select! {
         result = axum::serve(http::limit_connections(listener), server::router(server.clone())) => {
@@ -54,7 +69,7 @@ pub async fn run(client: Box<dyn MemberClient>, options: &Dashboard, json: bool)
 }
 
 /// Asks the member, and returns the page's data as JSON.
-pub async fn refresh(client: &dyn MemberClient) -> Result<String, CommandError> {
+pub async fn refresh(client: &MemberClient) -> Result<String> {
     Ok(view::escaped(view::view(&Snapshot::fetch(client).await?)).to_string())
 }
 

@@ -45,13 +45,13 @@ const HEADERS: [(&str, &str); 7] = [
 /// What the handlers share.
 pub(super) struct Server {
     pub access: Access,
-    client: Box<dyn MemberClient>,
+    client: MemberClient,
     /// Locked during a refresh, so that many tabs cause no more requests to the members than one.
     latest: Mutex<Option<(Instant, StatusCode, String)>>,
 }
 
 impl Server {
-    pub fn new(client: Box<dyn MemberClient>, access: Access) -> Self {
+    pub fn new(client: MemberClient, access: Access) -> Self {
         Self { access, client, latest: Mutex::default() }
     }
 
@@ -63,7 +63,7 @@ impl Server {
         {
             return (*status, body.clone());
         }
-        let (status, body) = match refresh(&*self.client).await {
+        let (status, body) = match refresh(&self.client).await {
             Ok(body) => (StatusCode::OK, body),
             Err(error) => {
                 (StatusCode::SERVICE_UNAVAILABLE, view::escaped(json!({"error": error.message})).to_string())

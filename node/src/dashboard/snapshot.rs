@@ -1,7 +1,7 @@
 //! Asks a member for everything that the page shows.
 
-use crate::command;
-use crate::exit::{CommandError, Exit};
+use crate::command::diagnose::status::risks;
+use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::{self, MemberClient, Requests, request};
 use crate::output::{Risks, with_refused_keys};
 use keyraft_core::clock::{Clock, UnixMillis};
@@ -23,7 +23,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     /// An error if the member gives no status or no health reports, without which the health is not known.
-    pub async fn fetch(client: &dyn MemberClient) -> Result<Self, CommandError> {
+    pub async fn fetch(client: &MemberClient) -> Result<Self> {
         let limit = limits::DASHBOARD_REFRESH_TIMEOUT;
         tokio::time::timeout(limit, Self::ask(client)).await.unwrap_or_else(|_| {
             let what = format!("the member did not answer within {} s", limit.as_secs());
@@ -31,16 +31,14 @@ impl Snapshot {
         })
     }
 
-    async fn ask(client: &dyn MemberClient) -> Result<Self, CommandError> {
+    async fn ask(client: &MemberClient) -> Result<Self> {
         let limit = limits::DASHBOARD_REQUEST_TIMEOUT;
         // At the same time, because each waits for silent members.
         let status_and_risks = async {
             let status = member_client::status(client, limit).await?;
             let client = Requests::new(client, limit);
-            let (risks, partitions) = tokio::join!(
-                command::risks(client, &status),
-                client.request_if_allowed(&status, typed::partitions())
-            );
+            let (risks, partitions) =
+                tokio::join!(risks(client, &status), client.request_if_allowed(&status, typed::partitions()));
             let partitions = partitions.map(Option::unwrap_or_default).map_err(|error| error.message);
             Ok::<_, CommandError>((status, partitions, risks.map_err(|error| error.message)))
         };

@@ -1,10 +1,11 @@
-//! Command line of `demo`.
+//! The arguments of `demo`.
 
-use super::label;
+use crate::cli::values;
+use crate::exit::Result;
 use clap::Args;
 use std::path::PathBuf;
 
-/// Options of `demo`.
+/// Demonstrate a group of real processes that loses its primary and recovers
 #[derive(Debug, Args)]
 pub struct Demo {
     /// Number of members
@@ -20,7 +21,7 @@ pub struct Demo {
     #[arg(long, default_value = "embedded", value_name = "FILE")]
     pub token: String,
     /// Label of the group's virtual token
-    #[arg(long, default_value = "demo", value_parser = label)]
+    #[arg(long, default_value = "demo", value_parser = values::label)]
     pub label: String,
     /// User PIN of the temporary tokens and of the group's virtual token
     #[arg(long, default_value = "1234-demo", value_parser = pin)]

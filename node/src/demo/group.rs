@@ -1,12 +1,12 @@
 //! The members of the demo: processes of this program, each with a directory, a token and a socket.
 
+use super::arguments::Demo;
 use super::token::TokenKind;
-use crate::cli::Demo;
+use crate::command::client::client_config;
 use crate::encoding::hex;
 use crate::engine::SocketClient;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::Requests;
-use crate::output;
 use crate::process::kill_member;
 use crate::secret::fill_random;
 use keyraft_core::clock::Clock;
@@ -68,7 +68,7 @@ pub struct Group {
 
 impl Group {
     /// Creates directories, configurations and secrets without starting anything.
-    pub fn prepare(options: &Demo, kind: &TokenKind) -> Result<Self, CommandError> {
+    pub fn prepare(options: &Demo, kind: &TokenKind) -> Result<Self> {
         let program = crate::process::own_path()?;
         let dir = options
             .dir
@@ -91,7 +91,7 @@ impl Group {
             group.members.push(member);
         }
         let sockets: Vec<PathBuf> = group.members.iter().map(|m| m.socket.path().to_path_buf()).collect();
-        write_private(&group.client_config(), &(output::client_config(&sockets).text + "\n"))?;
+        write_private(&group.client_config(), &(client_config(&sockets).text + "\n"))?;
         Ok(group)
     }
 
@@ -116,7 +116,7 @@ impl Group {
     }
 
     /// Executes a command of a member, and returns its JSON output.
-    pub async fn run(&self, index: usize, arguments: &[&str]) -> Result<serde_json::Value, CommandError> {
+    pub async fn run(&self, index: usize, arguments: &[&str]) -> Result<serde_json::Value> {
         let mut command = self.command(index);
         command.arg("--json").args(arguments);
         let subcommand = arguments.first().copied().unwrap_or_default();
@@ -133,7 +133,7 @@ impl Group {
     }
 
     /// Starts a member's process, and waits until it answers.
-    pub async fn start(&mut self, index: usize) -> Result<(), CommandError> {
+    pub async fn start(&mut self, index: usize) -> Result<()> {
         let log = File::options()
             .create(true)
             .append(true)
@@ -150,7 +150,7 @@ impl Group {
         self.wait_until_ready(index).await
     }
 
-    async fn wait_until_ready(&mut self, index: usize) -> Result<(), CommandError> {
+    async fn wait_until_ready(&mut self, index: usize) -> Result<()> {
         let end = Clock.now() + START_LIMIT;
         loop {
             if self.members[index].socket.connect().await.is_ok() {
@@ -234,7 +234,7 @@ impl Drop for Group {
 }
 
 /// Creates the directory, or uses an empty one.
-fn create_dir(dir: &Path) -> Result<(), CommandError> {
+fn create_dir(dir: &Path) -> Result<()> {
     match fs::DirBuilder::new().recursive(false).mode(0o700).create(dir) {
         Ok(()) => Ok(()),
         Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => {
@@ -252,7 +252,7 @@ fn create_dir(dir: &Path) -> Result<(), CommandError> {
     }
 }
 
-fn write_private(path: &Path, text: &str) -> Result<(), CommandError> {
+fn write_private(path: &Path, text: &str) -> Result<()> {
     let mut options = File::options();
     options.write(true).create_new(true).mode(0o600);
     options
@@ -262,20 +262,14 @@ fn write_private(path: &Path, text: &str) -> Result<(), CommandError> {
 }
 
 /// Free ports. All of them are bound until the last one is found, so that they differ.
-pub fn free_ports(count: usize) -> Result<Vec<u16>, CommandError> {
+pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let listeners: Result<Vec<TcpListener>, _> =
         (0..count).map(|_| TcpListener::bind(("127.0.0.1", 0))).collect();
     let ports = listeners.and_then(|l| l.iter().map(|l| l.local_addr().map(|a| a.port())).collect());
     ports.map_err(|e| CommandError::io("looking for free ports on 127.0.0.1", &e))
 }
 
-fn prepare_member(
-    dir: &Path,
-    name: &str,
-    port: u16,
-    options: &Demo,
-    kind: &TokenKind,
-) -> Result<Member, CommandError> {
+fn prepare_member(dir: &Path, name: &str, port: u16, options: &Demo, kind: &TokenKind) -> Result<Member> {
     let member_dir = dir.join(name);
     create_dir(&member_dir)?;
     write_private(&member_dir.join("pin"), &options.pin)?;
@@ -306,7 +300,7 @@ fn prepare_member(
 }
 
 /// Writes a SoftHSM configuration, with its tokens in the same directory.
-pub fn softhsm_conf(home: &Path) -> Result<PathBuf, CommandError> {
+pub fn softhsm_conf(home: &Path) -> Result<PathBuf> {
     let (tokens, conf) = (home.join("softhsm"), home.join("softhsm2.conf"));
     create_dir(&tokens)?;
     let tokens = tokens.display();

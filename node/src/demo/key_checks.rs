@@ -4,8 +4,9 @@
 use super::group::Group;
 use super::report::DemoReport;
 use super::signature_check;
-use crate::command::key_operations::{KeyOperation, decryption, encryption, public_key_object};
-use crate::exit::CommandError;
+use crate::command::key::cipher::{decryption, encryption};
+use crate::command::key::operations::{KeyOperation, public_key_object};
+use crate::exit::{CommandError, Result};
 use crate::mechanism;
 use crate::member_client::Requests;
 use keyraft_client::objects::{NamedMechanism, Purpose};
@@ -16,7 +17,7 @@ use zeroize::Zeroizing;
 const DATA: &[u8] = b"data of keyraft demo";
 
 /// Whether a check has passed, and its description.
-type Checked = Result<(bool, String), CommandError>;
+type Checked = Result<(bool, String)>;
 
 /// A key of the demo: the secret or private key, and the public key.
 #[derive(Clone)]
@@ -33,7 +34,7 @@ impl DemoKey {
     }
 
     /// The private or secret key.
-    fn private_object(&self) -> Result<ObjectId, CommandError> {
+    fn private_object(&self) -> Result<ObjectId> {
         let inner = self.rows.iter().find(|row| row.class != ObjectClass::PublicKey);
         inner
             .map(|row| row.object)
@@ -49,7 +50,7 @@ pub(super) async fn use_all_at(
     keys: &[DemoKey],
     members: &[MemberId],
     at: usize,
-) -> Result<(), CommandError> {
+) -> Result<()> {
     let client = group.members[at].requests();
     let count = members.len();
     let next = (1..count).map(|step| (at + step) % count).find(|other| group.members[*other].is_running());
@@ -74,7 +75,7 @@ pub(super) fn key_operation(
     kind: UseKind,
     named: NamedMechanism,
     at: Option<MemberId>,
-) -> Result<KeyOperation, CommandError> {
+) -> Result<KeyOperation> {
     let mechanism = named.mechanism(&[], &[]);
     let data = Zeroizing::new(named.token_input(DATA.to_vec()));
     Ok(KeyOperation { object: key.private_object()?, kind, mechanism, data, at })

@@ -1,6 +1,7 @@
 //! `keyraft demo`: processes form a group, create keys, lose their primary by SIGKILL, continue without it,
 //! and readmit it. Prints the number of successful checks. The exit code is 0 only if all of them succeeded.
 
+mod arguments; // the command line
 mod group; // the demo's members
 mod key_checks; // uses each key at a member
 mod report; // the output
@@ -8,18 +9,27 @@ pub mod signature_check; // verifies signatures outside of the tokens
 mod steps; // the steps
 mod token; // the members' tokens
 
+pub use arguments::Demo;
 pub use group::{free_ports, softhsm_conf};
 
-use crate::cli::Demo;
-use crate::exit::{CommandError, Exit};
+use crate::command::prelude::*;
 use crate::process;
 use group::Group;
 use report::DemoReport;
 use token::TokenKind;
 
+impl Action for Demo {
+    const TASK: Task = Task::SetUp(9);
+    const EXAMPLES: &[&str] = &["demo --members 5 --keep"];
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        runtime(false)?.block_on(run(self, global.json)).map(|()| CommandOutput::default())
+    }
+}
+
 /// Runs the demo. After an error or Ctrl-C, all processes are ended and the directory is deleted, unless the
 /// user wants to keep it.
-pub async fn run(options: &Demo, json: bool) -> Result<(), CommandError> {
+async fn run(options: &Demo, json: bool) -> Result<()> {
     let kind = TokenKind::find(&options.token)?;
     let mut group = Group::prepare(options, &kind)?;
     let mut report = DemoReport::new(json);
@@ -44,7 +54,7 @@ pub async fn run(options: &Demo, json: bool) -> Result<(), CommandError> {
     }
     let summary = report.summary();
     if json {
-        crate::command::write_out(keyraft_core::escape::lines(&format!("{summary:#}\n")).as_bytes())?;
+        crate::command::report::write_out(keyraft_core::escape::lines(&format!("{summary:#}\n")).as_bytes())?;
     }
     if options.keep {
         keep_running(group, &report);

@@ -1,6 +1,6 @@
 //! The output of the demo: its steps with times, and the number of successful checks.
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use keyraft_core::clock::Clock;
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -51,7 +51,7 @@ impl DemoReport {
     }
 
     /// Checks a condition. The demo ends if it is false.
-    pub fn check(&mut self, is_ok: bool, description: impl Display) -> Result<(), CommandError> {
+    pub fn check(&mut self, is_ok: bool, description: impl Display) -> Result<()> {
         if is_ok {
             self.print_line(&format!("           ok  {description}"));
             self.checks.push(description.to_string());

@@ -1,12 +1,13 @@
 //! The steps of the demo.
 
+use super::arguments::Demo;
 use super::group::{Group, STEP_LIMIT};
 use super::key_checks::{self, DemoKey};
 use super::report::{DemoReport, format_time};
 use super::token::TokenKind;
-use crate::cli::Demo;
-use crate::command::{coverage, with_label};
-use crate::exit::{CommandError, Exit};
+use crate::command::diagnose::coverage::coverage;
+use crate::command::key::lookup::with_label;
+use crate::exit::{CommandError, Exit, Result};
 use crate::mechanism;
 use crate::member_client::{Requests, delete_all};
 use keyraft_client::objects::NewObject;
@@ -27,7 +28,7 @@ pub(super) async fn run_steps(
     kind: &TokenKind,
     group: &mut Group,
     report: &mut DemoReport,
-) -> Result<(), CommandError> {
+) -> Result<()> {
     let count = group.members.len();
     report.print_step(format!("{count} members, each a process with its own token ({})", kind.module()));
     let members = create_group(options, group, report).await?;
@@ -67,18 +68,18 @@ fn other_index(index: usize) -> usize {
     usize::from(index == 0)
 }
 
-fn position(members: &[MemberId], member: MemberId) -> Result<usize, CommandError> {
+fn position(members: &[MemberId], member: MemberId) -> Result<usize> {
     members
         .iter()
         .position(|m| *m == member)
         .ok_or_else(|| CommandError::unexpected(format!("{member} is not a member of the demo")))
 }
 
-async fn group_status(group: &Group, index: usize) -> Result<GroupStatus, CommandError> {
+async fn group_status(group: &Group, index: usize) -> Result<GroupStatus> {
     group.members[index].requests().status().await
 }
 
-async fn primary(group: &Group, index: usize) -> Result<MemberId, CommandError> {
+async fn primary(group: &Group, index: usize) -> Result<MemberId> {
     let end = Clock.now() + STEP_LIMIT;
     loop {
         if let Some(primary) = group_status(group, index).await?.primary {
@@ -91,7 +92,7 @@ async fn primary(group: &Group, index: usize) -> Result<MemberId, CommandError> 
     }
 }
 
-async fn wait_in_sync(group: &Group, index: usize, count: usize) -> Result<(), CommandError> {
+async fn wait_in_sync(group: &Group, index: usize, count: usize) -> Result<()> {
     let end = Clock.now() + STEP_LIMIT;
     loop {
         let now = group_status(group, index).await?;
@@ -110,11 +111,7 @@ async fn wait_in_sync(group: &Group, index: usize, count: usize) -> Result<(), C
 }
 
 /// Step 1: creates the group. Returns the members' ids, ordered by name.
-async fn create_group(
-    options: &Demo,
-    group: &mut Group,
-    report: &mut DemoReport,
-) -> Result<Vec<MemberId>, CommandError> {
+async fn create_group(options: &Demo, group: &mut Group, report: &mut DemoReport) -> Result<Vec<MemberId>> {
     let so_pin = group.dir().join("so-pin").display().to_string();
     let token = ["--create-token", "--token-so-pin-file", &so_pin];
     let pin = group.dir().join("pin").display().to_string();
@@ -158,7 +155,7 @@ async fn supported_key_types(
     group: &Group,
     report: &DemoReport,
     index: usize,
-) -> Result<Vec<(&'static str, KeyAlgorithm)>, CommandError> {
+) -> Result<Vec<(&'static str, KeyAlgorithm)>> {
     let kinds = [
         ("payments", KeyAlgorithm::Ec(Curve::P256)),
         ("ledger", KeyAlgorithm::Ec(Curve::P384)),
@@ -183,17 +180,13 @@ async fn supported_key_types(
     Ok(supported)
 }
 
-async fn create(
-    client: Requests<'_>,
-    label: String,
-    algorithm: KeyAlgorithm,
-) -> Result<DemoKey, CommandError> {
+async fn create(client: Requests<'_>, label: String, algorithm: KeyAlgorithm) -> Result<DemoKey> {
     let rows = client.objects()?.create(&NewObject::Generated(algorithm), &with_label(&label)).await?;
     Ok(DemoKey { label, algorithm, rows })
 }
 
 /// Step 2: creates a key of each type, at alternating members.
-async fn create_each_key_type(group: &Group, report: &mut DemoReport) -> Result<Vec<DemoKey>, CommandError> {
+async fn create_each_key_type(group: &Group, report: &mut DemoReport) -> Result<Vec<DemoKey>> {
     let mut keys = Vec::new();
     for (turn, (label, algorithm)) in supported_key_types(group, report, 0).await?.into_iter().enumerate() {
         let member = &group.members[turn % group.members.len()];
@@ -210,12 +203,7 @@ async fn create_each_key_type(group: &Group, report: &mut DemoReport) -> Result<
 }
 
 /// Step 3: checks with the members that every key is on every token.
-async fn check_coverage(
-    group: &Group,
-    report: &mut DemoReport,
-    index: usize,
-    count: usize,
-) -> Result<(), CommandError> {
+async fn check_coverage(group: &Group, report: &mut DemoReport, index: usize, count: usize) -> Result<()> {
     let rows = coverage(group.members[index].requests(), true).await?;
     let complete = rows
         .iter()
@@ -234,7 +222,7 @@ async fn lose_primary(
     lost: usize,
     members: &[MemberId],
     keys: &[DemoKey],
-) -> Result<Vec<DemoKey>, CommandError> {
+) -> Result<Vec<DemoKey>> {
     let survivor = other_index(lost);
     report.print_step(format!(
         "kill -9 of member {}, the primary ({})",
@@ -284,12 +272,7 @@ async fn lose_primary(
 }
 
 /// Step 6: a deleted key is gone on all members.
-async fn delete(
-    group: &Group,
-    report: &mut DemoReport,
-    keys: &[DemoKey],
-    count: usize,
-) -> Result<(), CommandError> {
+async fn delete(group: &Group, report: &mut DemoReport, keys: &[DemoKey], count: usize) -> Result<()> {
     let Some(key) = keys.first() else { return Ok(()) };
     let client = group.members[0].requests();
     let ids = key.ids();

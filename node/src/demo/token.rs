@@ -1,6 +1,6 @@
 //! The tokens of the demo's members.
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use std::path::{Path, PathBuf};
 
 /// The type of the members' tokens.
@@ -26,11 +26,11 @@ const LIBRARY_DIRS: &[&str] = &[
 
 impl TokenKind {
     /// Finds a library by its path or name.
-    pub fn find(name: &str) -> Result<Self, CommandError> {
+    pub fn find(name: &str) -> Result<Self> {
         Self::find_in(name, LIBRARY_DIRS)
     }
 
-    fn find_in(name: &str, dirs: &[&str]) -> Result<Self, CommandError> {
+    fn find_in(name: &str, dirs: &[&str]) -> Result<Self> {
         if name == "embedded" {
             return Ok(Self::Embedded);
         }

@@ -5,7 +5,7 @@ use super::{
     CreatedMember, data_dir_error, new_token_pin, read_member, start_error, storage_error, token_label,
 };
 use crate::config::Config;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
 use keyraft::setup::{self, NewToken, SetupError};
 use keyraft_custody::admission::Invitation;
@@ -35,7 +35,7 @@ impl NewMember {
     }
 
     /// Creates a group with this member.
-    pub async fn init(self, group: InitGroup) -> Result<CreatedMember, CommandError> {
+    pub async fn init(self, group: InitGroup) -> Result<CreatedMember> {
         let created = setup::create_group(&self.member, self.new_token.as_ref(), group).await;
         let report = created.map_err(|error| self.map_error(error))?;
         Ok(CreatedMember {
@@ -48,13 +48,13 @@ impl NewMember {
     }
 
     /// Creates a group from a backup with this member.
-    pub async fn restore(self, backup: VerifiedBackup) -> Result<RestoreReport, CommandError> {
+    pub async fn restore(self, backup: VerifiedBackup) -> Result<RestoreReport> {
         let restored = setup::restore_group(&self.member, self.new_token.as_ref(), backup).await;
         restored.map_err(|error| self.map_error(error))
     }
 
     /// Joins a group with this member.
-    pub async fn join(self, invitation: Invitation) -> Result<CreatedMember, CommandError> {
+    pub async fn join(self, invitation: Invitation) -> Result<CreatedMember> {
         let joined = setup::join(&self.member, self.new_token.as_ref(), invitation).await;
         let report = joined.map_err(|error| match error {
             SetupError::Start(error @ StartError::NoMemberReachable(_)) => CommandError {
@@ -99,7 +99,7 @@ pub(super) fn setup_error(error: SetupError) -> CommandError {
         SetupError::IdentityMissing(_) => {
             let remedy = "restore the file, or use another data directory. See 'A data directory is lost' in \
                           docs/RECOVERY.md";
-            CommandError::new(Exit::Refused, error, remedy)
+            CommandError::refused(error, remedy)
         }
     }
 }
@@ -111,7 +111,7 @@ pub(super) fn new_token(config: &Config, so_pin: &str) -> NewToken {
 
 /// The member that an interrupted run of this command has already created. An error if the data directory
 /// contains another member, None if it contains none.
-pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMember>, CommandError> {
+pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMember>> {
     if !setup::was_interrupted(&config.data, joins).map_err(setup_error)? {
         return Ok(None);
     }
@@ -119,7 +119,7 @@ pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMem
 }
 
 /// The member in the data directory.
-pub fn existing_member(config: &Config) -> Result<CreatedMember, CommandError> {
+pub fn existing_member(config: &Config) -> Result<CreatedMember> {
     let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
     Ok(CreatedMember {
         group: identity.group,
@@ -131,17 +131,13 @@ pub fn existing_member(config: &Config) -> Result<CreatedMember, CommandError> {
 }
 
 /// Called after the command has printed its result: repeating it would create another member.
-pub fn clear_attempt(config: &Config) -> Result<(), CommandError> {
+pub fn clear_attempt(config: &Config) -> Result<()> {
     setup_attempt::remove(&config.data).map_err(data_dir_error)
 }
 
 /// Checks the port that `serve` will use, to report a conflict early. `serve` may have the permission for a
 /// low port that this command lacks.
-pub(super) fn check_address_free(
-    config: &Config,
-    key: &str,
-    address: SocketAddr,
-) -> Result<(), CommandError> {
+pub(super) fn check_address_free(config: &Config, key: &str, address: SocketAddr) -> Result<()> {
     match std::net::TcpListener::bind(address) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),

@@ -2,9 +2,8 @@
 //! database is replaced last and atomically, so an interrupted command can be repeated.
 
 use super::{data_dir_error, open_member_storage, start_error, token_config, token_label};
-use crate::cli::SealPin;
 use crate::config::Config;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::output::CommandOutput;
 use crate::pin_key::MemberSecrets;
 use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
@@ -14,15 +13,26 @@ use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenError};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 const DATABASE: &str = "token.sql";
 /// A new token first stores its storage key under an empty PIN. On a disk, that would stay in the free blocks.
 const MEMORY_DIR: &str = "/dev/shm";
 
+/// Options of `token seal-pin`.
+#[derive(Debug, clap::Args)]
+pub struct SealPin {
+    /// File (mode 600) with the secret of the cloning domain, which is sealed too
+    #[arg(long, value_name = "FILE")]
+    pub domain_secret_file: PathBuf,
+    /// File (mode 600) with the security officer's PIN of an existing token. That PIN stops working
+    #[arg(long = "token-so-pin-file", alias = "so-pin-file", value_name = "FILE")]
+    pub so_pin_file: Option<PathBuf>,
+}
+
 /// Creates a token with a sealed PIN, seals that of an existing one, or replaces the sealed secret of the domain.
-pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput, CommandError> {
+pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
     let Some(SecretSource::Sealed { key, device_pin }) = &config.token.pin else {
         let what = format!("{} has no token.pin_key", config.path.display());
         let remedy =
@@ -83,7 +93,7 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput, Co
 }
 
 /// After an interrupted command, the token still has its old PINs.
-fn check_sealed_pin(config: &Config, pin: &str) -> Result<(), CommandError> {
+fn check_sealed_pin(config: &Config, pin: &str) -> Result<()> {
     let token = token_config(config, SlotChoice::Only, Some(Pin::new(pin.into())));
     keyraft_token::try_operations(&token).map_err(|error| match error {
         TokenError::WrongPin | TokenError::PinLocked => CommandError::new(
@@ -107,7 +117,7 @@ fn set_aside(file: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn random_pin() -> Result<Pin, CommandError> {
+fn random_pin() -> Result<Pin> {
     let mut bytes = Zeroizing::new([0; 32]);
     fill_random(&mut *bytes)?;
     Ok(Pin::new(data_encoding::HEXLOWER.encode(&*bytes)))
@@ -115,12 +125,7 @@ fn random_pin() -> Result<Pin, CommandError> {
 
 /// The database of a new token with this PIN or, with `so_pin`, of a copy of the token in `dir`. The security
 /// officer's PIN decrypts it too, so it gets one that nobody knows.
-fn prepare_database(
-    config: &Config,
-    dir: &Path,
-    so_pin: Option<&Pin>,
-    pin: &Pin,
-) -> Result<Vec<u8>, CommandError> {
+fn prepare_database(config: &Config, dir: &Path, so_pin: Option<&Pin>, pin: &Pin) -> Result<Vec<u8>> {
     let io_error = |e| CommandError::io(format_args!("preparing the token in {MEMORY_DIR}"), &e);
     let token_error = |error| match error {
         TokenError::WrongPin | TokenError::PinLocked => CommandError::new(

@@ -1,13 +1,13 @@
-//! `address list`.
+//! What the members report about a virtual address.
 
-use super::{CommandOutput, printable, table};
+use super::printable;
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
 use keyraft_protocol::{AddressState, MemberHealth};
 use serde_json::{Map, Value, json};
 
 /// A virtual address, and what the members of its order report about it.
 pub struct AddressRow<'a> {
-    pub(super) address: &'a VirtualAddress,
+    pub(crate) address: &'a VirtualAddress,
     /// The members that hold it.
     pub holders: Vec<MemberId>,
     /// The other members that answer and report no problem.
@@ -46,7 +46,7 @@ impl<'a> AddressRow<'a> {
     }
 
     /// Who holds it and why, for `status`.
-    pub(super) fn sentence(&self) -> String {
+    pub(crate) fn sentence(&self) -> String {
         let address = self.address;
         let Some(holder) = self.holders.first() else {
             return format!("no member holds {address}: see 'keyraft address list'");
@@ -70,7 +70,7 @@ impl<'a> AddressRow<'a> {
         }
     }
 
-    fn cells(&self) -> Vec<String> {
+    pub(crate) fn cells(&self) -> Vec<String> {
         let list = |members: &[MemberId], empty: &str| {
             if members.is_empty() { empty.into() } else { names(members).join(",") }
         };
@@ -85,7 +85,7 @@ impl<'a> AddressRow<'a> {
         ]
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let problems = self.problems.iter().map(|(member, why)| (member.to_string(), json!(why)));
         json!({
             "address": self.address.to_string(),
@@ -98,21 +98,6 @@ impl<'a> AddressRow<'a> {
             "problems": problems.collect::<Map<_, _>>(),
         })
     }
-}
-
-/// A table of addresses, followed by their problems.
-pub fn addresses(rows: &[AddressRow<'_>]) -> CommandOutput {
-    let json = json!({"addresses": rows.iter().map(AddressRow::json).collect::<Vec<_>>()});
-    if rows.is_empty() {
-        return CommandOutput::line(
-            "the group has no virtual addresses: see 'keyraft address add --help'",
-            json,
-        );
-    }
-    let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "NO QUORUM"];
-    let mut text = table(&header, rows.iter().map(AddressRow::cells));
-    text.extend(rows.iter().map(AddressRow::problem_lines));
-    CommandOutput { text, json }
 }
 
 fn names(members: &[MemberId]) -> Vec<String> {

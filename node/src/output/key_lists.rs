@@ -1,8 +1,9 @@
-//! Lists of existing and deleted objects.
+//! Objects in lists and messages.
 
-use super::{CommandOutput, hex_of, object_json, printable, table, text_of};
+use super::{CommandOutput, printable, table};
+use crate::encoding::hex;
 use crate::time_format::format_utc;
-use keyraft_core::domain::{AttributeType, KeyLock, ObjectId};
+use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, KeyFingerprint, KeyLock, ObjectId};
 use keyraft_protocol::{DeletedObject, KeyLocks, ObjectRow};
 use serde_json::{Value, json};
 
@@ -108,4 +109,40 @@ fn list(
         text.push_str("\nthere are more objects: increase --limit, or select a --label");
     }
     CommandOutput { text, json: json!({"objects": objects, "more": more}) }
+}
+
+fn text_of(attributes: &Attributes, attribute: AttributeType) -> String {
+    match attributes.get(&attribute) {
+        Some(AttributeValue::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
+        _ => String::new(),
+    }
+}
+
+fn hex_of(attributes: &Attributes, attribute: AttributeType) -> String {
+    match attributes.get(&attribute) {
+        Some(AttributeValue::Bytes(bytes)) => hex(bytes),
+        _ => String::new(),
+    }
+}
+
+pub(crate) fn object_json(row: &ObjectRow) -> Value {
+    json!({
+        "object": row.object.0,
+        "class": row.class.to_string(),
+        "kind": row.algorithm.map(|k| k.to_string()),
+        "label": text_of(&row.attributes, AttributeType::LABEL),
+        "id": hex_of(&row.attributes, AttributeType::ID),
+    })
+}
+
+/// Adds a fingerprint to the JSON of its object, and returns it as text.
+pub fn describe_fingerprint(fingerprint: &KeyFingerprint, json: &mut Value) -> String {
+    json["fingerprint"] = json!(fingerprint.value().ok().map(|value| value.to_string()));
+    match fingerprint.value() {
+        Ok(value) => value.to_string(),
+        Err(reason) => {
+            json["no_fingerprint_because"] = json!(reason.to_string());
+            format!("none, because {}", printable(&reason.to_string()))
+        }
+    }
 }

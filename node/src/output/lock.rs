@@ -1,16 +1,18 @@
-//! Ceremonies, and the part of `status` about a locked group.
+//! The requests of ceremonies, and the state of a locked group.
 
 use super::{CommandOutput, printable};
 use crate::time_format::format_utc;
-use keyraft_core::domain::{CeremonyId, CeremonyPurpose, Fingerprint, LockedSmk, MemberId, Receiver};
-use keyraft_protocol::{CeremonyRequest, CeremonyStatus, GroupStatus, KeyCounts, LockStatus};
+use keyraft_core::domain::{CeremonyPurpose, Fingerprint, LockedSmk, MemberId, Receiver};
+use keyraft_protocol::{CeremonyRequest, CeremonyStatus, KeyCounts, LockStatus};
 use serde_json::{Value, json};
 
 /// What a member of a locked group needs after `join`, `recover` or `setup`.
 pub const CEREMONY_IS_NEXT: &str =
     "The group is locked, so this member gets its keys only by a ceremony. While it runs, begin one";
+
 /// The command for that.
 pub const REQUEST_COMMAND: &str = "keyraft ceremony request --out REQUEST";
+
 /// The command that replaces the locked SMK.
 pub const ROTATE_COMMAND: &str = "keyraft ceremony request --rotate --out REQUEST";
 
@@ -59,69 +61,9 @@ fn purpose_text(purpose: CeremonyPurpose) -> &'static str {
     }
 }
 
-/// `ceremony show`. `is_one_member` says that both answers are from the member that the operator has chosen.
-pub fn running_ceremony(
-    group: &GroupStatus,
-    lock: Option<&LockStatus>,
-    is_one_member: bool,
-) -> CommandOutput {
-    let (member, ceremony) = (group.answered_by, lock.and_then(|lock| lock.ceremony.as_ref()));
-    let own =
-        lock.and_then(|lock| lock.own.transport_key).filter(|_| is_one_member).map(|key| key.to_string());
-    let mut text = ceremony.map_or("no ceremony is running".into(), ceremony_line);
-    match &own {
-        Some(key) => text += &format!("\nfingerprint of this member, {member}:\n    {key}"),
-        None if is_one_member
-            && ceremony.is_some_and(|it| !it.is_applied && it.receivers.contains(&member)) =>
-        {
-            text += &format!("\n{member} has restarted, and lost its transport key: repeat the request");
-        }
-        None => {}
-    }
-    text += &match (lock, ceremony) {
-        (None, _) => "\n\nThe group is not locked: see 'keyraft lock --help'".into(),
-        (_, Some(ceremony)) if !ceremony.is_applied => {
-            "\n\nNext, confirm each receiver's own fingerprint in 'keyraft ceremony answer'".into()
-        }
-        (Some(lock), _) => next_step(lock),
-    };
-    let json =
-        json!({"ceremony": ceremony.map(ceremony_json), "member": member.to_string(), "fingerprint": own});
-    CommandOutput { text, json }
-}
-
-/// `ceremony apply`.
-pub fn applied_answer(
-    id: CeremonyId,
-    is_repeated: bool,
-    work: Option<String>,
-    lock: &LockStatus,
-) -> CommandOutput {
-    let view = LockView::new(lock);
-    let json = json!({
-        "done": true, "ceremony": id.to_string(), "repeated": is_repeated, "finished": work.is_none(),
-        "lock": view.json,
-    });
-    let notes: String = view.notes.iter().flat_map(|note| ["\nnote: ", note.as_str()]).collect();
-    let verb = if is_repeated { "was applied before" } else { "is applied" };
-    let rest = match work {
-        Some(work) => format!(", but {work}\n\nNext, follow its progress with 'keyraft status'"),
-        None => format!("{}{notes}{}", view.text, next_step(lock)),
-    };
-    CommandOutput::line(format!("the answer of ceremony {id} {verb}{rest}"), json)
-}
-
-fn next_step(lock: &LockStatus) -> String {
-    match &lock.due[..] {
-        [] => "\n\nNext, check 'keyraft status'. No further ceremony is due".into(),
-        due => format!(
-            "\n\nNext:{}",
-            due.iter().map(|step| format!("\n  - {}", printable(step))).collect::<String>()
-        ),
-    }
-}
-
-fn ceremony_line(CeremonyStatus { id, purpose, expires, receivers, is_applied }: &CeremonyStatus) -> String {
+pub(crate) fn ceremony_line(
+    CeremonyStatus { id, purpose, expires, receivers, is_applied }: &CeremonyStatus,
+) -> String {
     let state = if *is_applied { "rewraps keys" } else { "waits for its answer" };
     format!(
         "ceremony {id} ({purpose}) for {} {state}, and expires at {}",
@@ -130,7 +72,9 @@ fn ceremony_line(CeremonyStatus { id, purpose, expires, receivers, is_applied }:
     )
 }
 
-fn ceremony_json(CeremonyStatus { id, purpose, expires, receivers, is_applied }: &CeremonyStatus) -> Value {
+pub(crate) fn ceremony_json(
+    CeremonyStatus { id, purpose, expires, receivers, is_applied }: &CeremonyStatus,
+) -> Value {
     json!({
         "id": id.to_string(), "purpose": purpose.to_string(), "expires": format_utc(*expires),
         "receivers": ids(receivers), "applied": is_applied,

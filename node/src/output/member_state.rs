@@ -1,8 +1,9 @@
-//! The roles and the recovery of members, and the result of `synchronize`.
+//! The roles and the recovery of members.
 
 use super::{CommandOutput, printable, table};
-use keyraft_core::domain::{AutoRecovery, LeaveReason, MemberId};
-use keyraft_protocol::{Compared, ComparisonRow, ComparisonTotals, GroupStatus, MemberHealth, MemberStatus};
+use keyraft_core::domain::{AutoRecovery, KeyAlgorithm, LeaveReason};
+use keyraft_engine::admission::DomainTable;
+use keyraft_protocol::{GroupStatus, MemberHealth, MemberStatus};
 use serde_json::{Value, json};
 
 /// Adds the reason of the members that will not catch up because their tokens refuse keys. Only they know it.
@@ -19,7 +20,7 @@ pub fn with_refused_keys(mut status: GroupStatus, reports: &[MemberHealth]) -> G
 }
 
 /// True if a member cannot get in sync before a ceremony gives its token the locked SMK.
-pub(super) fn awaits_ceremony(member: &MemberStatus) -> bool {
+pub(crate) fn awaits_ceremony(member: &MemberStatus) -> bool {
     member.reason == Some(LeaveReason::awaits_ceremony())
 }
 
@@ -30,7 +31,7 @@ pub fn leave_reason(member: &MemberStatus) -> Option<String> {
 }
 
 /// Whether a member is in sync. If not, why, and what it waits for.
-pub(super) fn sync_state(member: &MemberStatus) -> String {
+pub(crate) fn sync_state(member: &MemberStatus) -> String {
     let hint = if member.awaits_operator {
         format!("; waits for 'keyraft member readmit {}'", member.member)
     } else {
@@ -67,114 +68,90 @@ pub fn recovery_json(recovery: &AutoRecovery) -> Value {
     })
 }
 
-fn action(action: &Compared) -> (&'static str, Option<&str>) {
-    match action {
-        Compared::Imported => ("imported", None),
-        Compared::Dropped => ("dropped", None),
-        Compared::Kept => ("kept", None),
-        Compared::Cannot { why } => ("cannot", Some(why)),
+/// `member list`.
+pub fn members(status: &GroupStatus) -> CommandOutput {
+    let roles = status.members.iter().map(|m| {
+        vec![
+            m.member.to_string(),
+            printable(&m.name),
+            printable(&m.address),
+            role(status, m).into(),
+            m.serving_role.to_string(),
+            printable(&sync_state(m)),
+        ]
+    });
+    let tokens = status.members.iter().map(|m| {
+        let cannot: Vec<KeyAlgorithm> = m.cannot.iter().map(|(kind, _)| *kind).collect();
+        vec![
+            m.member.to_string(),
+            m.priority.to_string(),
+            m.weight.to_string(),
+            m.reached.map(|i| i.to_string()).unwrap_or_default(),
+            printable(&m.token),
+            key_type_names(&cannot),
+        ]
+    });
+    let json = status.members.iter().map(|m| {
+        json!({
+            "member": m.member.to_string(),
+            "name": m.name,
+            "address": m.address,
+            "voter": m.voter,
+            "priority": m.priority,
+            "weight": m.weight,
+            "version": m.release.to_string(),
+            "primary": status.primary == Some(m.member),
+            "mode": m.serving_role.to_string(),
+            "duty": m.serving_role.to_string(), // its name before 0.1.0
+            "in_sync": m.in_sync,
+            "awaits_operator": m.awaits_operator,
+            "reason": leave_reason(m),
+            "reached": m.reached.map(|i| i.0),
+            "token": m.token,
+            "cannot": m.cannot.iter()
+                .map(|(kind, why)| json!({"kind": kind.to_string(), "why": why.to_string()}))
+                .collect::<Vec<_>>(),
+        })
+    });
+    let roles = table(&["MEMBER", "NAME", "ADDRESS", "ROLE", "MODE", "SYNC"], roles);
+    let tokens = table(&["MEMBER", "PRIORITY", "WEIGHT", "LOG INDEX", "TOKEN", "UNSUPPORTED KEYS"], tokens);
+    CommandOutput { json: json.collect(), text: format!("{roles}\n\n{tokens}") }
+}
+
+/// The names of key types. All parameter sets of a post-quantum type are named as one, such as `ml-dsa`.
+fn key_type_names(kinds: &[KeyAlgorithm]) -> String {
+    let name = |kind: &KeyAlgorithm| {
+        let mut sets = KeyAlgorithm::post_quantum().filter(|set| set.key_type() == kind.key_type());
+        let has_all_sets = kind.is_post_quantum() && sets.all(|set| kinds.contains(&set));
+        let name = kind.to_string();
+        match name.split_once(':') {
+            Some((family, _)) if has_all_sets => family.to_string(),
+            _ => name,
+        }
+    };
+    let mut names: Vec<String> = kinds.iter().map(name).collect();
+    names.dedup();
+    names.join(" ")
+}
+
+pub(crate) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str {
+    match (status.primary == Some(member.member), member.voter) {
+        (true, _) => "primary",
+        (false, true) => "voter",
+        (false, false) => "learner",
     }
 }
 
-/// `synchronize`. In the text, unchanged objects are only counted.
-pub fn synchronized(
-    rows: &[ComparisonRow],
-    totals: &[(MemberId, ComparisonTotals)],
-    more: bool,
-) -> CommandOutput {
-    let shown = rows.iter().filter(|row| row.action != Compared::Kept).map(|row| {
-        let (name, why) = action(&row.action);
-        vec![
-            row.member.to_string(),
-            row.object.map(|object| object.to_string()).unwrap_or_default(),
-            printable(&row.label),
-            why.map_or_else(|| name.to_string(), |why| format!("failed: {}", printable(why))),
-        ]
-    });
-    let shown: Vec<Vec<String>> = shown.collect();
-    let mut parts = Vec::new();
-    if !shown.is_empty() {
-        parts.push(table(&["MEMBER", "OBJECT", "LABEL", "ACTION"], shown));
-    }
-    if more {
-        parts.push(
-            "this list is incomplete: run 'keyraft synchronize' again, or see 'keyraft coverage'".into(),
-        );
-    }
-    let counts = totals.iter().map(|(member, n)| {
-        let cells = [n.imported, n.dropped, n.kept, n.cannot].map(|n| n.to_string());
-        std::iter::once(member.to_string()).chain(cells).collect()
-    });
-    parts.push(table(&["MEMBER", "IMPORTED", "DROPPED", "KEPT", "FAILED"], counts));
-    let row_json = |row: &ComparisonRow| {
-        let (name, why) = action(&row.action);
-        json!({
-            "member": row.member.to_string(),
-            "object": row.object.map(|object| object.0),
-            "label": row.label,
-            "action": name,
-            "why": why,
-        })
-    };
-    let totals_json = totals.iter().map(|(member, n)| {
-        json!({
-            "member": member.to_string(),
-            "imported": n.imported,
-            "dropped": n.dropped,
-            "kept": n.kept,
-            "cannot": n.cannot,
-        })
-    });
-    CommandOutput {
-        text: parts.join("\n\n"),
-        json: json!({
-            "rows": rows.iter().map(row_json).collect::<Vec<_>>(),
-            "members": totals_json.collect::<Vec<_>>(),
-            "more": more,
-        }),
-    }
+/// Warnings about the overlap of the members' domains. Empty for a caller that may not see the domains.
+pub fn domain_warnings(status: &GroupStatus) -> Vec<String> {
+    let visible = status.members.iter().filter(|row| !row.domains.is_empty());
+    DomainTable(visible.map(|row| (row.member, row.domains.clone())).collect()).warnings()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::ObjectId;
-
-    #[test]
-    fn synchronized_golden() {
-        let row = |member, object, label: &str, action| ComparisonRow {
-            member: MemberId(member),
-            object,
-            label: label.into(),
-            action,
-        };
-        let rows = [
-            row(3, None, "", Compared::Cannot { why: "m3 does not answer".into() }),
-            row(2, Some(ObjectId(7)), "pay\x1b", Compared::Cannot { why: "full".into() }),
-            row(2, Some(ObjectId(8)), "y", Compared::Imported),
-            row(1, Some(ObjectId(7)), "pay\x1b", Compared::Kept),
-        ];
-        let counts = |imported, kept, cannot| ComparisonTotals { imported, dropped: 0, kept, cannot };
-        let totals =
-            [(MemberId(1), counts(0, 1, 0)), (MemberId(2), counts(1, 0, 1)), (MemberId(3), counts(0, 0, 1))];
-        let view = synchronized(&rows, &totals, false);
-        assert_eq!(
-            view.text,
-            "MEMBER  OBJECT  LABEL      ACTION\n\
-             m3                         failed: m3 does not answer\n\
-             m2      7       pay\\u001b  failed: full\n\
-             m2      8       y          imported\n\
-             \n\
-             MEMBER  IMPORTED  DROPPED  KEPT  FAILED\n\
-             m1      0         0        1     0\n\
-             m2      1         0        0     1\n\
-             m3      0         0        0     1"
-        );
-        assert_eq!(view.json["rows"][1]["why"], "full");
-        assert_eq!(view.json["rows"][3]["action"], "kept");
-        assert_eq!(view.json["members"][1]["imported"], 1);
-        assert!(synchronized(&[], &totals, true).text.contains("this list is incomplete"));
-    }
+    use keyraft_core::domain::MlDsa;
 
     #[test]
     fn recovery_mode_is_described_in_words() {
@@ -182,5 +159,14 @@ mod tests {
         assert!(text(0).starts_with("manual"));
         assert_eq!(text(-1), "automatic, without limit, every 60 s");
         assert!(text(3).starts_with("automatic, up to 3 attempts, one every 60 s"));
+    }
+
+    #[test]
+    fn unsupported_key_types_are_named_by_family() {
+        let mut kinds = vec![KeyAlgorithm::Aes { bits: 192 }];
+        kinds.extend(KeyAlgorithm::post_quantum());
+        assert_eq!(key_type_names(&kinds), "aes:192 ml-dsa ml-kem slh-dsa");
+        kinds.retain(|kind| *kind != KeyAlgorithm::MlDsa(MlDsa::MlDsa65));
+        assert_eq!(key_type_names(&kinds), "aes:192 ml-dsa:44 ml-dsa:87 ml-kem slh-dsa");
     }
 }

@@ -16,7 +16,7 @@ pub use places::SingleMember;
 
 use super::addresses::AddressRow;
 use super::dependencies::DependencyView;
-use super::member_state::{awaits_ceremony, recovery_text, sync_state};
+use super::member_state::{awaits_ceremony, recovery_text, role, sync_state};
 use super::vacancies::Vacancy;
 use super::{CommandOutput, LockView, members, printable, smk, table};
 use crate::exit::Exit;
@@ -201,14 +201,6 @@ fn member_table(columns: &[Column], rows: &[MemberRow]) -> String {
 
 fn unless_default<T: PartialEq + ToString>(value: T, default: T) -> String {
     if value == default { String::new() } else { value.to_string() }
-}
-
-pub(super) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str {
-    match (status.primary == Some(member.member), member.voter) {
-        (true, _) => "primary",
-        (false, true) => "voter",
-        (false, false) => "learner",
-    }
 }
 
 /// What endangers applications although all members may be in sync.

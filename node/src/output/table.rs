@@ -33,7 +33,7 @@ impl Column<'_> {
 
 /// A table with a header. Columns without values are left out. If it is too wide, the longest values are
 /// printed below their rows, so that names and ids stay in one piece and can be searched and copied.
-pub(super) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let rows: Vec<Vec<String>> =
         rows.into_iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     if rows.is_empty() {

@@ -1,16 +1,13 @@
 //! Creates a recovery key, and writes it or its shares.
 
 use super::private::{PrivateKeySource, decode};
-use crate::cli::{KeyFiles, RecoveryKeyCommand};
+use crate::command::prelude::*;
 use crate::encoding::to_pem;
-use crate::exit::{CommandError, Exit};
-use crate::output::CommandOutput;
 use crate::process;
 use crate::secret::shell_quote;
 use crate::text_file::{check_creatable, create_file};
 use keyraft_core::domain::Fingerprint;
 use keyraft_custody::{recovery_key, shares};
-use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -20,43 +17,80 @@ pub(crate) const PRIVATE: &str = "recovery.key";
 /// The name of the file with the public key.
 pub(crate) const PUBLIC: &str = "recovery.pem";
 
-/// Executes the commands of `recovery-key`.
-pub(crate) fn run(command: &RecoveryKeyCommand) -> Result<CommandOutput, CommandError> {
-    process::harden_process()?;
-    match command {
-        RecoveryKeyCommand::Create(files) => {
-            let public = shell_quote(&files.out.join(PUBLIC));
-            let next = format!(
-                "Take only the public key to the first member:\n    keyraft init --locked --recovery-key {public}"
-            );
-            write(&generate()?, files, &next)
-        }
-        RecoveryKeyCommand::Split { key, files } => match PrivateKeySource::read(key)? {
-            PrivateKeySource::Pkcs8(key) => {
-                write(&key, files, "Then destroy the whole key and all earlier shares, which still work.")
+/// Create a recovery key, or share it among several holders. Needs no member
+#[derive(Debug, Subcommand)]
+pub enum RecoveryKeyCommand {
+    /// Create a recovery key (RSA-3072): the public recovery.pem, and either recovery.key or shares
+    Create(KeyFiles),
+    /// Write new shares of a recovery key. The key and its earlier shares stay valid
+    #[command(mut_arg("shares", |arg| arg.required(true)))]
+    Split {
+        /// File (mode 600) with the private key, or the files of enough shares
+        #[arg(required = true)]
+        key: Vec<PathBuf>,
+        /// What is written.
+        #[command(flatten)]
+        files: KeyFiles,
+    },
+}
+
+/// The files of a recovery key.
+#[derive(Debug, Args)]
+pub struct KeyFiles {
+    /// Directory for the files
+    #[arg(long, value_name = "DIR")]
+    pub out: PathBuf,
+    /// Number of shares, one for each holder
+    #[arg(long, value_name = "N", requires = "threshold", value_parser = clap::value_parser!(u8).range(2..))]
+    pub shares: Option<u8>,
+    /// Number of shares that give the key
+    #[arg(long, value_name = "N", requires = "shares", value_parser = clap::value_parser!(u8).range(2..))]
+    pub threshold: Option<u8>,
+}
+
+impl Action for RecoveryKeyCommand {
+    const TASK: Task = Task::SetUp(7);
+    const EXAMPLES: &[&str] = &[
+        "recovery-key create --out recovery/ --shares 5 --threshold 3",
+        "recovery-key split recovery.key --out shares/ --shares 5 --threshold 3",
+    ];
+
+    fn start(&self, _: &Global) -> Result<CommandOutput> {
+        process::harden_process()?;
+        match self {
+            Self::Create(files) => {
+                let public = shell_quote(&files.out.join(PUBLIC));
+                let next = format!(
+                    "Take only the public key to the first member:\n    keyraft init --locked --recovery-key {public}"
+                );
+                write(&generate()?, files, &next)
             }
-            PrivateKeySource::Token(_) => Err(CommandError::usage(
-                "a recovery key in a token cannot be split, because it does not leave the token",
-                "use the token's own means to share its PIN or its backup",
-            )),
-        },
+            Self::Split { key, files } => match PrivateKeySource::read(key)? {
+                PrivateKeySource::Pkcs8(key) => {
+                    write(&key, files, "Then destroy the whole key and all earlier shares, which still work.")
+                }
+                PrivateKeySource::Token(_) => Err(CommandError::usage(
+                    "a recovery key in a token cannot be split, because it does not leave the token",
+                    "use the token's own means to share its PIN or its backup",
+                )),
+            },
+        }
     }
 }
 
 /// A new private key, PKCS#8 in DER.
-pub(crate) fn generate() -> Result<Zeroizing<Vec<u8>>, CommandError> {
+pub(crate) fn generate() -> Result<Zeroizing<Vec<u8>>> {
     let failed = || CommandError::new(Exit::Unexpected, "no recovery key was generated", "try again");
     recovery_key::generate().ok_or_else(failed)
 }
 
 /// An error if the private key is where `setup` leaves it: next to a member's configuration.
-pub(crate) fn check_absent(config: &Path) -> Result<(), CommandError> {
+pub(crate) fn check_absent(config: &Path) -> Result<()> {
     let path = config.with_file_name(PRIVATE);
     if !path.exists() {
         return Ok(());
     }
-    Err(CommandError::new(
-        Exit::Refused,
+    Err(CommandError::refused(
         format!(
             "the private recovery key {} is on this machine, and would give a thief all keys",
             path.display()
@@ -65,7 +99,7 @@ pub(crate) fn check_absent(config: &Path) -> Result<(), CommandError> {
     ))
 }
 
-fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput, CommandError> {
+fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput> {
     let (key, dir) = (decode(pkcs8)?, &options.out);
     let fingerprint = Fingerprint::of(key.public());
     let mut json = json!({
@@ -98,7 +132,7 @@ fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput, 
 }
 
 /// Creates all files or none.
-fn create_all(dir: &Path, files: &[(PathBuf, Zeroizing<String>)]) -> Result<(), CommandError> {
+fn create_all(dir: &Path, files: &[(PathBuf, Zeroizing<String>)]) -> Result<()> {
     fs::create_dir_all(dir).map_err(|error| {
         CommandError::usage(format!("cannot create {}: {error}", dir.display()), "use another --out")
     })?;

@@ -1,14 +1,8 @@
 //! Tests of the dispatch of commands.
 
 use super::*;
+use crate::exit::Exit;
 use clap::Parser;
-
-#[test]
-fn explicit_deadline_ends_a_join() {
-    let mut global = Cli::try_parse_from(["keyraft", "join", "-", "--deadline", "1"]).expect("parses").global;
-    global.has_explicit_deadline = true;
-    assert_eq!(run_join::<()>(&global, std::future::pending()).expect_err("ends").exit, Exit::TryAgain);
-}
 
 #[test]
 fn invalid_configuration_returns_its_exit_code() {

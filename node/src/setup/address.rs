@@ -1,6 +1,6 @@
 //! The addresses of a new member, as far as the options do not name them.
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 const DEFAULT_PORT: u16 = 7400;
@@ -8,11 +8,7 @@ const DEFAULT_PORT: u16 = 7400;
 const BEHIND_DEFAULT_ROUTE: [&str; 2] = ["198.51.100.1:7400", "[2001:db8::1]:7400"];
 
 /// The `host:port` for the other members. `peers` are the addresses of existing members.
-pub(super) fn advertised(
-    given: Option<&str>,
-    listen: Option<SocketAddr>,
-    peers: &[&str],
-) -> Result<String, CommandError> {
+pub(super) fn advertised(given: Option<&str>, listen: Option<SocketAddr>, peers: &[&str]) -> Result<String> {
     let port = listen.map_or(DEFAULT_PORT, |address| address.port());
     if let Some(given) = given {
         return Ok(match given.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {

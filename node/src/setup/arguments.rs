@@ -1,11 +1,13 @@
-//! Command line of `setup`. Each option has an environment variable, for containers.
+//! The arguments of `setup`. Each has an environment variable, for containers.
 
+use crate::cli::values;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Options of `setup`.
+/// Make this machine a member of a new, an existing or a restored group. Writes its configuration and secrets, starts
+/// it, and configures the machine's applications. Asks on a terminal without --new-group, --join and --restore
 #[derive(Clone, Debug, Args)]
 pub struct Setup {
     /// Create a group with this machine as its first member
@@ -45,7 +47,7 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = "/var/lib/keyraft")]
     pub data: PathBuf,
     /// Label of a new group's virtual token. By default keyraft
-    #[arg(long, env = "KEYRAFT_LABEL", value_parser = super::label)]
+    #[arg(long, env = "KEYRAFT_LABEL", value_parser = values::label)]
     pub label: Option<String>,
     /// File or pkcs11: URI of the public recovery key of a new group. By default setup creates a key pair. With
     /// --restore, the private key: a file (mode 600), a URI or, repeated, the files of its shares

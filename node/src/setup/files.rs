@@ -1,12 +1,13 @@
 //! The files of an installation, with their owners and modes. All are next to the configuration. If setup does
 //! not run as root, as in a container, all belong to its own user.
 
+use super::arguments::Setup;
 use super::plan::{Group, Mode, Plan, random_pin};
-use crate::cli::{DEFAULT_CONFIG, Setup};
+use crate::cli::global::DEFAULT_CONFIG;
 use crate::client_folder;
 use crate::config::Config;
 use crate::encoding::authority_pem_with;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::passwd;
 use crate::recovery_key::{self, PrivateKeySource, first_private_key};
 use crate::secret;
@@ -79,7 +80,7 @@ pub(super) struct Installation {
 
 impl Installation {
     /// Creates the directory of the configuration if necessary, and locks it.
-    pub fn open(config: &Path, options: &Setup) -> Result<Self, CommandError> {
+    pub fn open(config: &Path, options: &Setup) -> Result<Self> {
         let config = absolute(config)?;
         let dir = config.parent().unwrap_or(Path::new("/")).to_path_buf();
         let accounts = rustix::process::geteuid().is_root().then(accounts).transpose()?;
@@ -111,7 +112,7 @@ impl Installation {
     }
 
     /// What earlier runs have left. An error if there are files that a new member would replace or take over.
-    pub fn progress(&self) -> Result<Progress, CommandError> {
+    pub fn progress(&self) -> Result<Progress> {
         let mode = match fs::read_to_string(self.path(MODE)) {
             Ok(flag) => {
                 [Mode::NewGroup, Mode::Join, Mode::Restore].into_iter().find(|mode| mode.flag() == flag)
@@ -127,7 +128,7 @@ impl Installation {
             let what =
                 format!("{data} contains a member that {config} does not configure. Nothing was changed");
             let help = "restore its configuration, or move the directory away";
-            return Err(CommandError::new(Exit::Refused, what, help));
+            return Err(CommandError::refused(what, help));
         }
         let names = OF_GROUP.into_iter().chain([
             TOKEN_PIN,
@@ -138,8 +139,7 @@ impl Installation {
         ]);
         let mut paths = [self.config.clone()].into_iter().chain(names.map(|name| self.path(name)));
         match paths.find(|path| mode.is_none() && path.symlink_metadata().is_ok()) {
-            Some(path) => Err(CommandError::new(
-                Exit::Refused,
+            Some(path) => Err(CommandError::refused(
                 format!("{} exists, but no member's data was found. Nothing was changed", path.display()),
                 format!("mount the data directory. For a new member, move {} away", self.dir.display()),
             )),
@@ -148,7 +148,7 @@ impl Installation {
     }
 
     /// Writes everything that `init` or `join` needs, in the place of what a failed attempt has written.
-    pub fn write(&self, plan: &Plan) -> Result<(), CommandError> {
+    pub fn write(&self, plan: &Plan) -> Result<()> {
         let private = Access { user: None, group: None, mode: 0o600 };
         let member = Access {
             user: self.accounts.map(|ids| ids.user),
@@ -206,7 +206,7 @@ impl Installation {
 
     /// Renames a private recovery key unless the group gets its public half. It is never deleted, because it may
     /// be the operator's only copy.
-    fn set_unused_recovery_key_aside(&self, plan: &Plan) -> Result<(), CommandError> {
+    fn set_unused_recovery_key_aside(&self, plan: &Plan) -> Result<()> {
         let (path, public) =
             (self.path(RECOVERY_KEY), fs::read_to_string(self.path(RECOVERY_PUBLIC_KEY)).ok());
         let is_used = match &plan.group {
@@ -229,7 +229,7 @@ impl Installation {
     }
 
     /// Reads a secret that [`Installation::write`] has written.
-    pub fn read(&self, name: &str) -> Result<Zeroizing<String>, CommandError> {
+    pub fn read(&self, name: &str) -> Result<Zeroizing<String>> {
         let path = self.path(name);
         fs::read_to_string(&path).map(Zeroizing::new).map_err(|e| file_error("reading", &path, &e))
     }
@@ -245,7 +245,7 @@ impl Installation {
     }
 
     /// Gives the staged client to the applications.
-    pub fn install_client(&self, topology: &Topology, kmip: &[Vec<u8>]) -> Result<(), CommandError> {
+    pub fn install_client(&self, topology: &Topology, kmip: &[Vec<u8>]) -> Result<()> {
         let folder = self.path(CLIENT_FOLDER);
         for name in [KEY, CERTIFICATE] {
             let content = self.read(&format!("{UNFINISHED}/{CLIENT_FOLDER}/{name}"))?;
@@ -264,7 +264,7 @@ impl Installation {
     }
 
     /// Marks the setup as finished.
-    pub fn finish(&self) -> Result<(), CommandError> {
+    pub fn finish(&self) -> Result<()> {
         // The mode goes first, because a setup that continues needs the staged client.
         let removed =
             fs::remove_file(self.path(MODE)).and_then(|()| fs::remove_dir_all(self.path(UNFINISHED)));
@@ -276,27 +276,27 @@ impl Installation {
         Access { user: None, group: self.accounts.map(|ids| ids.applications), mode: 0o640 }
     }
 
-    fn write_file(&self, name: &str, text: &str, access: Access) -> Result<(), CommandError> {
+    fn write_file(&self, name: &str, text: &str, access: Access) -> Result<()> {
         replace_file(&self.path(name), text, access)
     }
 }
 
 /// A path that is valid in every working directory.
-pub(super) fn absolute(path: &Path) -> Result<PathBuf, CommandError> {
+pub(super) fn absolute(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))
 }
 
-fn has_member(data: &Path) -> Result<bool, CommandError> {
+fn has_member(data: &Path) -> Result<bool> {
     match data_dir::check_vacant(data) {
         Ok(()) => Ok(false),
         Err(keyraft_engine::member::DataDirError::Occupied(_)) => Ok(true),
-        Err(error) => Err(CommandError::new(Exit::Refused, error, "run this command as root")),
+        Err(error) => Err(CommandError::refused(error, "run this command as root")),
     }
 }
 
 /// Creates a directory, and its missing parents so that everyone may enter them. Refuses a link, which the
 /// member's user could have placed there to get another directory.
-pub(super) fn create_dir(path: &Path, access: Access) -> Result<(), CommandError> {
+pub(super) fn create_dir(path: &Path, access: Access) -> Result<()> {
     if let Some(parent) = path.parent().filter(|parent| !parent.exists()) {
         create_dir(parent, Access { user: None, group: None, mode: 0o755 })?;
     }
@@ -313,15 +313,13 @@ pub(super) fn create_dir(path: &Path, access: Access) -> Result<(), CommandError
 pub(super) fn file_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
     let problem = CommandError::io(format_args!("{doing} {}", path.display()), error);
     match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            CommandError::new(Exit::Refused, problem.message, "run this command as root")
-        }
+        io::ErrorKind::PermissionDenied => CommandError::refused(problem.message, "run this command as root"),
         _ => problem,
     }
 }
 
 /// The accounts that systemd-sysusers has created for the package.
-fn accounts() -> Result<Accounts, CommandError> {
+fn accounts() -> Result<Accounts> {
     let read = |file: &str| fs::read_to_string(file).map_err(|e| file_error("reading", Path::new(file), &e));
     let missing = |file: &str, name: &str| {
         let help = "install the package keyraft, or see 'Without packages' in docs/INSTALL.md";

@@ -5,13 +5,11 @@
 use super::files::USER_PIN;
 use crate::config::Config;
 use crate::engine::Invitation;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use crate::member_client::Requests;
-use crate::output::CommandOutput;
 use crate::secret::SecretPurpose;
 use data_encoding::BASE64URL_NOPAD;
 use keyraft_protocol::typed;
-use serde_json::json;
 use std::io::{ErrorKind, IsTerminal};
 use zeroize::Zeroizing;
 
@@ -31,7 +29,7 @@ pub struct SetupInvitation {
 
 impl SetupInvitation {
     /// Parses the output of `keyraft invite`, with or without `--with-secrets`.
-    pub fn parse(text: &str) -> Result<Self, CommandError> {
+    pub fn parse(text: &str) -> Result<Self> {
         let invalid = |what: &dyn std::fmt::Display| {
             CommandError::usage(what, "create one on a member with 'keyraft invite --with-secrets'")
         };
@@ -73,7 +71,7 @@ pub(crate) async fn invite(
     client: Requests<'_>,
     config: &Config,
     request: typed::TypedRequest<String>,
-) -> Result<CommandOutput, CommandError> {
+) -> Result<Zeroizing<String>> {
     let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
     let path = config.path.with_file_name(USER_PIN);
     let pin = match std::fs::read(&path) {
@@ -89,12 +87,11 @@ pub(crate) async fn invite(
         eprintln!("warning: this line gives access to all keys, and the secrets in it do not expire");
     }
     let pin = pin.trim_end_matches(['\r', '\n']);
-    let text = SetupInvitation::to_text(invitation, &config.domain, &secret, pin);
-    Ok(CommandOutput::line(text.as_str(), json!({"invitation": text.as_str()})))
+    Ok(SetupInvitation::to_text(invitation, &config.domain, &secret, pin))
 }
 
 /// Reads an invitation from a file, or from standard input if the path is `-`.
-pub(super) fn read_invitation(path: &std::path::Path) -> Result<SetupInvitation, CommandError> {
+pub(super) fn read_invitation(path: &std::path::Path) -> Result<SetupInvitation> {
     SetupInvitation::parse(&crate::engine::read_invitation_text(path)?)
 }
 

@@ -5,6 +5,7 @@
 //! command can be repeated. Without it, no existing file is changed.
 
 mod address; // the default addresses of a member
+mod arguments; // the command line
 mod files; // the files of an installation, with their owners and modes
 mod invitation; // an invitation with the secrets that a new machine needs
 mod options; // makes the plan from the options
@@ -16,16 +17,17 @@ mod restore; // verifies a backup, and writes new folders for its clients and op
 mod sandbox; // tries the token in the unit, and writes its drop-in
 mod signals; // ends setup at SIGTERM and SIGINT
 
+pub use arguments::Setup;
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
-pub(crate) use restore::restore_member;
+pub use restore::SetupRestore;
 
-use crate::cli::{Cli, Setup};
+use crate::command::client::add::add_client;
+use crate::command::prelude::*;
+use crate::command::report::print;
 use crate::config::Config;
 use crate::engine::SocketClient;
-use crate::exit::{CommandError, Exit};
-use crate::output::{self, CommandOutput};
-use crate::{client_folder, command, member_client, process};
+use crate::{client_folder, member_client, process};
 use files::{Installation, Progress};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ApplicationName, MemberId, PartitionChange, PartitionId, PartitionSettings};
@@ -33,7 +35,6 @@ use keyraft_core::limits;
 use keyraft_protocol::{GroupStatus, LockStatus};
 use plan::Mode;
 use processes::StartedMember;
-use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -44,17 +45,45 @@ const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 const KEEP_DELETED_DAYS: u64 = 7;
 const KEEP_DELETED_SECONDS: u64 = KEEP_DELETED_DAYS * 86_400;
 
+impl Action for Setup {
+    const TASK: Task = Task::SetUp(1);
+    const EXAMPLES: &[&str] = &["setup --new-group --label production", "setup --join invitation"];
+
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        std::process::exit(run(global, self, runtime(false)?)?.into())
+    }
+}
+
+/// Create the configured token for 'setup', with the security officer's PIN from standard input
+#[derive(Debug, Args)]
+#[command(hide = true)]
+pub struct SetupToken;
+
+impl Action for SetupToken {
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        crate::engine::create_first_token(&self.prepare_offline(global)?).map(|()| CommandOutput::default())
+    }
+}
+
 /// Executes `setup`, and returns the exit code.
-pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<u8, CommandError> {
-    if cli.global.socket.is_some() {
+fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
+    if global.socket.is_some() {
         let what = "setup creates a member on this machine, and uses no other";
         return Err(CommandError::usage(what, "run it without --socket and KEYRAFT_SOCKET"));
     }
     process::harden_process()?;
-    let installation = Installation::open(&cli.global.config, options)?;
+    let installation = Installation::open(&global.config, options)?;
     let progress = installation.progress()?;
     if !matches!(progress, Progress::Finished) {
-        signals::start_handler(cli.global.json)?;
+        signals::start_handler(global.json)?;
     }
     let mode = match progress {
         Progress::Finished if options.serve => return Err(processes::serve(&installation)),
@@ -62,12 +91,12 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<u8, Co
             let what =
                 format!("{} already configures a member. Nothing was changed", installation.config.display());
             let help = "'keyraft status' shows it. To start again, see 'Remove a member' in docs/INSTALL.md";
-            return Err(CommandError::new(Exit::Refused, what, help));
+            return Err(CommandError::refused(what, help));
         }
         Progress::Created(earlier) => {
             if Mode::requested(options)?.is_some_and(|mode| mode != earlier) {
                 let what = format!("an unfinished 'keyraft setup {}' has created a member", earlier.flag());
-                return Err(CommandError::new(Exit::Refused, what, "run 'keyraft setup' to finish it"));
+                return Err(CommandError::refused(what, "run 'keyraft setup' to finish it"));
             }
             eprintln!("continuing with the member in {}", installation.config.display());
             earlier
@@ -85,13 +114,13 @@ pub(crate) fn run(cli: &Cli, options: &Setup, runtime: Runtime) -> Result<u8, Co
     let config = Config::load(&installation.config)?;
     let mut member = StartedMember::start(&installation, &config.socket)?;
     let status =
-        runtime.block_on(configure_group(&installation, &config, mode, &mut member, cli.global.deadline()));
+        runtime.block_on(configure_group(&installation, &config, mode, &mut member, global.deadline()));
     let stopped = member.stop_if_temporary();
     let (status, lock) = status?;
     stopped?;
     let summary = summary(&installation, &config, &status, lock.as_ref(), mode, options.serve);
     // A finished setup does not print its summary again, which names the recovery key.
-    signals::finish(|| installation.finish().and_then(|()| command::print(&summary, cli.global.json)))?;
+    signals::finish(|| installation.finish().and_then(|()| print(&summary, global.json)))?;
     if options.serve { processes::serve_as_child(installation) } else { Ok(Exit::Done.code()) }
 }
 
@@ -102,10 +131,10 @@ async fn configure_group(
     mode: Mode,
     member: &mut StartedMember,
     limit: Duration,
-) -> Result<(GroupStatus, Option<LockStatus>), CommandError> {
+) -> Result<(GroupStatus, Option<LockStatus>)> {
     let client = SocketClient::new(config.socket.clone());
     let status = wait_until_in_sync(&client, &config.socket, member).await?;
-    let client = member_client::Requests::new(&client, limit);
+    let client = Requests::new(&client, limit);
     let (staged, name) = (installation.staged_client(), client_name(&config.name, status.answered_by)?);
     let again = |problem| CommandError {
         help: "check 'keyraft status', then run 'keyraft setup' again".into(),
@@ -117,7 +146,7 @@ async fn configure_group(
         Mode::Join => {}
     }
     if !staged.join(keyraft_client::operator_folder::KEY).exists() {
-        command::add_client(client, &name, &staged, None).await.map_err(again)?;
+        add_client(client, &name, &staged, None).await.map_err(again)?;
     }
     let topology = client_folder::committed_topology(client).await?;
     installation.install_client(&topology, &client_folder::kmip_authorities(client).await?)?;
@@ -125,7 +154,7 @@ async fn configure_group(
     Ok((status, lock))
 }
 
-async fn keep_deleted_keys(client: member_client::Requests<'_>) -> Result<(), CommandError> {
+async fn keep_deleted_keys(client: Requests<'_>) -> Result<()> {
     let default = PartitionId::DEFAULT_NAME.parse().map_err(CommandError::unexpected)?;
     let settings = PartitionSettings {
         keep_deleted_seconds: Some(KEEP_DELETED_SECONDS),
@@ -138,7 +167,7 @@ async fn wait_until_in_sync(
     client: &SocketClient,
     socket: &Path,
     member: &mut StartedMember,
-) -> Result<GroupStatus, CommandError> {
+) -> Result<GroupStatus> {
     let end = Clock.now() + IN_SYNC_TIMEOUT;
     loop {
         member.check_running(socket)?;
@@ -162,7 +191,7 @@ async fn wait_until_in_sync(
 
 /// True if the member has reached a locked group, and cannot get in sync without a person.
 async fn awaits_ceremony(client: &SocketClient, status: &GroupStatus) -> bool {
-    let lock = member_client::Requests::new(client, limits::ATTEMPT).lock_status(status).await;
+    let lock = Requests::new(client, limits::ATTEMPT).lock_status(status).await;
     // The status is older than `lock`, and may be from before the member has applied its own admission.
     let is_listed = status.members.iter().any(|row| row.member == status.answered_by);
     is_listed
@@ -171,7 +200,7 @@ async fn awaits_ceremony(client: &SocketClient, status: &GroupStatus) -> bool {
 }
 
 /// The name of the client for a member's machine. The id makes it unique, also if the machine joins again.
-fn client_name(member_name: &str, member: MemberId) -> Result<ApplicationName, CommandError> {
+fn client_name(member_name: &str, member: MemberId) -> Result<ApplicationName> {
     let suffix = format!("-{member}");
     let allowed = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     let name: String =

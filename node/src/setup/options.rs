@@ -1,5 +1,6 @@
 //! Makes the plan. All inputs are read and checked here, before anything is written.
 
+use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::invitation::{SetupInvitation, peers, read_invitation};
 use super::plan::{
@@ -7,10 +8,10 @@ use super::plan::{
     random_hex, random_pin,
 };
 use super::{address, questions, restore};
-use crate::cli::{InitLock, Setup};
+use crate::command::install::init::InitLock;
 use crate::config::Config;
 use crate::encoding::to_pem;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use crate::recovery_key::files::{check_absent, generate};
 use crate::recovery_key::{PrivateKeySource, read_public};
 use crate::secret::{SecretPurpose, SecretSource};
@@ -23,7 +24,7 @@ use zeroize::Zeroizing;
 const DOMAIN_SECRET_BYTES: usize = 32;
 
 /// Reads the options, the environment and the files that they name. Asks on a terminal if they name no mode.
-pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<Plan, CommandError> {
+pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<Plan> {
     let mut options = options.clone();
     let invitation = match (Mode::requested(&options)?, options.join.clone(), invitation_variable()) {
         (Some(_), Some(path), _) => Some(read_invitation(&path)?),
@@ -88,7 +89,7 @@ fn config_text(
     options: &Setup,
     invitation: Option<&SetupInvitation>,
     installation: &Installation,
-) -> Result<String, CommandError> {
+) -> Result<String> {
     let advertise = address::advertised(options.advertise.as_deref(), options.listen, &peers(invitation))?;
     let listen = options.listen.unwrap_or_else(|| address::listening(&advertise));
     let module = match &options.module {
@@ -137,7 +138,7 @@ fn config_text(
     Ok(text)
 }
 
-fn environment_line(variables: &[String]) -> Result<String, CommandError> {
+fn environment_line(variables: &[String]) -> Result<String> {
     let pairs =
         variables.iter().map(|text| text.split_once('=').map(|(name, value)| (name.into(), value.into())));
     let table: toml::Table = pairs
@@ -150,7 +151,7 @@ fn environment_line(variables: &[String]) -> Result<String, CommandError> {
     })
 }
 
-fn initialize_args(path: &Path) -> Result<String, CommandError> {
+fn initialize_args(path: &Path) -> Result<String> {
     // The configuration refuses a text that is too long, so it is enough to read more than that.
     let (mut text, limit) = (String::new(), 2 * TokenSettings::INITIALIZE_ARGS_MAX_BYTES as u64);
     File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text)).map_err(|e| {
@@ -160,7 +161,7 @@ fn initialize_args(path: &Path) -> Result<String, CommandError> {
     Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).into())
 }
 
-fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>, CommandError> {
+fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>> {
     match (&options.recovery_key[..], options.no_recovery_key) {
         ([_, ..], true) => Err(CommandError::usage(
             "--recovery-key and --no-recovery-key exclude each other",
@@ -182,7 +183,7 @@ fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>, CommandError> {
     }
 }
 
-fn lock(options: &Setup, joins: bool, config: &Config) -> Result<InitLock, CommandError> {
+fn lock(options: &Setup, joins: bool, config: &Config) -> Result<InitLock> {
     let lock = InitLock { locked: options.locked, accept_token: options.accept_token.clone() };
     let (what, help) = if !lock.locked && (lock.accept_token.is_none() || options.restore.is_some()) {
         return Ok(lock);

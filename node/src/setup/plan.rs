@@ -1,9 +1,10 @@
 //! What will be set up.
 
-use crate::cli::{InitLock, Setup};
+use super::arguments::Setup;
+use crate::command::install::init::InitLock;
 use crate::encoding::hex;
 use crate::engine::Invitation;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::recovery_key::PrivateKeySource;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
@@ -28,7 +29,7 @@ pub(super) enum Mode {
 
 impl Mode {
     /// The mode that the options and the environment ask for, if any.
-    pub fn requested(options: &Setup) -> Result<Option<Self>, CommandError> {
+    pub fn requested(options: &Setup) -> Result<Option<Self>> {
         match (
             options.new_group,
             options.restore.is_some(),
@@ -106,11 +107,11 @@ pub(super) fn host_name() -> String {
 }
 
 /// A new PIN.
-pub(super) fn random_pin() -> Result<Zeroizing<String>, CommandError> {
+pub(super) fn random_pin() -> Result<Zeroizing<String>> {
     random_hex(PIN_BYTES)
 }
 
-pub(super) fn random_hex(length: usize) -> Result<Zeroizing<String>, CommandError> {
+pub(super) fn random_hex(length: usize) -> Result<Zeroizing<String>> {
     let mut bytes = Zeroizing::new(vec![0; length]);
     aws_lc_rs::rand::fill(&mut bytes).map_err(|_| {
         CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")

@@ -4,7 +4,7 @@
 use super::files::{self, Installation};
 use super::plan::{Group, INVITATION_VARIABLE, Plan, TOKEN_SO_PIN_VARIABLE};
 use super::signals::{self, Watch};
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::restart_note::RestartNote;
 use keyraft_core::limits;
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,7 +18,7 @@ pub(super) const UNIT: &str = "keyraft.service";
 const JOURNAL: &str = "'journalctl -u keyraft'";
 
 /// This program as the member's user, with the member's configuration.
-fn keyraft(installation: &Installation) -> Result<Command, CommandError> {
+fn keyraft(installation: &Installation) -> Result<Command> {
     let program = crate::process::own_path()?;
     let mut command = Command::new(&program);
     if installation.has_own_user() {
@@ -40,7 +40,7 @@ pub(super) fn start_error(command: &Command, error: &std::io::Error) -> CommandE
 }
 
 /// Runs `init`, `join` or `setup-restore`.
-pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<(), CommandError> {
+pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<()> {
     let mut command = keyraft(installation)?;
     command.stdin(Stdio::null());
     match &plan.group {
@@ -111,7 +111,7 @@ pub(super) fn serve(installation: &Installation) -> CommandError {
 
 /// Runs `serve` until it ends, and returns its exit code. If it replaced this process, a signal that arrives at that
 /// moment would be lost with the thread that handles it.
-pub(super) fn serve_as_child(installation: Installation) -> Result<u8, CommandError> {
+pub(super) fn serve_as_child(installation: Installation) -> Result<u8> {
     let mut command = keyraft(&installation)?;
     drop(installation);
     command.args(["serve", "--end-with-parent", &std::process::id().to_string()]);
@@ -125,14 +125,14 @@ pub(super) fn serve_as_child(installation: Installation) -> Result<u8, CommandEr
 }
 
 /// An error if the supervisor has to restart the member. Setup has just used the token, so waiting would not help.
-fn check_not_restarted(socket: &Path, log: &str) -> Result<(), CommandError> {
+fn check_not_restarted(socket: &Path, log: &str) -> Result<()> {
     let Some(reason) = RestartNote::read(socket) else { return Ok(()) };
     let help = format!("{log} shows more. Correct it, then run 'keyraft setup' again");
     Err(CommandError::new(Exit::Unreachable, format!("the member does not start: {reason}"), help))
 }
 
 /// Runs `systemctl`, whose `start` does not return while the member waits for a token that its unit cannot reach.
-fn systemctl(verb: &str, socket: &Path) -> Result<(), CommandError> {
+fn systemctl(verb: &str, socket: &Path) -> Result<()> {
     let mut command = Command::new("systemctl");
     let (mut child, _watch) =
         signals::spawn(command.args([verb, "--quiet", UNIT])).map_err(|e| start_error(&command, &e))?;
@@ -163,7 +163,7 @@ pub(super) enum StartedMember {
 
 impl StartedMember {
     /// Enables and starts the unit, or else starts a process that ends with this one.
-    pub fn start(installation: &Installation, socket: &Path) -> Result<Self, CommandError> {
+    pub fn start(installation: &Installation, socket: &Path) -> Result<Self> {
         if !installation.uses_systemd {
             eprintln!("starting the member to add a client");
             let mut command = keyraft(installation)?;
@@ -184,7 +184,7 @@ impl StartedMember {
     }
 
     /// An error if the temporary process has ended, or the member is being restarted.
-    pub fn check_running(&mut self, socket: &Path) -> Result<(), CommandError> {
+    pub fn check_running(&mut self, socket: &Path) -> Result<()> {
         let Self::Temporary { child, .. } = self else { return check_not_restarted(socket, JOURNAL) };
         match child.try_wait().map_err(|e| CommandError::io("waiting for the member", &e))? {
             Some(status) => Err(CommandError::new(
@@ -197,7 +197,7 @@ impl StartedMember {
     }
 
     /// Stops the temporary process, and waits for its end.
-    pub fn stop_if_temporary(self) -> Result<(), CommandError> {
+    pub fn stop_if_temporary(self) -> Result<()> {
         let Self::Temporary { mut child, _watch } = self else { return Ok(()) };
         let mut stop = || {
             // The id of a process that was waited for may belong to another one.

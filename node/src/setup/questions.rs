@@ -1,14 +1,14 @@
 //! The questions of `setup` on a terminal. Options that were given are the suggested answers.
 
+use super::arguments::Setup;
 use super::invitation::{SetupInvitation, peers, read_invitation};
 use super::{address, plan};
-use crate::cli::Setup;
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use std::path::Path;
 use zeroize::Zeroizing;
 
 /// Completes the options, and returns the invitation if the machine joins a group.
-pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, CommandError> {
+pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>> {
     let mode = choose(
         "Create a new group, join one, or restore one from a backup?",
         &["new", "join", "restore"],
@@ -50,7 +50,7 @@ pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>, Co
 }
 
 /// Asks until the answer is one of the choices, or its beginning.
-fn choose(question: &str, choices: &[&'static str], suggestion: &str) -> Result<&'static str, CommandError> {
+fn choose(question: &str, choices: &[&'static str], suggestion: &str) -> Result<&'static str> {
     loop {
         let answer = ask(&format!("{question} ({})", choices.join("/")), suggestion)?.to_lowercase();
         if let Some(choice) = choices.iter().copied().find(|choice| choice.starts_with(&answer)) {
@@ -60,7 +60,7 @@ fn choose(question: &str, choices: &[&'static str], suggestion: &str) -> Result<
 }
 
 /// Asks until there is an answer. An empty line accepts the suggestion, if there is one.
-fn ask(question: &str, suggestion: &str) -> Result<Zeroizing<String>, CommandError> {
+fn ask(question: &str, suggestion: &str) -> Result<Zeroizing<String>> {
     loop {
         if suggestion.is_empty() {
             eprint!("{question}: ");

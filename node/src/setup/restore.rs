@@ -4,15 +4,17 @@
 //! works if it reaches the new member and knows the backup's CA. Setup cannot tell that, so clients keep their old keys
 //! beside the new ones. KMIP clients need nothing new, because the CA of their port stays.
 
+use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::plan::{Group, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
-use crate::cli::Setup;
 use crate::client_folder::committed_topology;
-use crate::command::{self, backup};
-use crate::config::Config;
+use crate::command::backup::file::{describe_backup, verify_with};
+use crate::command::backup::restore::restore_group;
+use crate::command::client::add::certify_client;
+use crate::command::client::enrollment::is_kmip_client;
+use crate::command::operator::replace_operator;
+use crate::command::prelude::*;
 use crate::encoding::{Encoding, hex};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
 use crate::recovery_key::{KeyInToken, PIN_VARIABLE, PrivateKeySource};
 use crate::secret::{SecretPurpose, SecretSource, shell_quote};
 use crate::text_file::Access;
@@ -21,19 +23,17 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ApplicationName, Certification, FeatureLevel, Name};
 use keyraft_core::limits;
 use keyraft_engine::member::VerifiedBackup;
-use keyraft_protocol::typed;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use tokio::runtime::Runtime;
 use zeroize::Zeroizing;
 
 /// How long setup waits for the restored group to raise its feature level and to replace its CA.
 const NEW_AUTHORITY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the whole backup with the recovery key. Changes nothing.
-pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group, CommandError> {
+pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group> {
     if options.label.is_some() || options.no_recovery_key {
         let what = "a restored group keeps its label and its recovery key";
         return Err(CommandError::usage(what, "omit --label and --no-recovery-key"));
@@ -45,12 +45,12 @@ pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group, CommandError
         ));
     }
     let recovery_key = PrivateKeySource::read(&options.recovery_key)?;
-    let verified = backup::verify_with(file, recovery_key.open()?)?;
-    eprintln!("the backup is intact: {}", backup::describe(&verified.summary()));
+    let verified = verify_with(file, recovery_key.open()?)?;
+    eprintln!("the backup is intact: {}", describe_backup(&verified.summary()));
     Ok(Group::Restored { backup: file.into(), recovery_key, accept_token: options.accept_token.clone() })
 }
 
-/// Puts the key, or its URI and PIN, into the environment of [`restore_member`].
+/// Puts the key, or its URI and PIN, into the environment of [`SetupRestore`].
 pub(super) fn pass_key(command: &mut Command, key: &PrivateKeySource) {
     match key {
         PrivateKeySource::Pkcs8(key) => command.env(RECOVERY_KEY_VARIABLE, Zeroizing::new(hex(key)).as_str()),
@@ -60,34 +60,49 @@ pub(super) fn pass_key(command: &mut Command, key: &PrivateKeySource) {
     };
 }
 
-/// `setup-restore`, which runs as the member's user.
-pub(crate) fn restore_member(
-    config: &Config,
-    accepted: &[String],
-    runtime: &Runtime,
-) -> Result<(), CommandError> {
-    let read = |name: &str, purpose| SecretSource::Environment(name.into()).read(purpose);
-    let text = read(RECOVERY_KEY_VARIABLE, SecretPurpose::RecoveryKey)?;
-    let key = match KeyInToken::parse(Path::new(text.as_str()))? {
-        Some(mut key) => {
-            key.pin = read(PIN_VARIABLE, SecretPurpose::RecoveryKeyPin).ok();
-            key.open()?
-        }
-        None => PrivateKeySource::Pkcs8(Encoding::Hex.decode(text.as_bytes(), RECOVERY_KEY_VARIABLE)?.into())
-            .open()?,
-    };
-    // It is not set if the token exists.
-    let so_pin = read(TOKEN_SO_PIN_VARIABLE, SecretPurpose::NewTokenSoPin).ok();
-    let file = std::io::stdin()
-        .as_fd()
-        .try_clone_to_owned()
-        .map_err(|e| CommandError::io("reading the backup", &e))?;
-    let verify = || {
-        VerifiedBackup::open(file.into(), key)
-            .map(|backup| backup.accepting(accepted))
-            .map_err(|error| CommandError::new(Exit::Refused, error, ""))
-    };
-    runtime.block_on(backup::restore(config, verify, so_pin.as_ref().map(|pin| pin.as_str()))).map(drop)
+/// Restore the backup on standard input for 'setup', with the secrets from the environment
+#[derive(Debug, Args)]
+#[command(hide = true)]
+pub struct SetupRestore {
+    /// As for 'setup'
+    #[arg(long)]
+    accept_token: Vec<String>,
+}
+
+impl Action for SetupRestore {
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let (config, runtime) = (&self.prepare_offline(global)?, runtime(true)?);
+        let read = |name: &str, purpose| SecretSource::Environment(name.into()).read(purpose);
+        let text = read(RECOVERY_KEY_VARIABLE, SecretPurpose::RecoveryKey)?;
+        let key = match KeyInToken::parse(Path::new(text.as_str()))? {
+            Some(mut key) => {
+                key.pin = read(PIN_VARIABLE, SecretPurpose::RecoveryKeyPin).ok();
+                key.open()?
+            }
+            None => {
+                PrivateKeySource::Pkcs8(Encoding::Hex.decode(text.as_bytes(), RECOVERY_KEY_VARIABLE)?.into())
+                    .open()?
+            }
+        };
+        // It is not set if the token exists.
+        let so_pin = read(TOKEN_SO_PIN_VARIABLE, SecretPurpose::NewTokenSoPin).ok();
+        let file = std::io::stdin()
+            .as_fd()
+            .try_clone_to_owned()
+            .map_err(|e| CommandError::io("reading the backup", &e))?;
+        let verify = || {
+            VerifiedBackup::open(file.into(), key)
+                .map(|backup| backup.accepting(&self.accept_token))
+                .map_err(|error| CommandError::refused(error, ""))
+        };
+        runtime
+            .block_on(restore_group(config, verify, so_pin.as_ref().map(|pin| pin.as_str())))
+            .map(|_| CommandOutput::default())
+    }
 }
 
 /// Writes a folder for each client and operator that has none from an earlier attempt. That of the client `own` is for
@@ -96,7 +111,7 @@ pub(super) async fn write_folders(
     client: Requests<'_>,
     installation: &Installation,
     own: &ApplicationName,
-) -> Result<(), CommandError> {
+) -> Result<()> {
     wait_for_new_authority(client).await?;
     let folder = |kind: &str, name: &Name| {
         let all = installation.path(files::RESTORED_FOLDERS);
@@ -104,31 +119,25 @@ pub(super) async fn write_folders(
             .map(|()| all.join(format!("{kind}-{name}")))
     };
     for row in client.request(typed::clients()).await? {
-        if row.name != *own && command::is_kmip_client(client, &row.name).await? {
+        if row.name != *own && is_kmip_client(client, &row.name).await? {
             continue;
         }
         let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };
         if !out.join(KEY).exists() {
-            command::certify_client(
-                client,
-                &row.name,
-                &out,
-                &Certification::ReplaceClient { keep_old: true },
-            )
-            .await?;
+            certify_client(client, &row.name, &out, &Certification::ReplaceClient { keep_old: true }).await?;
         }
     }
     for (name, _) in client.request(typed::operators()).await? {
         let out = folder("operator", &name)?;
         if !out.join(KEY).exists() {
-            command::replace_operator(client, &name, &out).await?;
+            replace_operator(client, &name, &out).await?;
         }
     }
     Ok(())
 }
 
 /// New folders should have the new CA. Their holders also learn of it later, so a late rotation is no failure.
-async fn wait_for_new_authority(client: Requests<'_>) -> Result<(), CommandError> {
+async fn wait_for_new_authority(client: Requests<'_>) -> Result<()> {
     let end = Clock.now() + NEW_AUTHORITY_TIMEOUT;
     while committed_topology(client).await?.is_authority_exposed
         || client.status().await?.feature_level < FeatureLevel::PARTITIONS

@@ -4,7 +4,7 @@ use super::files::{self, Installation};
 use super::permissions::{Permission, least, service_section};
 use super::plan::Plan;
 use super::processes::{UNIT, start_error};
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::passwd;
 use crate::text_file::{Access, replace_file};
 use keyraft_engine::member::REFUSED_PINS_FILE;
@@ -43,11 +43,7 @@ const UNCONFINED: &str = "ProtectSystem=no\nProtectHome=no\nPrivateDevices=no\nP
     StandardError=null\nTimeoutStartSec=2min\n";
 
 /// Makes the unit fit for the planned token, before a member exists. Creates the token if the plan says so.
-pub(super) fn prepare(
-    installation: &Installation,
-    plan: &Plan,
-    has_library: bool,
-) -> Result<(), CommandError> {
+pub(super) fn prepare(installation: &Installation, plan: &Plan, has_library: bool) -> Result<()> {
     // That of an earlier member may allow more than this one needs.
     if remove(&Path::new(DROP_IN_DIR).join(DROP_IN))? || has_library {
         run("systemctl", &["daemon-reload"])?;
@@ -89,7 +85,7 @@ fn not_created(exit: Exit, messages: &str) -> CommandError {
 }
 
 /// Writes the drop-in, unless it would be empty.
-fn install(needed: &[Permission]) -> Result<(), CommandError> {
+fn install(needed: &[Permission]) -> Result<()> {
     // No trial shows whether a daemon is needed, and waiting for one permits nothing.
     let daemons = VENDOR_UNITS.into_iter().filter(|unit| run("systemctl", &["is-active", unit]).is_ok());
     let mut text = daemons.map(|unit| format!("[Unit]\nAfter={unit}\n")).collect::<Vec<_>>().concat();
@@ -122,7 +118,7 @@ struct TrialUnit {
 
 impl TrialUnit {
     /// Everything that a token on this machine could need.
-    fn candidates(&self) -> Result<Vec<Permission>, CommandError> {
+    fn candidates(&self) -> Result<Vec<Permission>> {
         let groups =
             fs::read_to_string(passwd::GROUPS).map_err(|e| CommandError::io("reading the groups", &e))?;
         let exists = |name: &&str| passwd::entries(&groups).any(|group| group.name == *name);
@@ -138,7 +134,7 @@ impl TrialUnit {
     }
 
     /// Runs a command with additional settings. Returns how it failed, if it did, and what it printed.
-    fn run(&self, settings: &str, command: &str) -> Result<(Option<Exit>, String), CommandError> {
+    fn run(&self, settings: &str, command: &str) -> Result<(Option<Exit>, String)> {
         let private = Access { user: None, group: None, mode: 0o600 };
         let (unit, output) = (&self.text, self.output.display());
         let text =
@@ -171,7 +167,7 @@ impl Drop for TrialUnit {
 }
 
 /// True if the file existed.
-fn remove(path: &Path) -> Result<bool, CommandError> {
+fn remove(path: &Path) -> Result<bool> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         result => result.map(|()| true).map_err(|e| files::file_error("deleting", path, &e)),
@@ -179,7 +175,7 @@ fn remove(path: &Path) -> Result<bool, CommandError> {
 }
 
 /// The output of a program that has to succeed.
-fn run(program: &str, arguments: &[&str]) -> Result<String, CommandError> {
+fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.args(arguments).env("SYSTEMD_COLORS", "0").stdin(std::process::Stdio::null());
     let output = super::signals::output(&mut command).map_err(|e| start_error(&command, &e))?;

@@ -1,7 +1,7 @@
 //! Ends setup, and the process that it waits for, at SIGTERM and SIGINT. The kernel ends no process 1 that lacks a
 //! handler. The handler has a thread of its own, because setup may be waiting for a name server or for its input.
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Exit, Result};
 use crate::supervisor::StopSignals;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
@@ -30,7 +30,7 @@ enum Target {
 }
 
 /// Handles the signals from now on.
-pub(super) fn start_handler(json: bool) -> Result<(), CommandError> {
+pub(super) fn start_handler(json: bool) -> Result<()> {
     let start = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let mut signals = runtime.block_on(async { StopSignals::new() })?;
@@ -111,7 +111,7 @@ pub(super) fn run_supervisor(command: &mut Command) -> io::Result<ExitStatus> {
 }
 
 /// Executes the last step, which cannot be resumed. A signal takes effect before or after it.
-pub(super) fn finish(step: impl FnOnce() -> Result<(), CommandError>) -> Result<(), CommandError> {
+pub(super) fn finish(step: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut target = TARGET.lock();
     step().inspect(|()| *target = Target::Finished)
 }

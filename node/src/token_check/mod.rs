@@ -1,12 +1,15 @@
 //! `keyraft token check`: finds out what a token can be used for, without a group.
 
+pub mod arguments; // the command line
 mod report; // text and JSON (pure)
 mod section; // the token's configuration
 
-use crate::cli::{Global, TokenCheck};
+use crate::cli::global::Global;
+use crate::command::report::{print, with_problem, write_out};
 use crate::config::{Config, LogSection};
-use crate::exit::{CommandError, Exit};
-use crate::{command, engine, output, passwd, process, serve};
+use crate::exit::{CommandError, Exit, Result};
+use crate::{engine, output, passwd, process, serve};
+use arguments::TokenCheck;
 use keyraft_core::limits;
 use keyraft_engine::member::{DataDirError, PinAttempt, data_dir};
 use keyraft_token::rehearsal::{self, Observer, Suitability};
@@ -22,7 +25,7 @@ use tokio::signal::unix::{SignalKind, signal};
 const STEPS_MAX: usize = 10_000;
 
 /// Executes the command. `runtime` must not have started a thread.
-pub fn run(global: &Global, options: &TokenCheck, runtime: Runtime) -> Result<(), CommandError> {
+pub fn run(global: &Global, options: &TokenCheck, runtime: Runtime) -> Result<output::CommandOutput> {
     let (config, section) = section::load(&global.config, options)?;
     process::apply_environment(&config)?;
     process::harden_process()?;
@@ -41,21 +44,17 @@ pub fn run(global: &Global, options: &TokenCheck, runtime: Runtime) -> Result<()
     runtime.shutdown_timeout(limits::CLOSE_GRACE);
     if found.is_err() && global.json {
         // The token's error matters more than one of the output.
-        let _ = command::print(&report::unfinished(&progress.steps.take(), options.write), true);
+        let _ = print(&report::unfinished(&progress.steps.take(), options.write), true);
     }
     let found = found?;
     let section = section::recommend(section, &config.token, &found);
-    command::print(&report::result(&found, &progress.steps.take(), section, options.write), global.json)?;
+    let view = report::result(&found, &progress.steps.take(), section, options.write);
     let unsuitable =
         CommandError::new(Exit::CheckFailed, "the token cannot be a member", "see the failed step");
-    if found.role.is_member() { Ok(()) } else { Err(unsuitable) }
+    with_problem(view, (!found.role.is_member()).then_some(unsuitable), global.json)
 }
 
-async fn check(
-    config: &Config,
-    options: &TokenCheck,
-    progress: &Progress,
-) -> Result<Suitability, CommandError> {
+async fn check(config: &Config, options: &TokenCheck, progress: &Progress) -> Result<Suitability> {
     let (token, temporary) = token_to_check(config, options.write)?;
     progress.report(describe_process(config));
     let attempt = if temporary.is_some() {
@@ -85,7 +84,7 @@ async fn begin_pin_attempt(
     config: &Config,
     token: &TokenConfig,
     progress: &Progress,
-) -> Result<Option<PinAttempt>, CommandError> {
+) -> Result<Option<PinAttempt>> {
     let Some(pin) = token.pin.as_ref().filter(|_| config.data.is_dir()) else { return Ok(None) };
     let Ok(domain) = engine::read_cloning_domain(config) else {
         let detail = "their record is not used, because the domain's secret cannot be read";
@@ -98,7 +97,7 @@ async fn begin_pin_attempt(
 
 /// The configured token. A temporary one replaces an embedded token that `init` or `join` has yet to create, or
 /// that would be written to: a second writer makes the calls of a running member fail.
-fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<TempDir>), CommandError> {
+fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<TempDir>)> {
     let mut token = engine::token_config(config, engine::slot_choice(config), None);
     let has_no_member =
         !config.data.exists() || matches!(data_dir::load(&config.data), Err(DataDirError::Empty(_)));
@@ -157,9 +156,8 @@ impl Observer for Progress {
     fn report(&self, finding: Finding) {
         if !self.is_json {
             // The keys have to be removed anyway. Printing the result fails in the same way.
-            let _ = command::write_out(
-                format!("{}\n", keyraft_core::escape::lines(&report::line(&finding))).as_bytes(),
-            );
+            let _ =
+                write_out(format!("{}\n", keyraft_core::escape::lines(&report::line(&finding))).as_bytes());
         } else if self.is_watching.get() {
             eprintln!("{}", report::line(&finding));
         }

@@ -1,9 +1,9 @@
 //! The section `token` of the configuration: the one that is checked, and the one that is recommended.
 
-use crate::cli::TokenCheck;
+use super::arguments::TokenCheck;
 use crate::config::{Config, TokenSection};
 use crate::encoding::percent_encode;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use crate::secret::SecretSource;
 use keyraft_token::rehearsal::{Suitability, TokenRole};
 use std::path::Path;
@@ -28,7 +28,7 @@ const NO_MEMBER: &str = "\n[member]\nname = 'check'\ndata = '/dev/null/data'\nli
                          [domain]\nname = 'check'\nsecret_env = 'UNUSED'\n";
 
 /// The configuration from the options, or else from the file, and its section as it is written.
-pub(super) fn load(file: &Path, options: &TokenCheck) -> Result<(Config, Table), CommandError> {
+pub(super) fn load(file: &Path, options: &TokenCheck) -> Result<(Config, Table)> {
     let (path, mut text) = match &options.module {
         Some(module) => ("the options".into(), to_text(from_options(module, options)?)),
         // A pipe would be empty when the process executes itself again.
@@ -47,7 +47,7 @@ pub(super) fn load(file: &Path, options: &TokenCheck) -> Result<(Config, Table),
     Ok((Config::parse(&path, &text)?, token))
 }
 
-fn from_options(module: &str, options: &TokenCheck) -> Result<Table, CommandError> {
+fn from_options(module: &str, options: &TokenCheck) -> Result<Table> {
     let absolute = |path: &Path| match std::path::absolute(path) {
         Ok(path) => Ok(path.display().to_string()),
         Err(error) => Err(CommandError::usage(format!("the path '{}': {error}", path.display()), "")),

@@ -40,7 +40,8 @@ fn vote_and_marks() {
 fn audit_records() {
     let record = Record { objects: vec![CONTENT.object], ..Record::new("sign") }.with_detail("own slot");
     fuzz(vec![serde_json::to_vec(&record).expect("encodes")], |bytes| {
-        let line = Record::parse(bytes).map(|record| keyraft_node::output::syslog_line(&record));
+        let line =
+            Record::parse(bytes).map(|record| keyraft_node::command::diagnose::audit::syslog_line(&record));
         line.inspect(|line| assert_eq!(line.lines().count(), 1)).is_some()
     });
 }

@@ -33,10 +33,10 @@ fn every_help_has_a_valid_example_and_lists_each_subcommand_once() {
             assert!(examples.starts_with(&format!("  {path}")), "{help}");
             names.iter().for_each(|name| assert_eq!(lists.matches(name).count(), 1, "{name}: {help}"));
         }
-    }
-    for line in text("node/src/cli/examples.txt").lines() {
-        Cli::try_parse_from(format!("keyraft {line}").split(' '))
-            .unwrap_or_else(|error| panic!("{line}: {error}"));
+        let after_help = command.get_after_help().expect(&path).to_string();
+        for line in after_help.lines().skip(1).take_while(|line| !line.is_empty()) {
+            Cli::try_parse_from(line.split_whitespace()).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
     }
 }
 

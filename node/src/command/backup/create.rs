@@ -1,45 +1,35 @@
-//! `backup create` and `backup restore`.
+//! `backup create`.
 
-use super::{backup_stream, streams};
-use crate::config::Config;
-use crate::engine::{self, NewMember, RecoveryKey};
-use crate::exit::{CommandError, Exit};
-use crate::inputs::Inputs;
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput};
-use crate::time_format::format_utc;
+use super::file::{backup_differences, describe_backup, summary_json};
+use super::stream;
+use crate::command::prelude::*;
+use crate::command::streams;
 use keyraft_core::domain::FeatureLevel;
-use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_engine::member::VerifiedBackup;
-use keyraft_protocol::{
-    BackupId, BackupRequest, BackupSummary, ClientRequest, FailureKind, OpenedBackup, typed,
-};
-use serde_json::{Value, json};
+use keyraft_protocol::{BackupId, BackupRequest, ClientRequest, FailureKind, OpenedBackup};
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 /// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error.
-pub(super) async fn create(
+pub(crate) async fn create_backup(
     client: Requests<'_>,
     path: &Path,
     is_remote: bool,
     json: bool,
-) -> Result<Option<CommandOutput>, CommandError> {
+) -> Result<CommandOutput> {
     let file = streams::file(Some(path));
     let (opened, doubt, place) = match file {
         Some(path) => (write_file(client, path, is_remote).await?, None, path.display().to_string()),
         None => {
             let failed = |error: io::Error| CommandError::io("writing the backup to standard output", &error);
-            let mut output = backup_stream::output()?;
+            let mut output = stream::output()?;
             let opened = download(client, is_remote, |bytes| output.write_all(bytes).map_err(failed)).await?;
-            (opened, backup_stream::finish(&output, client.limit).map_err(failed)?, "standard output".into())
+            (opened, stream::finish(&output, client.limit).map_err(failed)?, "standard output".into())
         }
     };
     let summary = opened.summary;
-    let text = format!("wrote {} to {place}", describe(&summary));
+    let text = format!("wrote {} to {place}", describe_backup(&summary));
     let mut view = CommandOutput::line(text, summary_json(&summary));
     // Below feature level 4, the answer does not say whether there is a quorum.
     let is_in_conflict =
@@ -54,27 +44,23 @@ pub(super) async fn create(
         }
         (None, None) => Err("not all members are upgraded".into()),
     };
-    let warnings = output::backup_created(&mut view, &opened, recorded, is_in_conflict);
+    let warnings = backup_created(&mut view, &opened, recorded, is_in_conflict);
     // Scripts compare the line on standard output.
     if !json {
         for warning in warnings {
-            eprintln!("warning: {}", output::printable(&warning));
+            eprintln!("warning: {}", printable(&warning));
         }
     }
     match file {
-        Some(_) => return Ok(Some(view)),
+        Some(_) => return Ok(view),
         None if json => eprintln!("{:#}", view.json),
         None => eprintln!("{}", view.text),
     }
-    Ok(None)
+    Ok(CommandOutput::default())
 }
 
 /// The file gets its name when it is complete and on disk.
-async fn write_file(
-    client: Requests<'_>,
-    path: &Path,
-    is_remote: bool,
-) -> Result<OpenedBackup, CommandError> {
+async fn write_file(client: Requests<'_>, path: &Path, is_remote: bool) -> Result<OpenedBackup> {
     if path.exists() {
         let what = format!("{} exists, and a backup never replaces a file", path.display());
         return Err(CommandError::usage(
@@ -95,8 +81,8 @@ async fn write_file(
 async fn download(
     client: Requests<'_>,
     is_remote: bool,
-    write: impl FnMut(&[u8]) -> Result<(), CommandError>,
-) -> Result<OpenedBackup, CommandError> {
+    write: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<OpenedBackup> {
     let opened = open(client, is_remote).await?;
     let copied = copy_pages(client, opened.id, write).await;
     // If this is lost, the member closes the backup by itself later.
@@ -112,11 +98,11 @@ async fn add_conflict(client: Requests<'_>, view: &mut CommandOutput) -> bool {
         Ok(None) | Err(_) => return false,
     };
     let heading = "This member's history conflicts with the group's:";
-    output::backup_differences(view, heading, report.as_deref().map_err(String::as_str));
+    backup_differences(view, heading, report.as_deref().map_err(String::as_str));
     true
 }
 
-async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup, CommandError> {
+async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup> {
     let group = client.status().await?;
     if group.feature_level < FeatureLevel::PARTITIONS {
         let (id, summary) = client.request(typed::begin_backup()).await?;
@@ -134,8 +120,8 @@ async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup, Com
 async fn copy_pages(
     client: Requests<'_>,
     id: BackupId,
-    mut write: impl FnMut(&[u8]) -> Result<(), CommandError>,
-) -> Result<(), CommandError> {
+    mut write: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
     let mut next = Some(0);
     while let Some(from) = next {
         let page = client.request(typed::backup_page(id, from)).await?;
@@ -148,76 +134,54 @@ async fn copy_pages(
     Ok(())
 }
 
-/// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.
-pub async fn restore(
-    config: &Config,
-    verify: impl FnOnce() -> Result<VerifiedBackup, CommandError>,
-    so_pin: Option<&str>,
-) -> Result<CommandOutput, CommandError> {
-    let mut inputs = Inputs::default();
-    let member = NewMember::read(config, so_pin, &mut inputs);
-    inputs.check()?;
-    let member = member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))?;
-    let report = member.restore(verify()?).await?;
-    engine::clear_attempt(config)?;
-    if let Some((object, reason)) = report.unsupported.first_key_value() {
-        eprintln!(
-            "warning: this token does not support {} of the keys (object {object}: {reason}). They can be used \
-             when a member joins whose token does. 'keyraft coverage' lists them",
-            report.unsupported.len()
-        );
+/// Adds what a new backup lacks to the JSON, and returns it as warnings. `recorded` has the reason if the group has not
+/// learnt of it.
+fn backup_created(
+    view: &mut CommandOutput,
+    opened: &OpenedBackup,
+    recorded: Result<(), String>,
+    is_in_conflict: bool,
+) -> Vec<String> {
+    let (mut warnings, mut left_out, mut not_asked) = (Vec::new(), Vec::new(), Vec::new());
+    if !opened.has_quorum && !is_in_conflict {
+        warnings.push(format!(
+            "{} has no quorum, so the backup may lack the latest changes, including deletions. Create another one when \
+             the quorum is back",
+            opened.summary.member
+        ));
     }
-    if let Some(object) = report.unsupported_kept.first() {
-        eprintln!(
-            "warning: this token does not support {} of the deleted keys that are kept, such as object {object}. \
-             They can hold up rotations and new members: 'keyraft key purge' drops them",
-            report.unsupported_kept.len()
-        );
+    for (member, objects) in &opened.left_out {
+        not_asked.extend(objects.is_none().then(|| member.to_string()));
+        for row in objects.iter().flatten() {
+            let why = if row.is_member_only { "cannot leave the token" } else { "is only in the own slot" };
+            warnings.push(format!("left out: '{}' ({}), which {why} of {member}", row.label, row.class));
+            left_out.push(json!({
+                "member": member.to_string(),
+                "object": row.object.0,
+                "class": row.class.to_string(),
+                "label": row.label,
+                "member_only": row.is_member_only,
+            }));
+        }
     }
-    let text = format!(
-        "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \
-         others with 'keyraft invite'",
-        describe(&report.backup),
-        report.backup.member,
-        report.epoch
-    );
-    let mut json = summary_json(&report.backup);
-    json["epoch"] = report.epoch.0.into();
-    json["unsupported"] = report.unsupported.keys().map(|object| object.0).collect();
-    Ok(CommandOutput::line(text, json))
-}
-
-pub(crate) fn verify(file: &Path, recovery_key: &[PathBuf]) -> Result<VerifiedBackup, CommandError> {
-    verify_with(file, crate::recovery_key::read_private(recovery_key)?)
-}
-
-pub(crate) fn verify_with(
-    file: &Path,
-    key: impl Into<Arc<RecoveryKey>>,
-) -> Result<VerifiedBackup, CommandError> {
-    let (path, file) = match streams::file(Some(file)) {
-        Some(path) => (path.display().to_string(), File::open(path)),
-        None => ("standard input".into(), backup_stream::input()),
-    };
-    let file = file.map_err(|error| {
-        CommandError::usage(format!("cannot read {path}: {error}"), "use a file from 'keyraft backup create'")
-    })?;
-    VerifiedBackup::open(file, key).map_err(|error| {
-        tracing::error!(code = Event::BackupRefused.code(), file = %path, "the backup is refused");
-        CommandError::new(Exit::Refused, format!("{path}: {error}"), "")
-    })
-}
-
-pub(crate) fn describe(backup: &BackupSummary) -> String {
-    format!("{} objects of group {} as of {}", backup.objects, backup.group, format_utc(backup.created))
-}
-
-pub(super) fn summary_json(backup: &BackupSummary) -> Value {
-    json!({
-        "group": backup.group.to_string(),
-        "member": backup.member.to_string(),
-        "created": format_utc(backup.created),
-        "index": backup.index.0,
-        "objects": backup.objects,
-    })
+    if opened.point.is_none() {
+        warnings.push(format!(
+            "keys that exist only at one member are left out, and a group below feature level {} cannot name them",
+            FeatureLevel::PARTITIONS
+        ));
+    } else if !not_asked.is_empty() {
+        warnings.push(format!(
+            "{} could not be asked: keys that exist only there are left out",
+            not_asked.join(", ")
+        ));
+    }
+    view.json["quorum"] = opened.has_quorum.into();
+    view.json["recorded"] = recorded.is_ok().into();
+    view.json["left_out"] = left_out.into();
+    view.json["not_asked"] = not_asked.into();
+    warnings.extend(recorded.err().map(|why| format!("'keyraft status' does not count this backup: {why}")));
+    if !warnings.is_empty() {
+        view.json["warnings"] = json!(warnings);
+    }
+    warnings
 }

@@ -1,13 +1,9 @@
 //! `backup restore --key`. The recovery key stays in this process.
 
-use super::backup::verify;
-use super::key_lookup::{KeyName, parse};
-use super::key_selection::{ids_of, is_one_key};
-use crate::cli::BackupRestore;
-use crate::encoding::hex;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{Objects, Requests};
-use crate::output::{CommandOutput, printable};
+use super::file::{BackupRestore, temporary_token, verify_backup};
+use crate::command::key::lookup::{KeyName, parse_key_name};
+use crate::command::key::selection::{ids_of, is_one_key};
+use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
@@ -16,36 +12,35 @@ use keyraft_core::domain::{
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
-use keyraft_protocol::{FailureKind, GrantedPartition, ObjectRow, RestoreTarget, typed};
-use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
-use serde_json::{Value, json};
+use keyraft_protocol::{FailureKind, GrantedPartition, ObjectRow, RestoreTarget};
+use keyraft_token::Token;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::path::Path;
 
 /// The objects that the error about an ambiguous label names.
 const CANDIDATES_SHOWN: usize = 8;
 
 const CANNOT_COMPARE: &str = "a member of an older release cannot compare keys";
+
 const UPGRADE: &str = "run the command again when this member and the primary are upgraded";
 
 /// Restores keys into the running group. All names are checked before anything is created.
-pub(super) async fn restore(
+pub(crate) async fn restore_keys(
     client: Requests<'_>,
     options: &BackupRestore,
     names: &[String],
     partition: Option<&Name>,
     allow_duplicate: bool,
-) -> Result<CommandOutput, CommandError> {
+) -> Result<CommandOutput> {
     process::apply_embedded_environment()?;
     process::harden_process()?;
-    let mut backup = verify(&options.file, &options.recovery_key)?;
+    let mut backup = verify_backup(&options.file, &options.recovery_key)?;
     let status = client.status().await?;
     let (theirs, ours) = (backup.summary().group, status.group);
     if theirs != ours {
         let what = format!("the backup is of group {theirs}, and this is group {ours}");
-        return Err(CommandError::new(
-            Exit::Refused,
+        return Err(CommandError::refused(
             what,
             "restore it as a group of its own, then use 'keyraft key copy'",
         ));
@@ -79,21 +74,6 @@ pub(super) async fn restore(
     result.map(|()| CommandOutput { text, json: json!({"objects": restore.rows}) })
 }
 
-/// An embedded token that has only session objects, so no key reaches its directory.
-pub(super) fn temporary_token(dir: &Path) -> Result<Token, CommandError> {
-    let mut random = [0; 16];
-    fill_random(&mut random)?;
-    let (source, pin) = (ModuleSource::temporary(dir.join("token")), Pin::new(hex(&random)));
-    let opened = keyraft_token::initialize(&source, "restore", &pin, &pin).and_then(|()| {
-        let (slot, settings) = (SlotChoice::Only, TokenSettings::default());
-        Token::open_throwaway(
-            TokenConfig { source, slot, pin: Some(pin), residency: None, fips: None, settings },
-            false,
-        )
-    });
-    opened.map_err(|error| refused(format!("a temporary embedded token cannot be created: {error}")))
-}
-
 struct KeyRestore<'a> {
     client: Requests<'a>,
     backup: VerifiedBackup,
@@ -110,11 +90,7 @@ struct KeyRestore<'a> {
 }
 
 impl<'a> KeyRestore<'a> {
-    async fn restore_all(
-        &mut self,
-        keys: &[Vec<BackupObject>],
-        partition: Option<&Name>,
-    ) -> Result<(), CommandError> {
+    async fn restore_all(&mut self, keys: &[Vec<BackupObject>], partition: Option<&Name>) -> Result<()> {
         for key in keys {
             // One creation is a single object, or a pair with the same protection.
             for part in key.chunk_by(|a, b| a.protected == b.protected && !is_certificate(b)) {
@@ -124,7 +100,7 @@ impl<'a> KeyRestore<'a> {
         Ok(())
     }
 
-    async fn restore(&mut self, key: &[BackupObject], partition: &Name) -> Result<(), CommandError> {
+    async fn restore(&mut self, key: &[BackupObject], partition: &Name) -> Result<()> {
         let mut missing = Vec::new();
         for (object, existing) in key.iter().zip(self.find(key, partition).await?) {
             match existing {
@@ -152,24 +128,20 @@ impl<'a> KeyRestore<'a> {
         Ok(())
     }
 
-    async fn prepare(
-        &self,
-        key: &[BackupObject],
-    ) -> Result<(RestoreTarget, Option<LockedTarget>), CommandError> {
+    async fn prepare(&self, key: &[BackupObject]) -> Result<(RestoreTarget, Option<LockedTarget>)> {
         let origins = key.iter().map(|object| object.origin).collect();
         let target = self.client.request(typed::prepare_key_restore(origins)).await?;
         let locked = self.locked_target(target.generation).await?;
         Ok((target, locked))
     }
 
-    async fn locked_target(&self, generation: Generation) -> Result<Option<LockedTarget>, CommandError> {
+    async fn locked_target(&self, generation: Generation) -> Result<Option<LockedTarget>> {
         let smk = match self.level >= FeatureLevel::LOCKED_GROUPS {
             true => self.client.request(typed::locked_smk(generation)).await?,
             false => None,
         };
         if self.confirmed.is_some() && self.confirmed != smk.as_ref().map(|smk| smk.id().to_string()) {
-            return Err(CommandError::new(
-                Exit::Refused,
+            return Err(CommandError::refused(
                 "--confirm is not the fingerprint of the locked SMK that the group names",
                 "unless it was mistyped or the SMK was rotated since, do not trust the member that has answered",
             ));
@@ -177,7 +149,7 @@ impl<'a> KeyRestore<'a> {
         Ok(smk.map(|smk| LockedTarget { smk, is_confirmed: self.confirmed.is_some() }))
     }
 
-    fn objects_of(&self, name: &Name) -> Result<(PartitionId, Objects<'a>), CommandError> {
+    fn objects_of(&self, name: &Name) -> Result<(PartitionId, Objects<'a>)> {
         let partition = self.partitions.iter().find(|row| row.name == *name).ok_or_else(|| {
             let remedy =
                 format!("run 'keyraft partition create {name}', or choose another one with --partition");
@@ -191,7 +163,7 @@ impl<'a> KeyRestore<'a> {
         &mut self,
         key: &[BackupObject],
         partition: &Name,
-    ) -> Result<Vec<Option<(ObjectId, PartitionId)>>, CommandError> {
+    ) -> Result<Vec<Option<(ObjectId, PartitionId)>>> {
         let (target, locked) = self.prepare(key).await?;
         let sealed = self.backup.rewrap_to_find(&self.token, key, &target, locked.as_ref(), nonce()?).await;
         let sealed = sealed.map_err(|error| not_restored(&key[0], error, ""))?;
@@ -220,7 +192,7 @@ impl<'a> KeyRestore<'a> {
         object: &BackupObject,
         of_origin: Option<(ObjectId, PartitionId)>,
         name: &Name,
-    ) -> Result<Option<(ObjectId, PartitionId)>, CommandError> {
+    ) -> Result<Option<(ObjectId, PartitionId)>> {
         let record = &object.content.record;
         let Some((id, partition)) = of_origin else {
             let (partition, namesakes) = self.find_namesakes(object, name).await?;
@@ -241,7 +213,7 @@ impl<'a> KeyRestore<'a> {
         &self,
         object: &BackupObject,
         name: &Name,
-    ) -> Result<(PartitionId, Vec<ObjectRow>), CommandError> {
+    ) -> Result<(PartitionId, Vec<ObjectRow>)> {
         let (record, (partition, objects)) = (&object.content.record, self.objects_of(name)?);
         if record.bytes(A::LABEL).is_empty() {
             return Ok((partition, Vec::new()));
@@ -254,7 +226,7 @@ impl<'a> KeyRestore<'a> {
     }
 
     /// Refuses an object whose label a newer one has taken, because applications would then find two.
-    async fn check_label_is_free(&mut self, object: &BackupObject, name: &Name) -> Result<(), CommandError> {
+    async fn check_label_is_free(&mut self, object: &BackupObject, name: &Name) -> Result<()> {
         if self.allow_duplicate {
             return Ok(());
         }
@@ -269,7 +241,7 @@ impl<'a> KeyRestore<'a> {
                     beside.insert(old.name.object, old);
                 }
             };
-            self.backup.for_each_object(visit).map_err(refused)?;
+            self.backup.for_each_object(visit).map_err(|error| CommandError::refused(error, ""))?;
         }
         for other in others {
             let was_beside = match beside.remove(&other) {
@@ -311,7 +283,7 @@ impl<'a> KeyRestore<'a> {
     }
 }
 
-fn find_keys(backup: &mut VerifiedBackup, names: &[String]) -> Result<Vec<Vec<BackupObject>>, CommandError> {
+fn find_keys(backup: &mut VerifiedBackup, names: &[String]) -> Result<Vec<Vec<BackupObject>>> {
     let mut found = vec![Vec::new(); names.len()];
     let visit = |object: BackupObject| {
         for (name, found) in names.iter().zip(&mut found) {
@@ -320,12 +292,12 @@ fn find_keys(backup: &mut VerifiedBackup, names: &[String]) -> Result<Vec<Vec<Ba
             }
         }
     };
-    backup.for_each_object(visit).map_err(refused)?;
+    backup.for_each_object(visit).map_err(|error| CommandError::refused(error, ""))?;
     names.iter().zip(&found).map(|(name, found)| select_key(name, found)).collect()
 }
 
 /// The objects that a name means, with certificates last. A label prefers those that were not deleted.
-fn select_key(name: &str, found: &[BackupObject]) -> Result<Vec<BackupObject>, CommandError> {
+fn select_key(name: &str, found: &[BackupObject]) -> Result<Vec<BackupObject>> {
     let live = found.iter().filter(|object| !object.deleted && has_label(object, name));
     let mut classes = Vec::from_iter(live.map(|object| object.content.record.class));
     classes.dedup();
@@ -355,19 +327,19 @@ fn row_of(object: &BackupObject) -> ObjectRow {
 }
 
 fn has_id(object: &BackupObject, name: &str) -> bool {
-    parse(name) == KeyName::Object(object.name.object)
+    parse_key_name(name) == KeyName::Object(object.name.object)
 }
 
 fn has_label(object: &BackupObject, name: &str) -> bool {
     let label = object.content.record.bytes(A::LABEL);
-    match parse(name) {
+    match parse_key_name(name) {
         KeyName::Label(named) => label == named.as_bytes(),
         KeyName::Object(_) => !name.starts_with("id:") && label == name.as_bytes(),
     }
 }
 
 /// A name means one object, or the keys of a pair with their certificates.
-fn check_unique(name: &str, found: &[BackupObject]) -> Result<(), CommandError> {
+fn check_unique(name: &str, found: &[BackupObject]) -> Result<()> {
     let is_in_one_partition = found.iter().all(|object| object.partition == found[0].partition);
     match found {
         [] => Err(CommandError::new(
@@ -404,7 +376,7 @@ fn named(object: &BackupObject) -> String {
 }
 
 fn not_restored(object: &BackupObject, why: impl Display, help: &str) -> CommandError {
-    CommandError::new(Exit::Refused, format!("{} was not restored: {why}", named(object)), help)
+    CommandError::refused(format!("{} was not restored: {why}", named(object)), help)
 }
 
 fn nonce() -> Result<[u8; 12], CommandError> {
@@ -421,10 +393,6 @@ fn is_visibly_same(record: &AttributeRecord, row: &ObjectRow) -> bool {
     (record.class, record.algorithm) == (row.class, row.algorithm)
         && !record.bytes(content).is_empty()
         && row.bytes(content) == Some(record.bytes(content))
-}
-
-pub(super) fn refused(error: impl Display) -> CommandError {
-    CommandError::new(Exit::Refused, error.to_string(), "")
 }
 
 #[cfg(test)]

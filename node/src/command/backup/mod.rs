@@ -1,11 +1,25 @@
-//! Command line for backups.
+//! `backup`.
 
-use super::CreateToken;
-use clap::{Args, Subcommand};
+mod contents; // `backup verify` and `backup list`
+mod create; // `backup create`
+pub(crate) mod file; // opens and describes a backup
+mod keys; // `backup restore --key`
+pub(crate) mod restore; // `backup restore` of a whole group
+mod stream; // backups on standard input and output
+
+pub use contents::compare_backups;
+
+use super::install::new_token::new_token_so_pin;
+use super::prelude::*;
+use contents::inspect;
+use create::create_backup;
+use file::{BackupFile, BackupRestore, verify_backup};
 use keyraft_core::domain::Name;
+use keys::restore_keys;
+use restore::restore_group;
 use std::path::PathBuf;
 
-/// Commands for backups.
+/// Write, verify and list backups, and restore keys or the whole group
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
     /// Write all objects and settings of the group to a file that only the offline recovery key decrypts
@@ -42,31 +56,48 @@ pub enum BackupCommand {
     },
 }
 
-/// Options of `backup verify` and `backup list`.
-#[derive(Debug, Args)]
-pub struct BackupFile {
-    /// File written by 'keyraft backup create', or - for standard input
-    pub file: PathBuf,
-    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
-    #[arg(long, value_name = "KEY", required = true)]
-    pub recovery_key: Vec<PathBuf>,
-}
+impl Action for BackupCommand {
+    const TASK: Task = Task::Everyday(6);
+    const EXAMPLES: &[&str] = &[
+        "backup create keys.backup",
+        "backup verify keys.backup --recovery-key recovery.key",
+        "backup list keys.backup --recovery-key recovery.key",
+        "backup restore keys.backup --recovery-key recovery.key --key web",
+    ];
 
-/// Options of `backup restore`.
-#[derive(Debug, Args)]
-pub struct BackupRestore {
-    /// File written by 'keyraft backup create', or - for standard input
-    pub file: PathBuf,
-    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
-    #[arg(long, value_name = "KEY", required = true)]
-    pub recovery_key: Vec<PathBuf>,
-    /// For a locked group, this member's name: accept its token even if keys can be taken from it
-    #[arg(long, value_name = "NAME", conflicts_with = "keys")]
-    pub accept_token: Option<String>,
-    /// With --key: the fingerprint of the group's current locked SMK, which is needed if that was rotated since the backup
-    #[arg(long, value_name = "FINGERPRINT", requires = "keys")]
-    pub confirm: Option<String>,
-    /// Creation of the token.
-    #[command(flatten)]
-    pub token: CreateToken,
+    fn scope(&self) -> Scope {
+        if matches!(self, Self::Restore { keys: None, .. }) { Scope::DataDirectory } else { Scope::Group }
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Verify(options) => runtime(false)?.block_on(inspect(options, false)),
+            Self::List { options, compare: None } => runtime(false)?.block_on(inspect(options, true)),
+            Self::List { options, compare: Some(other) } => compare_backups(options, other),
+            Self::Restore { options, keys: None, .. } => {
+                let config = self.prepare_offline(global)?;
+                let so_pin = new_token_so_pin(&options.token)?;
+                let accepted = options.accept_token.as_slice();
+                let verify = || Ok(verify_backup(&options.file, &options.recovery_key)?.accepting(accepted));
+                runtime(true)?.block_on(restore_group(
+                    &config,
+                    verify,
+                    so_pin.as_ref().map(|pin| pin.as_str()),
+                ))
+            }
+            Self::Create { .. } | Self::Restore { .. } => self.at_member(global),
+        }
+    }
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Create { file } => {
+                create_backup(client, file, global.operator.is_some(), global.json).await
+            }
+            Self::Restore { options, keys: Some(keys), partition, allow_duplicate } => {
+                restore_keys(client, options, keys, partition.as_ref(), *allow_duplicate).await
+            }
+            _ => Err(needs_no_member()),
+        }
+    }
 }

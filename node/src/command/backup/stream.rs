@@ -1,6 +1,6 @@
 //! Backups on standard input and standard output.
 
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Result};
 use keyraft_core::clock::Clock;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
@@ -11,11 +11,12 @@ use std::time::Duration;
 
 /// The longest backup that is copied from a pipe to a temporary file.
 const PIPED_MAX_BYTES: u64 = 4 << 30;
+
 /// How often a pipe is checked for unread bytes.
 const UNREAD_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
 
 /// Standard output, without a buffer. Unlike for text, a reader that has closed it is an error.
-pub(super) fn output() -> Result<File, CommandError> {
+pub(crate) fn output() -> Result<File> {
     if io::stdout().is_terminal() {
         let help = "name a file, or redirect it: keyraft backup create - > FILE";
         return Err(CommandError::usage("a backup is not written to a terminal", help));
@@ -26,7 +27,7 @@ pub(super) fn output() -> Result<File, CommandError> {
 
 /// Waits until the bytes are on disk, or the reader of a pipe has taken them, at most for `limit`. Returns why they may
 /// be kept nowhere, or an error if they are known to be lost.
-pub(super) fn finish(output: &File, limit: Duration) -> io::Result<Option<String>> {
+pub(crate) fn finish(output: &File, limit: Duration) -> io::Result<Option<String>> {
     let metadata = output.metadata()?;
     let kind = metadata.file_type();
     if kind.is_file() || kind.is_block_device() {
@@ -54,7 +55,7 @@ pub(super) fn finish(output: &File, limit: Duration) -> io::Result<Option<String
 }
 
 /// Standard input as a file. A backup is read more than once, so a pipe is copied to a file without a name.
-pub(super) fn input() -> io::Result<File> {
+pub(crate) fn input() -> io::Result<File> {
     if io::stdin().is_terminal() {
         return Err(io::Error::other("it is a terminal"));
     }

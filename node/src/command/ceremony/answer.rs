@@ -1,11 +1,10 @@
 //! `ceremony answer` and `ceremony show FILE`, which need no member.
 
-use super::backup_objects::temporary_token;
-use super::{fingerprints, key_copy};
+use super::fingerprints;
 use crate::ceremony_file;
-use crate::cli::AnswerOptions;
-use crate::exit::{CommandError, Exit};
-use crate::output::{self, CommandOutput};
+use crate::command::backup::file::temporary_token;
+use crate::command::key::copy::describe_copy;
+use crate::command::prelude::*;
 use crate::recovery_key::PrivateKeySource;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
@@ -13,13 +12,29 @@ use keyraft_core::clock::Clock;
 use keyraft_custody::ceremony_file::{AnswerFile, FileKind, RequestFile, decode};
 use keyraft_custody::shares::Share;
 use keyraft_engine::ceremony_answer;
-use serde_json::json;
 use std::io::{self, IsTerminal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Options of `ceremony answer`.
+#[derive(Debug, Args)]
+pub struct AnswerOptions {
+    /// File with the request
+    pub request: PathBuf,
+    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    #[arg(long, value_name = "KEY", required = true)]
+    pub recovery_key: Vec<PathBuf>,
+    /// File for the answer, which must not exist
+    #[arg(long, value_name = "FILE")]
+    pub out: PathBuf,
+    /// What 'keyraft ceremony show' prints on a receiving member's machine, or its first 32 digits. Repeat it for
+    /// each. Missing ones are asked for on a terminal. --yes confirms none
+    #[arg(long, value_name = "FINGERPRINT", value_delimiter = ',')]
+    pub confirm: Vec<String>,
+}
+
 /// `ceremony answer`. The recovery key is used only after all fingerprints are confirmed.
-pub async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOutput, CommandError> {
+pub async fn answer_ceremony(options: &AnswerOptions, is_json: bool) -> Result<CommandOutput> {
     let request: RequestFile = ceremony_file::read(&options.request)?;
     check_creatable(&options.out)?;
     // A missing share is reported before anybody has typed a fingerprint.
@@ -48,8 +63,8 @@ pub async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOut
             .map(|(answer, key)| (AnswerFile::Copy(answer.into()), key.value().ok())),
     };
     token.close().await;
-    let (answer, fingerprint) = answer
-        .map_err(|error| CommandError::new(Exit::Refused, error, "").about(options.request.display()))?;
+    let (answer, fingerprint) =
+        answer.map_err(|error| CommandError::refused(error, "").about(options.request.display()))?;
     ceremony_file::write(&options.out, &answer)?;
 
     let (mut json, file) = (describe_answer(&answer).json, shell_quote(&options.out));
@@ -71,7 +86,7 @@ pub async fn answer(options: &AnswerOptions, is_json: bool) -> Result<CommandOut
 }
 
 /// `ceremony show FILE`.
-pub(crate) fn show(path: &Path) -> Result<CommandOutput, CommandError> {
+pub(crate) fn show_file(path: &Path) -> Result<CommandOutput> {
     let (bytes, file) = (ceremony_file::read_bytes(path)?, shell_quote(path));
     let (kind, view, next) = match FileKind::of(&bytes) {
         Some(FileKind::Share) => (
@@ -99,14 +114,14 @@ pub(crate) fn show(path: &Path) -> Result<CommandOutput, CommandError> {
 fn describe_request(request: &RequestFile) -> CommandOutput {
     match request {
         RequestFile::Smk(request) => output::ceremony_request(request, None),
-        RequestFile::Copy(request) => key_copy::describe(&request.summary),
+        RequestFile::Copy(request) => describe_copy(&request.summary),
     }
 }
 
 fn describe_answer(answer: &AnswerFile) -> CommandOutput {
     match answer {
         AnswerFile::Smk(answer) => output::ceremony_request(&answer.request, answer.new.as_ref()),
-        AnswerFile::Copy(answer) => key_copy::describe(&answer.summary),
+        AnswerFile::Copy(answer) => describe_copy(&answer.summary),
     }
 }
 

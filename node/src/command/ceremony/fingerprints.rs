@@ -1,6 +1,6 @@
 //! The operator's confirmation of the transport keys that receive a secret.
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::{CommandError, Result};
 use crate::output::receiver_name;
 use keyraft_core::domain::Receiver;
 use keyraft_core::text::without_blanks;
@@ -8,12 +8,14 @@ use std::io::{self, IsTerminal};
 
 /// 128 bits. For fewer, the holder of a host could search for a key of their own that matches.
 const DIGITS_MIN: usize = 32;
+
 /// How often one fingerprint is asked for.
 const TRIES_MAX: usize = 3;
+
 const WHERE: &str = "take each fingerprint from 'keyraft ceremony show' on that member's own machine";
 
 /// An error unless every receiver's fingerprint is in `given` or is typed, and each of `given` is a receiver's.
-pub(super) fn confirm(receivers: &[Receiver], given: &[String]) -> Result<(), CommandError> {
+pub(crate) fn confirm(receivers: &[Receiver], given: &[String]) -> Result<()> {
     let given = given.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
     if let Some(other) =
         given.iter().find(|digits| !receivers.iter().any(|receiver| matches(receiver, digits)))
@@ -28,7 +30,7 @@ pub(super) fn confirm(receivers: &[Receiver], given: &[String]) -> Result<(), Co
     Err(unconfirmed(&missing))
 }
 
-fn ask(receiver: &Receiver) -> Result<(), CommandError> {
+fn ask(receiver: &Receiver) -> Result<()> {
     let name = receiver_name(receiver);
     for _ in 0..TRIES_MAX {
         eprint!("Type the fingerprint that 'keyraft ceremony show' prints on the machine of {name}: ");
@@ -43,7 +45,7 @@ fn ask(receiver: &Receiver) -> Result<(), CommandError> {
 }
 
 /// The digits of a fingerprint as people and tools write it.
-fn parse(text: &str) -> Result<String, CommandError> {
+fn parse(text: &str) -> Result<String> {
     let text = without_blanks(text).to_ascii_lowercase().replace([':', '-', '='], "");
     let digits =
         ["sha256", "0x"].iter().fold(text.as_str(), |rest, prefix| rest.strip_prefix(prefix).unwrap_or(rest));
@@ -63,11 +65,11 @@ fn matches(receiver: &Receiver, digits: &str) -> bool {
 fn unconfirmed(receivers: &[&Receiver]) -> CommandError {
     let names = receivers.iter().copied().map(receiver_name).collect::<Vec<_>>().join(", ");
     let what = format!("the fingerprint of {names} is not confirmed. Nothing was handed on");
-    CommandError::new(Exit::Refused, what, format!("{WHERE}, and add --confirm FINGERPRINT"))
+    CommandError::refused(what, format!("{WHERE}, and add --confirm FINGERPRINT"))
 }
 
 fn mismatch(what: &str) -> CommandError {
     let help = "unless it was mistyped, the request is outdated or forged: run 'keyraft ceremony cancel', \
                 and find out which";
-    CommandError::new(Exit::Refused, format!("{what}. Nothing was handed on"), help)
+    CommandError::refused(format!("{what}. Nothing was handed on"), help)
 }

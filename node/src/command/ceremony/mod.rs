@@ -1,156 +1,111 @@
-//! The steps of a ceremony in the group, `lock` and `token accept`.
+//! `ceremony`.
 
-use super::key_copy;
-use super::member_lookup::find_member;
-use crate::ceremony_file;
-use crate::cli::{CeremonyCommand, Global, Lock, RequestOptions};
-use crate::confirmation::{confirm, should_ask};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput, printable};
-use crate::recovery_key::files::check_absent;
-use crate::secret::shell_quote;
-use crate::text_file::check_creatable;
+mod answer; // the steps that need no member
+mod fingerprints; // confirms transport keys
+pub(super) mod lock; // `lock`
+pub(super) mod request; // begins a ceremony
+
+pub use answer::answer_ceremony;
+
+use super::key::copy::apply_copy;
+use super::prelude::*;
+use crate::output::{LockView, ceremony_json, ceremony_line};
+use crate::{ceremony_file, process};
+use answer::{AnswerOptions, show_file};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, CeremonyPurpose, ObjectClass};
+use keyraft_core::domain::{CeremonyId, CeremonyPurpose};
 use keyraft_core::limits;
-use keyraft_custody::ceremony_file::{AnswerFile, RequestFile};
-use keyraft_protocol::{BeginCeremony, CeremonyAnswer, CeremonyRequest, GroupStatus, LockStatus, typed};
-use serde_json::json;
-use std::collections::BTreeSet;
-use std::path::Path;
+use keyraft_custody::ceremony_file::AnswerFile;
+use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, GroupStatus, LockStatus};
+use request::{RequestOptions, begin_ceremony, plan_ceremony};
+use std::path::PathBuf;
 
-/// Executes the commands of `ceremony` that need a member.
-pub(super) async fn run(
-    client: Requests<'_>,
-    command: &CeremonyCommand,
-    global: &Global,
-) -> Result<CommandOutput, CommandError> {
-    match command {
-        CeremonyCommand::Request { request, rotate } => {
-            let purpose = if *rotate { CeremonyPurpose::Rotate } else { CeremonyPurpose::Deliver };
-            begin(client, plan(client, purpose, request).await?, &request.out).await
-        }
-        CeremonyCommand::Show { fingerprint, .. } => show(client, *fingerprint, global).await,
-        CeremonyCommand::Apply { answer, wait } => match ceremony_file::read(answer)? {
-            AnswerFile::Smk(answer) => apply(client, *answer, *wait).await,
-            AnswerFile::Copy(answer) => key_copy::apply(client, &answer).await,
-        },
-        CeremonyCommand::Cancel => {
-            let id = client.request(typed::cancel_ceremony()).await?.map(|id| id.to_string());
-            let text = id
-                .as_ref()
-                .map_or("no ceremony was running".into(), |id| format!("ceremony {id} is cancelled"));
-            let text = format!("{text}\n\nNext, 'keyraft status' says whether another one is due");
-            Ok(CommandOutput::line(text, json!({"done": true, "ceremony": id})))
-        }
-        CeremonyCommand::Answer(_) => {
-            Err(CommandError::usage("'ceremony answer' needs no running member", ""))
-        }
-    }
+/// Hand on or replace the SMK of a locked group, with the offline recovery key
+#[derive(Debug, Subcommand)]
+pub enum CeremonyCommand {
+    /// Begin a ceremony for all running members whose tokens lack the locked SMK, and write its request
+    Request {
+        /// The request.
+        #[command(flatten)]
+        request: RequestOptions,
+        /// Replace the locked SMK in all tokens
+        #[arg(long)]
+        rotate: bool,
+    },
+    /// Show the running ceremony with this member's own fingerprint, or what a file contains
+    Show {
+        /// A request, an answer or a share. Needs no member
+        file: Option<PathBuf>,
+        /// Print only this member's fingerprint
+        #[arg(long, conflicts_with = "file")]
+        fingerprint: bool,
+    },
+    /// Answer a request with the recovery key. Needs no member, network or configuration
+    Answer(AnswerOptions),
+    /// Give an answer to the members
+    Apply {
+        /// File written by 'keyraft ceremony answer'
+        answer: PathBuf,
+        /// Wait until the ceremony has ended and its members are in sync, at most for --timeout
+        #[arg(long)]
+        wait: bool,
+    },
+    /// End the running ceremony. The members destroy their transport keys, which makes its answer useless
+    Cancel,
 }
 
-/// `lock`.
-pub(super) async fn lock(
-    client: Requests<'_>,
-    options: &Lock,
-    global: &Global,
-) -> Result<CommandOutput, CommandError> {
-    check_absent(&global.config)?;
-    check_creatable(&options.request.out)?;
-    let mut plan = plan(client, CeremonyPurpose::Lock, &options.request).await?;
-    plan.accept.extend(options.accept_token.iter().cloned());
-    let unlockable = count_unlockable(client).await?;
-    let keys = format!(
-        "Keys that stay UNLOCKED because they are extractable, readable or may derive, as EC keys do by \
-         default: {unlockable}. So do those that are replicated by value. Afterwards, run \
-         'keyraft key lock --all --dry-run' in each partition."
-    );
-    if should_ask(global.yes, global.json) {
-        confirm(&format!(
-            "This locks the group: every new member and every new token will need the private recovery key. Once \
-             the answer is applied, that cannot be undone.\n{keys}"
-        ))?;
-    }
-    let mut view = begin(client, plan, &options.request.out).await?;
-    view.text = format!("{keys}\n\n{}", view.text);
-    view.json["unlockable_keys"] = unlockable.into();
-    Ok(view)
-}
+impl Action for CeremonyCommand {
+    const TASK: Task = Task::ManageGroup(8);
+    const EXAMPLES: &[&str] = &[
+        "ceremony request --out request",
+        "ceremony answer request --recovery-key recovery.key --out answer",
+        "ceremony apply answer --wait",
+        "ceremony request --rotate --out request --life 1h",
+        "ceremony answer request --recovery-key share-1 --recovery-key share-4 --out answer",
+        "ceremony show",
+        "ceremony show request",
+        "ceremony cancel",
+    ];
 
-/// The number of keys whose attributes do not permit a lock.
-async fn count_unlockable(client: Requests<'_>) -> Result<usize, CommandError> {
-    let mut keys = BTreeSet::new();
-    for row in client.partition_rows().await? {
-        let objects = Requests { partition: row.id, ..client }.objects()?;
-        for class in [ObjectClass::SecretKey, ObjectClass::PrivateKey] {
-            for (attribute, value) in [(A::SENSITIVE, false), (A::EXTRACTABLE, true), (A::DERIVE, true)] {
-                let template = [(A::CLASS, V::Number(class.number())), (attribute, V::Bool(value))];
-                let (template, mut after) = (template.into(), None);
-                loop {
-                    let (found, more) = objects.find(&template, after).await?;
-                    after = found.last().copied().filter(|_| more);
-                    keys.extend(found);
-                    if after.is_none() {
-                        break;
-                    }
-                }
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Answer(options) => {
+                process::apply_embedded_environment()?;
+                process::harden_process()?;
+                // Few users may keep memory out of swap, and the others have to answer too.
+                let _ = process::lock_memory();
+                runtime(false)?.block_on(answer_ceremony(options, global.json))
             }
+            Self::Show { file: Some(file), .. } => show_file(file),
+            _ => self.at_member(global),
         }
     }
-    Ok(keys.len())
-}
 
-/// `token accept`.
-pub(crate) async fn accept_token(client: Requests<'_>, name: &str) -> Result<CommandOutput, CommandError> {
-    client.request(typed::accept_token(name.into())).await?;
-    Ok(CommandOutput::done(format!(
-        "one token of the member '{}' is accepted, even if keys can be taken from it\n\nNext, let that member join or \
-         recover. 'keyraft status' then says whether the promise holds",
-        printable(name)
-    )))
-}
-
-async fn plan(
-    client: Requests<'_>,
-    purpose: CeremonyPurpose,
-    options: &RequestOptions,
-) -> Result<BeginCeremony, CommandError> {
-    let mut plan = BeginCeremony { life_seconds: Some(options.life), ..BeginCeremony::from(purpose) };
-    for member in &options.without {
-        plan.without.insert(find_member(client, member).await?);
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Request { request, rotate } => {
+                let purpose = if *rotate { CeremonyPurpose::Rotate } else { CeremonyPurpose::Deliver };
+                begin_ceremony(client, plan_ceremony(client, purpose, request).await?, &request.out).await
+            }
+            Self::Show { fingerprint, .. } => show(client, *fingerprint, global).await,
+            Self::Apply { answer, wait } => match ceremony_file::read(answer)? {
+                AnswerFile::Smk(answer) => apply(client, *answer, *wait).await,
+                AnswerFile::Copy(answer) => apply_copy(client, &answer).await,
+            },
+            Self::Cancel => {
+                let id = client.request(typed::cancel_ceremony()).await?.map(|id| id.to_string());
+                let text = id
+                    .as_ref()
+                    .map_or("no ceremony was running".into(), |id| format!("ceremony {id} is cancelled"));
+                let text = format!("{text}\n\nNext, 'keyraft status' says whether another one is due");
+                Ok(CommandOutput::line(text, json!({"done": true, "ceremony": id})))
+            }
+            Self::Answer(_) => Err(needs_no_member()),
+        }
     }
-    Ok(plan)
 }
 
-/// Begins a ceremony, and writes its request.
-pub(super) async fn begin(
-    client: Requests<'_>,
-    plan: BeginCeremony,
-    out: &Path,
-) -> Result<CommandOutput, CommandError> {
-    check_creatable(out)?;
-    let request = client.request(typed::begin_ceremony(plan)).await?;
-    let (mut view, file) = (output::ceremony_request(&request, None), shell_quote(out));
-    ceremony_file::write(out, &RequestFile::Smk(request.into())).map_err(|problem| CommandError {
-        help: "the ceremony has begun: repeat this with another --out, or run 'keyraft ceremony cancel'"
-            .into(),
-        ..problem
-    })?;
-    view.json["file"] = out.to_string_lossy().into();
-    view.text += &format!(
-        "\n\nNext, note the fingerprint on each receiver's own machine:\n    keyraft ceremony show\n\
-         Then take the request to the machine with the recovery key:\n    \
-         keyraft ceremony answer {file} --recovery-key KEY --out ANSWER"
-    );
-    Ok(view)
-}
-
-async fn show(
-    client: Requests<'_>,
-    only_fingerprint: bool,
-    global: &Global,
-) -> Result<CommandOutput, CommandError> {
+async fn show(client: Requests<'_>, only_fingerprint: bool, global: &Global) -> Result<CommandOutput> {
     // Otherwise any member answers, and its fingerprint could be taken for another's.
     let is_one_member = global.operator.is_none() || global.via.is_some();
     if only_fingerprint && !is_one_member {
@@ -160,7 +115,7 @@ async fn show(
     let request = typed::lock_status();
     let is_known = request.request.check_level(group.feature_level).is_ok();
     let lock = if is_known { client.request(request).await? } else { None };
-    let view = output::running_ceremony(&group, lock.as_ref(), is_one_member);
+    let view = running_ceremony(&group, lock.as_ref(), is_one_member);
     match view.json["fingerprint"].as_str() {
         _ if !only_fingerprint => Ok(view),
         Some(fingerprint) => Ok(CommandOutput::line(fingerprint, view.json.clone())),
@@ -175,11 +130,7 @@ async fn show(
     }
 }
 
-async fn apply(
-    client: Requests<'_>,
-    answer: CeremonyAnswer,
-    wait: bool,
-) -> Result<CommandOutput, CommandError> {
+async fn apply(client: Requests<'_>, answer: CeremonyAnswer, wait: bool) -> Result<CommandOutput> {
     let (deadline, request) = (Clock.now() + client.limit, answer.request.clone());
     let is_repeated = client.request(typed::apply_ceremony(answer)).await?;
     loop {
@@ -193,7 +144,7 @@ async fn apply(
                     "'keyraft status' shows whether the group continues by itself, or needs another ceremony";
                 return Err(CommandError::new(Exit::CheckFailed, what, help));
             }
-            work => return Ok(output::applied_answer(request.id, is_repeated, work, &lock)),
+            work => return Ok(applied_answer(request.id, is_repeated, work, &lock)),
         }
         tokio::time::sleep(limits::ROTATION_TASK_PAUSE).await;
     }
@@ -215,4 +166,62 @@ fn remaining_work(request: &CeremonyRequest, group: &GroupStatus, lock: &LockSta
     let is_receiver = |id| request.receivers.iter().any(|receiver| receiver.member == id);
     let behind = group.members.iter().find(|row| is_receiver(row.member) && !row.in_sync);
     behind.map(|row| format!("{} is not in sync yet", row.member))
+}
+
+/// `ceremony show`. `is_one_member` says that both answers are from the member that the operator has chosen.
+fn running_ceremony(group: &GroupStatus, lock: Option<&LockStatus>, is_one_member: bool) -> CommandOutput {
+    let (member, ceremony) = (group.answered_by, lock.and_then(|lock| lock.ceremony.as_ref()));
+    let own =
+        lock.and_then(|lock| lock.own.transport_key).filter(|_| is_one_member).map(|key| key.to_string());
+    let mut text = ceremony.map_or("no ceremony is running".into(), ceremony_line);
+    match &own {
+        Some(key) => text += &format!("\nfingerprint of this member, {member}:\n    {key}"),
+        None if is_one_member
+            && ceremony.is_some_and(|it| !it.is_applied && it.receivers.contains(&member)) =>
+        {
+            text += &format!("\n{member} has restarted, and lost its transport key: repeat the request");
+        }
+        None => {}
+    }
+    text += &match (lock, ceremony) {
+        (None, _) => "\n\nThe group is not locked: see 'keyraft lock --help'".into(),
+        (_, Some(ceremony)) if !ceremony.is_applied => {
+            "\n\nNext, confirm each receiver's own fingerprint in 'keyraft ceremony answer'".into()
+        }
+        (Some(lock), _) => next_step(lock),
+    };
+    let json =
+        json!({"ceremony": ceremony.map(ceremony_json), "member": member.to_string(), "fingerprint": own});
+    CommandOutput { text, json }
+}
+
+/// `ceremony apply`.
+fn applied_answer(
+    id: CeremonyId,
+    is_repeated: bool,
+    work: Option<String>,
+    lock: &LockStatus,
+) -> CommandOutput {
+    let view = LockView::new(lock);
+    let json = json!({
+        "done": true, "ceremony": id.to_string(), "repeated": is_repeated, "finished": work.is_none(),
+        "lock": view.json,
+    });
+    let notes: String = view.notes.iter().flat_map(|note| ["\nnote: ", note.as_str()]).collect();
+    let verb = if is_repeated { "was applied before" } else { "is applied" };
+    let rest = match work {
+        Some(work) => format!(", but {work}\n\nNext, follow its progress with 'keyraft status'"),
+        None => format!("{}{notes}{}", view.text, next_step(lock)),
+    };
+    CommandOutput::line(format!("the answer of ceremony {id} {verb}{rest}"), json)
+}
+
+fn next_step(lock: &LockStatus) -> String {
+    match &lock.due[..] {
+        [] => "\n\nNext, check 'keyraft status'. No further ceremony is due".into(),
+        due => format!(
+            "\n\nNext:{}",
+            due.iter().map(|step| format!("\n  - {}", printable(step))).collect::<String>()
+        ),
+    }
 }

@@ -1,65 +1,72 @@
 //! `client renew`, and `client add` with the options of feature level 6. Each is one change, and can be repeated.
 
-use super::client_files;
-use super::credentials::{self, NewCredentials, NewFile};
-use crate::cli::{CertificateOptions, ClientAdd};
+use super::files;
 use crate::client_folder::{CONFIG, kmip_authorities};
+use crate::command::credentials::{self, NewCredentials, NewFile};
+use crate::command::prelude::*;
 use crate::encoding::{hex, to_pem};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput, EnrolledClient};
+use crate::output::name_value_table;
 use crate::secret;
+use crate::time_format::format_utc;
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    CertificateUse, ClientCertificate, ClientRole, Curve, FeatureLevel, KeyAlgorithm, KeyDefaults,
-    LoginMethod, Name, NewClient, PartitionId,
+    CertificateUse, ClientCertificate, ClientDetails, Curve, FeatureLevel, KeyAlgorithm, LoginMethod, Name,
 };
 use keyraft_core::key_encoding::PublicKey;
-use keyraft_engine::transport::client_certificate::describe;
-use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose, typed};
-use std::path::Path;
+use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
+use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
+
+/// Where the key and the certificate of a client come from.
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+#[command(group = clap::ArgGroup::new("encrypted").args(["pkcs12", "certificate", "csr"]))]
+pub struct CertificateOptions {
+    /// Sign this certificate request, with its subject, instead of creating a key
+    #[arg(long, value_name = "FILE", conflicts_with = "key_type")]
+    pub csr: Option<PathBuf>,
+    /// Accept this certificate, from any issuer, at the KMIP port. The file may have its chain
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["key_type", "days"])]
+    pub certificate: Option<PathBuf>,
+    /// Type of the new key, such as rsa:2048. By default that of its present key, or ec:p256
+    #[arg(long, value_name = "TYPE", value_parser = parse_key_type)]
+    pub key_type: Option<KeyAlgorithm>,
+    /// Lifetime of the certificate. 'status' warns 30 days before it ends
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub days: Option<u16>,
+    /// Also write key and certificates to client.p12. Unless you give a password, a new one is written to
+    /// client.p12.password
+    #[arg(long)]
+    pub pkcs12: bool,
+    /// File with the password for --pkcs12, or of an encrypted input. Otherwise KEYRAFT_KEY_PASSWORD
+    #[arg(long, value_name = "FILE", requires = "encrypted")]
+    pub password_file: Option<PathBuf>,
+}
+
+fn parse_key_type(text: &str) -> Result<KeyAlgorithm, String> {
+    text.parse().ok().filter(|key_type| is_accepted_type(*key_type)).ok_or_else(|| format!("use {KEY_TYPES}"))
+}
 
 /// Ten years.
 const DEFAULT_DAYS: u16 = 3653;
+
 const PKCS12: &str = "client.p12";
+
 const PKCS12_PASSWORD: &str = "client.p12.password";
 
 /// A client's new folder, as the command line describes it.
-pub(super) struct Folder<'a> {
+pub(crate) struct Folder<'a> {
     pub name: &'a Name,
     pub out: &'a Path,
     pub is_for_kmip: bool,
     pub options: &'a CertificateOptions,
 }
 
-/// What `client add` asks for.
-pub(super) fn purpose_of(add: &ClientAdd) -> EnrollmentPurpose {
-    if add.replace {
-        return EnrollmentPurpose::Renew { overlap_seconds: 0 };
-    }
-    let (partition, login, keys) = if add.kmip {
-        (None, LoginMethod::Certificate, KeyDefaults::Readable)
-    } else {
-        (
-            Some(PartitionId::DEFAULT_NAME.parse().expect("is a name")),
-            LoginMethod::Pin,
-            KeyDefaults::Protected,
-        )
-    };
-    let role = if add.kmip || add.partition.is_none() { ClientRole::Officer } else { ClientRole::User };
-    EnrollmentPurpose::Add(NewClient {
-        partition: add.partition.clone().or(partition),
-        role: add.role.unwrap_or(role),
-        host_config: add.host_config.clone(),
-        login,
-        keys: add.keys.unwrap_or(keys),
-    })
-}
-
 /// True if a client has only KMIP's files, so that a folder for the module would be of no use to it.
-pub(crate) async fn is_kmip_client(client: Requests<'_>, name: &Name) -> Result<bool, CommandError> {
+pub(crate) async fn is_kmip_client(client: Requests<'_>, name: &Name) -> Result<bool> {
     let all = client.request_if_allowed(&client.status().await?, typed::client_details()).await?;
     Ok(all
         .and_then(|mut all| all.remove(name)?.certificate)
@@ -68,13 +75,9 @@ pub(crate) async fn is_kmip_client(client: Requests<'_>, name: &Name) -> Result<
 
 impl Folder<'_> {
     /// Changes the group, and writes the folder.
-    pub async fn enroll(
-        &self,
-        client: Requests<'_>,
-        purpose: EnrollmentPurpose,
-    ) -> Result<CommandOutput, CommandError> {
+    pub async fn enroll(&self, client: Requests<'_>, purpose: EnrollmentPurpose) -> Result<CommandOutput> {
         let Self { name, out, options, .. } = *self;
-        let password = options.pkcs12.then(|| client_files::given_password(options.password_file.as_deref()));
+        let password = options.pkcs12.then(|| files::given_password(options.password_file.as_deref()));
         let password = password.transpose()?;
         let members = client.objects()?.settings().await?.members;
         let members: Vec<String> = members.into_values().map(|member| member.address).collect();
@@ -116,7 +119,7 @@ impl Folder<'_> {
                 Some(key) => key.complete(&files)?,
                 None => self.update(files, &certificate)?,
             }
-            Ok(output::enrolled_client(&EnrolledClient {
+            Ok(enrolled_client(&EnrolledClient {
                 enrollment,
                 details,
                 folder: out,
@@ -147,11 +150,11 @@ impl Folder<'_> {
     fn source(
         &self,
         previous: Option<ClientCertificate>,
-    ) -> Result<(CertificateSource, Option<NewCredentials>), CommandError> {
+    ) -> Result<(CertificateSource, Option<NewCredentials>)> {
         let (days, password) =
             (self.options.days.unwrap_or(DEFAULT_DAYS), self.options.password_file.as_deref());
         if let Some(path) = &self.options.certificate {
-            let certificate = client_files::read_certificate(path, password)?;
+            let certificate = files::read_certificate(path, password)?;
             let described = describe(&certificate, CertificateUse::Kmip).map_err(|why| {
                 CommandError::usage(
                     format!("--certificate {}: {why}", path.display()),
@@ -162,15 +165,15 @@ impl Folder<'_> {
             return Ok((CertificateSource::Existing(certificate), None));
         }
         if let Some(path) = &self.options.csr {
-            let (public_key, subject) = client_files::read_request(path, password)?;
+            let (public_key, subject) = files::read_request(path, password)?;
             self.prepare_for_own_key(openssl::sha::sha256(&public_key))?;
             return Ok((CertificateSource::Issue { public_key, subject, days }, None));
         }
         let (kept_type, subject) = previous.map(|it| (it.key_type, it.subject)).unzip();
         let key_type = self.options.key_type.or(kept_type).unwrap_or(KeyAlgorithm::Ec(Curve::P256));
-        let (owner, generate) = (format!("client-{}", self.name), || client_files::generate_key(key_type));
+        let (owner, generate) = (format!("client-{}", self.name), || files::generate_key(key_type));
         let new = NewCredentials::begin_with(self.out, &owner, CONFIG, &[PKCS12, PKCS12_PASSWORD], generate)?;
-        let public_key = client_files::public_key(new.key())?;
+        let public_key = files::public_key(new.key())?;
         if self.options.key_type.is_some()
             && PublicKey::parse(&public_key).map(|key| key.algorithm()) != Some(key_type)
         {
@@ -184,18 +187,18 @@ impl Folder<'_> {
     }
 
     /// Files are replaced only in a folder whose certificate has the key with this fingerprint.
-    fn prepare_for_own_key(&self, fingerprint: [u8; 32]) -> Result<(), CommandError> {
+    fn prepare_for_own_key(&self, fingerprint: [u8; 32]) -> Result<()> {
         let present = self.present_certificate().and_then(|der| describe(&der, CertificateUse::Kmip).ok());
         let is_own = present.is_some_and(|present| present.tls.0 == fingerprint);
         credentials::prepare_folder(self.out, if is_own { &[] } else { &[CERTIFICATE, AUTHORITY, CONFIG] })
     }
 
     fn present_certificate(&self) -> Option<Vec<u8>> {
-        client_files::read_certificate(&self.out.join(CERTIFICATE), None).ok()
+        files::read_certificate(&self.out.join(CERTIFICATE), None).ok()
     }
 
     /// Leaves a client.toml as its owner has edited it, and an unchanged certificate with its chain.
-    fn update(&self, mut files: Vec<NewFile>, certificate: &[u8]) -> Result<(), CommandError> {
+    fn update(&self, mut files: Vec<NewFile>, certificate: &[u8]) -> Result<()> {
         files.retain(|file| match file.name {
             CONFIG => !self.out.join(CONFIG).exists(),
             CERTIFICATE => self.present_certificate().as_deref() != Some(certificate),
@@ -206,23 +209,19 @@ impl Folder<'_> {
 }
 
 /// Certificates (DER) as a PEM file.
-pub(super) fn certificates_pem(certificates: &[Vec<u8>]) -> String {
+pub(crate) fn certificates_pem(certificates: &[Vec<u8>]) -> String {
     certificates.iter().map(|der| to_pem("CERTIFICATE", der)).collect()
 }
 
-fn check_level(level: FeatureLevel) -> Result<(), CommandError> {
+fn check_level(level: FeatureLevel) -> Result<()> {
     if level >= FeatureLevel::SIXTH {
         return Ok(());
     }
     let what = format!("this needs feature level {}, and the group is at level {level}", FeatureLevel::SIXTH);
-    Err(CommandError::new(Exit::Refused, what, "upgrade all members"))
+    Err(CommandError::refused(what, "upgrade all members"))
 }
 
-fn pkcs12_files(
-    name: &Name,
-    contents: [&[u8]; 3],
-    given: Option<Zeroizing<String>>,
-) -> Result<Vec<NewFile>, CommandError> {
+fn pkcs12_files(name: &Name, contents: [&[u8]; 3], given: Option<Zeroizing<String>>) -> Result<Vec<NewFile>> {
     let mut files = Vec::new();
     let password = match given {
         Some(password) => password,
@@ -233,8 +232,7 @@ fn pkcs12_files(
             hex(&*random).into()
         }
     };
-    let bytes =
-        client_files::pkcs12(&name.to_string(), contents, &password).map_err(CommandError::unexpected)?;
+    let bytes = files::pkcs12(&name.to_string(), contents, &password).map_err(CommandError::unexpected)?;
     files.insert(0, NewFile::secret(PKCS12, bytes));
     Ok(files)
 }
@@ -249,4 +247,85 @@ fn meaning(file: &str) -> &'static str {
         PKCS12_PASSWORD => "key store password",
         _ => "module configuration",
     }
+}
+
+/// A client that has got a certificate.
+pub struct EnrolledClient<'a> {
+    /// What the group was asked for.
+    pub enrollment: Enrollment,
+    /// The client's record afterwards.
+    pub details: ClientDetails,
+    /// Its folder.
+    pub folder: &'a Path,
+    /// The files there, each with its meaning.
+    pub files: Vec<(&'static str, PathBuf)>,
+    /// The addresses of the members.
+    pub members: Vec<String>,
+    /// Those of their KMIP ports.
+    pub kmip_servers: Vec<String>,
+}
+
+/// `client add` and `client renew`.
+fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
+    let EnrolledClient {
+        enrollment: Enrollment { name, purpose, used_by, .. },
+        details,
+        folder,
+        files,
+        members,
+        kmip_servers,
+    } = client;
+    let mut lines: Vec<_> =
+        files.iter().map(|(meaning, path)| (*meaning, path.display().to_string())).collect();
+    let paths: Value =
+        lines.iter().map(|(meaning, path)| (meaning.to_lowercase().replace(' ', "_"), &**path)).collect();
+    let json =
+        json!({"client": name, "folder": folder.display().to_string(), "members": members, "files": paths});
+    let mut json = with_details(json, Some(details));
+    json["kmip_servers"] = json!(kmip_servers);
+    let now = Clock.unix();
+    let mut text = match (purpose, details.end_of_key_in_use().or(details.overlap_end(now))) {
+        (EnrollmentPurpose::Add(new), _) => {
+            let partition = new.partition.as_ref().unwrap_or(name);
+            json["partition"] = json!(partition);
+            let login = match new.login {
+                LoginMethod::Certificate => "none is needed, and any is accepted",
+                LoginMethod::Pin => "any user, and the partition's user PIN",
+            };
+            lines.push(("user and password", login.into()));
+            format!(
+                "the client {name} was added as {} of the partition {partition}, with {} keys",
+                new.role, new.keys
+            )
+        }
+        (EnrollmentPurpose::Renew { .. }, Some(end)) => {
+            let verb = if end > now { "works" } else { "worked" };
+            format!("the client {name} has a new certificate. Its old key {verb} until {}", format_utc(end))
+        }
+        (EnrollmentPurpose::Renew { .. }, None) => {
+            format!("the client {name} has a new certificate. Members accept only certificates with its key")
+        }
+    };
+    if *used_by != CertificateUse::Module && !kmip_servers.is_empty() {
+        lines.push(("KMIP servers", printable(&kmip_servers.join(", "))));
+    }
+    let table = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
+    text.push_str(&format!(". Give it these settings, and keep its key secret:\n\n{table}\n\n"));
+    text.extend(details.expires().map(|end| format!("The certificate expires at {}. ", format_utc(end))));
+    text.push_str("Earlier backups do not know this certificate: run 'keyraft backup create'");
+    if *used_by == CertificateUse::Kmip && kmip_servers.is_empty() {
+        let warning = "no member that has answered has a KMIP port: add kmip = \"0.0.0.0:5696\" to [member] in each \
+                       keyraft.toml, and restart the members one by one";
+        text.push_str(&format!("\nwarning: {warning}"));
+        json["warning"] = warning.into();
+    }
+    CommandOutput { text, json }
+}
+
+/// Adds a client's record to its JSON object.
+pub(crate) fn with_details(mut json: Value, details: Option<&ClientDetails>) -> Value {
+    json["keys"] = json!(details.and_then(|it| it.keys).map(|keys| keys.to_string()));
+    json["expires"] = json!(details.and_then(ClientDetails::expires).map(format_utc));
+    json["overlap_ends"] = json!(details.and_then(|it| it.overlap_end(Clock.unix())).map(format_utc));
+    json
 }

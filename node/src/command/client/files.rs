@@ -1,7 +1,7 @@
 //! Reads the requests and certificates that clients bring, and encodes the keys that they get.
 
-use super::streams;
-use crate::exit::CommandError;
+use crate::command::streams;
+use crate::exit::{CommandError, Result};
 use crate::secret::{self, KEY_PASSWORD_VARIABLE};
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::text;
@@ -23,10 +23,7 @@ use zeroize::Zeroizing;
 const PKCS12_ITERATIONS: u32 = 100_000;
 
 /// The SubjectPublicKeyInfo of a certificate request whose signature is valid, and its subject unless that is empty.
-pub(super) fn read_request(
-    path: &Path,
-    password: Option<&Path>,
-) -> Result<(Vec<u8>, Option<Vec<u8>>), CommandError> {
+pub(crate) fn read_request(path: &Path, password: Option<&Path>) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
     read("--csr", path, password, |file| {
         let [request] = &file.requests[..] else {
             let what = format!("the file has {} certificate requests, and needs one", file.requests.len());
@@ -48,7 +45,7 @@ pub(super) fn read_request(
 }
 
 /// The one certificate of a file that has issued none of the others, because chains are saved in any order.
-pub(super) fn read_certificate(path: &Path, password: Option<&Path>) -> Result<Vec<u8>, CommandError> {
+pub(crate) fn read_certificate(path: &Path, password: Option<&Path>) -> Result<Vec<u8>> {
     read("--certificate", path, password, |file| {
         let all = file.items.into_iter().filter_map(|item| match item.content {
             Content::Certificate(der) => Some(der),
@@ -78,8 +75,8 @@ fn read<T>(
     option: &str,
     path: &Path,
     password: Option<&Path>,
-    select: impl FnOnce(KeyFile) -> Result<T, CommandError>,
-) -> Result<T, CommandError> {
+    select: impl FnOnce(KeyFile) -> Result<T>,
+) -> Result<T> {
     let bytes = streams::read_key_file(Some(path), key_file::FILE_MAX_BYTES)?;
     key_file::read_all(&bytes, &mut || secret::key_file_password(password))
         .and_then(select)
@@ -87,7 +84,7 @@ fn read<T>(
 }
 
 /// A new TLS key (PKCS#8 DER).
-pub(super) fn generate_key(key_type: KeyAlgorithm) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+pub(crate) fn generate_key(key_type: KeyAlgorithm) -> Result<Zeroizing<Vec<u8>>> {
     keyraft_token::key_math::init();
     let on_curve = |nid| PKey::from_ec_key(EcKey::generate(&*EcGroup::from_curve_name(nid)?)?);
     let key = match key_type {
@@ -102,7 +99,7 @@ pub(super) fn generate_key(key_type: KeyAlgorithm) -> Result<Zeroizing<Vec<u8>>,
 }
 
 /// The SubjectPublicKeyInfo of a private key (PKCS#8 DER).
-pub(super) fn public_key(key: &[u8]) -> Result<Vec<u8>, CommandError> {
+pub(crate) fn public_key(key: &[u8]) -> Result<Vec<u8>> {
     keyraft_token::key_math::init();
     PKey::private_key_from_pkcs8(key)
         .and_then(|key| key.public_key_to_der())
@@ -110,7 +107,7 @@ pub(super) fn public_key(key: &[u8]) -> Result<Vec<u8>, CommandError> {
 }
 
 /// The password that the operator has given for a new PKCS#12 file, if any.
-pub(super) fn given_password(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, CommandError> {
+pub(crate) fn given_password(file: Option<&Path>) -> Result<Option<Zeroizing<String>>> {
     if file.is_none() && std::env::var_os(KEY_PASSWORD_VARIABLE).is_none() {
         return Ok(None);
     }
@@ -125,7 +122,7 @@ pub(super) fn given_password(file: Option<&Path>) -> Result<Option<Zeroizing<Str
 }
 
 /// A PKCS#12 file with a key, its certificate and the issuer (all DER), encrypted with AES-256.
-pub(super) fn pkcs12(
+pub(crate) fn pkcs12(
     name: &str,
     [key, certificate, issuer]: [&[u8]; 3],
     password: &str,

@@ -1,77 +1,27 @@
-//! Command line for applications and their PINs.
+//! `client`: applications with a certificate, and the users of sockets.
 
-use super::client_certificate::{CertificateOptions, ClientAdd, parse_keys, parse_overlap};
-use super::partitions::parse_role;
-use super::quotas::QuotaCommand;
-use clap::{Args, Subcommand, ValueEnum};
-use keyraft_core::domain::{ApplicationName, ClientRole, KeyDefaults, LoginMethod, Name, Principal};
+pub(crate) mod add; // `client add`
+pub(crate) mod enrollment; // `client renew`, and `client add` for KMIP
+mod files; // the requests, certificates and keys of clients
+mod grants; // the roles of clients in partitions
+mod quota; // `client quota`
+
+use super::prelude::*;
+use crate::cli::{names, values};
+use crate::client_folder::{committed_topology, kmip_authorities};
+use crate::encoding::authority_pem_with;
+use add::{ClientAdd, add_or_replace};
+use enrollment::{CertificateOptions, Folder, certificates_pem};
+use grants::{list_all, set_role, show_one};
+use keyraft_client::config::ClientFile;
+use keyraft_core::domain::{
+    ApplicationName, ClientChange, ClientRole, KeyDefaults, LoginMethod, ManagementChange, Name, Principal,
+};
+use keyraft_protocol::{ClientRequest, EnrollmentPurpose};
+use quota::QuotaCommand;
 use std::path::PathBuf;
-use std::time::Duration;
 
-/// The PINs that applications use to log in to the group. Members store only hashes of them.
-#[derive(Debug, Args)]
-pub struct GroupPins {
-    /// File (mode 600) with the user PIN of the group's virtual token
-    #[arg(long, value_name = "FILE", group = "group_pin")]
-    pub group_pin_file: Option<PathBuf>,
-    /// Environment variable with this PIN
-    #[arg(long, value_name = "NAME", group = "group_pin")]
-    pub group_pin_env: Option<String>,
-    /// systemd credential with this PIN
-    #[arg(long, value_name = "NAME", group = "group_pin")]
-    pub group_pin_credential: Option<String>,
-    /// File (mode 600) with the security officer's PIN of the group's virtual token
-    #[arg(long, value_name = "FILE", group = "group_so_pin")]
-    pub group_so_pin_file: Option<PathBuf>,
-    /// Environment variable with this PIN
-    #[arg(long, value_name = "NAME", group = "group_so_pin")]
-    pub group_so_pin_env: Option<String>,
-    /// systemd credential with this PIN
-    #[arg(long, value_name = "NAME", group = "group_so_pin")]
-    pub group_so_pin_credential: Option<String>,
-}
-
-/// Commands for the group's PINs.
-#[derive(Debug, Subcommand)]
-pub enum PinCommand {
-    /// Set a PIN. All clients are unlocked. Without --keep-old, all logins with the old PIN end
-    Set(PinSet),
-}
-
-/// Options of `pin set`.
-#[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("pin").required(true))]
-pub struct PinSet {
-    /// Role
-    #[arg(long, value_enum)]
-    pub role: PinRole,
-    /// Partition, if not 'default'
-    #[arg(long, value_name = "NAME")]
-    pub partition: Option<Name>,
-    /// Keep the old PIN and its logins valid for this time, such as 24h
-    #[arg(long, value_name = "DURATION", value_parser = keyraft_core::duration::parse)]
-    pub keep_old: Option<Duration>,
-    /// File (mode 600) with the new PIN
-    #[arg(long, value_name = "FILE", group = "pin")]
-    pub pin_file: Option<PathBuf>,
-    /// Environment variable with the new PIN
-    #[arg(long, value_name = "NAME", group = "pin")]
-    pub pin_env: Option<String>,
-    /// systemd credential with the new PIN
-    #[arg(long, value_name = "NAME", group = "pin")]
-    pub pin_credential: Option<String>,
-}
-
-/// The role of a PIN.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum PinRole {
-    /// The user, who works with keys
-    User,
-    /// The security officer, who sets the user's PIN
-    So,
-}
-
-/// Commands for applications.
+/// Manage applications
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
     /// Print a client.toml for applications on this machine
@@ -102,19 +52,19 @@ pub enum ClientCommand {
     /// Give a client a role in a partition, or change that role. It keeps its other partitions
     Grant {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
-        #[arg(value_parser = super::names::client)]
+        #[arg(value_parser = names::client)]
         client: Principal,
         /// Name of the partition
         #[arg(long, value_name = "NAME")]
         partition: Name,
         /// A user uses keys. An officer also creates, changes and deletes them
-        #[arg(long, value_name = "user|officer", value_parser = parse_role)]
+        #[arg(long, value_name = "user|officer", value_parser = values::parse_role)]
         role: ClientRole,
     },
     /// End a client's role in a partition, also for its open sessions
     Revoke {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
-        #[arg(value_parser = super::names::client)]
+        #[arg(value_parser = names::client)]
         client: Principal,
         /// Name of the partition
         #[arg(long, value_name = "NAME")]
@@ -135,7 +85,7 @@ pub enum ClientCommand {
         #[arg(long, value_name = "METHOD", group = "binding", value_parser = parse_login)]
         login: Option<LoginMethod>,
         /// Whether it can fetch the keys that it creates by KMIP from now on
-        #[arg(long, value_name = "readable|protected", group = "binding", value_parser = parse_keys)]
+        #[arg(long, value_name = "readable|protected", group = "binding", value_parser = values::parse_keys)]
         keys: Option<KeyDefaults>,
         /// Accept only its newest folder, and no longer those from before 'client renew' or 'keyraft setup --restore'
         #[arg(long, group = "binding")]
@@ -155,7 +105,7 @@ pub enum ClientCommand {
     /// Show a client's key, login method, host configuration, grants and quotas
     Show {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
-        #[arg(value_parser = super::names::client)]
+        #[arg(value_parser = names::client)]
         client: Principal,
     },
     /// Revoke the access of an application, and close its connections
@@ -168,4 +118,130 @@ pub enum ClientCommand {
 fn parse_login(text: &str) -> Result<LoginMethod, &'static str> {
     let all = [LoginMethod::Pin, LoginMethod::Certificate];
     all.into_iter().find(|method| method.to_string() == text).ok_or("expected pin or certificate")
+}
+
+fn parse_overlap(text: &str) -> Result<u32, &'static str> {
+    // Beside --days, a number without a unit would be taken for days.
+    let seconds = keyraft_core::duration::parse(text).ok().and_then(|time| time.as_secs().try_into().ok());
+    seconds.ok_or("use a number with a unit, such as 0s, 12h or 30d")
+}
+
+impl Action for ClientCommand {
+    const TASK: Task = Task::Everyday(3);
+    const EXAMPLES: &[&str] = &[
+        "client add web --out web/ --partition tls",
+        "client add db --kmip",
+        "client add idrac --kmip --csr idrac.csr --days 1825",
+        "client renew db --out db-new/ --overlap 7d",
+        "client list",
+        "client show web",
+        "client config",
+        "client grant user:root --partition ca --role officer",
+        "client revoke web --partition default",
+        "client set web --login certificate",
+        "client set db --keys readable",
+        "client authority",
+        "client quota list",
+        "client quota set web --objects 100 --calls 500",
+        "client quota reset web",
+        "client remove web",
+    ];
+    const VERB_TASKS: &[(&str, &str)] = &[
+        ("Everyday commands", "list show add renew config authority"),
+        ("Manage access", "grant revoke set quota"),
+        ("Dangerous commands", "remove"),
+    ];
+
+    fn question(&self) -> Option<String> {
+        Some(match self {
+            Self::Remove { name } => {
+                format!("removes the client {name} with its grants, and its folder stops working")
+            }
+            Self::Add(ClientAdd { name, replace: true, .. })
+            | Self::Renew { name, overlap: 0, .. }
+            | Self::Set { name, revoke_old_keys: true, .. } => {
+                format!("locks out all processes with an older folder of the client {name}")
+            }
+            _ => return None,
+        })
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let Self::Config { sockets } = self else { return self.at_member(global) };
+        let paths = if sockets.is_empty() { vec![global.socket_path()?] } else { sockets.to_vec() };
+        let absolute: Result<Vec<PathBuf>, _> = paths.iter().map(std::path::absolute).collect();
+        let absolute = absolute.map_err(|e| CommandError::io("finding the working directory", &e))?;
+        Ok(client_config(&absolute))
+    }
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Add(options) => add_or_replace(client, options).await,
+            Self::Renew { name, out, overlap, kmip, options } => {
+                let folder = Folder { name, out, is_for_kmip: *kmip, options };
+                folder.enroll(client, EnrollmentPurpose::Renew { overlap_seconds: *overlap }).await
+            }
+            Self::Quota(quota) => quota.run(client, global).await,
+            Self::Grant { client: who, partition, role } => {
+                set_role(client, who, partition, Some(*role)).await
+            }
+            Self::Revoke { client: who, partition } => set_role(client, who, partition, None).await,
+            Self::Set { name, revoke_old_keys: true, .. } => {
+                client.objects()?.manage(ManagementChange::RevokeOldKeys(name.clone())).await?;
+                Ok(CommandOutput::done(format!("members accept only the newest folder of the client {name}")))
+            }
+            Self::Set { name, login: Some(method), .. } => {
+                let change = ManagementChange::SetLogin { client: name.clone(), method: *method };
+                client.objects()?.manage(change).await?;
+                Ok(CommandOutput::done(format!("the client {name} has login = {method}")))
+            }
+            Self::Set { name, keys: Some(keys), .. } => {
+                client
+                    .objects()?
+                    .manage(ManagementChange::Client(name.clone(), ClientChange::SetKeys(*keys)))
+                    .await?;
+                Ok(CommandOutput::done(format!(
+                    "new KMIP keys of the client {name} are {keys}. Existing keys do not change"
+                )))
+            }
+            Self::Set { name, host_config, .. } => {
+                let change =
+                    ManagementChange::BindClient { client: name.clone(), host_config: host_config.clone() };
+                client.objects()?.manage(change).await?;
+                Ok(CommandOutput::done(match host_config {
+                    Some(host_config) => {
+                        format!("the client {name} uses the host configuration {host_config}")
+                    }
+                    None => format!("the client {name} uses no host configuration"),
+                }))
+            }
+            Self::Authority { kmip } => authority(client, *kmip).await,
+            Self::List => list_all(client).await,
+            Self::Show { client: who } => show_one(client, who).await,
+            Self::Remove { name } => {
+                client.change(ClientRequest::RemoveClient(name.clone())).await?;
+                Ok(CommandOutput::done(format!(
+                    "the client {name} was removed: members refuse it from now on"
+                )))
+            }
+            Self::Config { .. } => Err(needs_no_member()),
+        }
+    }
+}
+
+async fn authority(client: Requests<'_>, only_kmip: bool) -> Result<CommandOutput> {
+    let (topology, kmip) = (committed_topology(client).await?, kmip_authorities(client).await?);
+    let pem = match only_kmip {
+        true if kmip.is_empty() => certificates_pem(&[topology.authority]),
+        true => certificates_pem(&kmip),
+        false => authority_pem_with(&topology, &kmip),
+    };
+    Ok(CommandOutput::line(pem.trim_end(), json!({"authority": pem})))
+}
+
+/// `client config`: a client.toml with one group.
+pub(crate) fn client_config(sockets: &[PathBuf]) -> CommandOutput {
+    let text = ClientFile::of_sockets(sockets).to_toml().trim_end().to_string();
+    let names: Vec<String> = sockets.iter().map(|path| path.display().to_string()).collect();
+    CommandOutput { text, json: json!({"group": [{"sockets": names}]}) }
 }

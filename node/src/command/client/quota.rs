@@ -1,29 +1,107 @@
-//! Commands for the quotas of clients.
+//! `client quota`.
 
-use crate::cli::{QuotaCommand, QuotaTarget};
-use crate::exit::CommandError;
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput};
-use keyraft_core::domain::{ManagementChange, Resource};
-use keyraft_protocol::typed;
+use crate::cli::{names, values};
+use crate::command::prelude::*;
+use keyraft_core::domain::{ManagementChange, Principal, Resource, UNLIMITED};
+use keyraft_protocol::QuotaRow;
+use serde_json::{Map, Value};
 
-pub(super) async fn run(client: Requests<'_>, command: &QuotaCommand) -> Result<CommandOutput, CommandError> {
-    match command {
-        QuotaCommand::List => Ok(output::quotas(&client.request(typed::quotas()).await?)),
-        QuotaCommand::Set { target, objects: count, bytes, connections, calls } => {
-            let given = Resource::ALL.into_iter().zip([*count, *bytes, *connections, *calls]);
-            let quotas = given.filter_map(|(resource, quota)| Some((resource, quota?))).collect();
-            let change = ManagementChange::SetQuotas { client: target.client.clone(), quotas };
-            client.objects()?.manage(change).await?;
-            Ok(CommandOutput::done(format!("{} were set", describe(target))))
-        }
-        QuotaCommand::Reset(target) => {
-            client.objects()?.manage(ManagementChange::ResetQuotas(target.client.clone())).await?;
-            Ok(CommandOutput::done(format!("{} were reset", describe(target))))
+/// Commands for quotas.
+#[derive(Debug, Subcommand)]
+pub enum QuotaCommand {
+    /// List the quotas of clients, and the objects and bytes that they use
+    List,
+    /// Set quotas. Existing objects and open connections stay
+    #[command(group = clap::ArgGroup::new("quotas").required(true).multiple(true))]
+    Set {
+        /// Whose quotas.
+        #[command(flatten)]
+        target: QuotaTarget,
+        /// Token objects in the group, or 'unlimited'. A key pair is two objects
+        #[arg(long, value_name = "N", group = "quotas")]
+        #[arg(value_parser = |text: &str| values::parse_quota(Resource::Objects, text))]
+        objects: Option<u64>,
+        /// Total size of these objects, or 'unlimited'
+        #[arg(long, value_name = "N", group = "quotas")]
+        #[arg(value_parser = |text: &str| values::parse_quota(Resource::Bytes, text))]
+        bytes: Option<u64>,
+        /// Connections to each member, 1 to 256
+        #[arg(long, value_name = "N", group = "quotas")]
+        #[arg(value_parser = |text: &str| values::parse_quota(Resource::Connections, text))]
+        connections: Option<u64>,
+        /// Calls per second to each member, or 'unlimited'
+        #[arg(long, value_name = "N", group = "quotas")]
+        #[arg(value_parser = |text: &str| values::parse_quota(Resource::Calls, text))]
+        calls: Option<u64>,
+    },
+    /// Return a client to the default quotas, or the defaults to their initial values
+    Reset(QuotaTarget),
+}
+
+/// A client, or the defaults.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub struct QuotaTarget {
+    /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
+    #[arg(value_parser = names::client)]
+    pub client: Option<Principal>,
+    /// The defaults, for every client without a value of its own
+    #[arg(long)]
+    pub default: bool,
+}
+
+impl Action for QuotaCommand {
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::List => Ok(list_quotas(&client.request(typed::quotas()).await?)),
+            Self::Set { target, objects: count, bytes, connections, calls } => {
+                let given = Resource::ALL.into_iter().zip([*count, *bytes, *connections, *calls]);
+                let quotas = given.filter_map(|(resource, quota)| Some((resource, quota?))).collect();
+                let change = ManagementChange::SetQuotas { client: target.client.clone(), quotas };
+                client.objects()?.manage(change).await?;
+                Ok(CommandOutput::done(format!("{} were set", describe(target))))
+            }
+            Self::Reset(target) => {
+                client.objects()?.manage(ManagementChange::ResetQuotas(target.client.clone())).await?;
+                Ok(CommandOutput::done(format!("{} were reset", describe(target))))
+            }
         }
     }
 }
 
 fn describe(target: &QuotaTarget) -> String {
     target.client.as_ref().map_or("the default quotas".into(), |client| format!("the quotas of {client}"))
+}
+
+/// `client quota list`.
+fn list_quotas(rows: &[QuotaRow]) -> CommandOutput {
+    let lines = rows.iter().map(|row| {
+        std::iter::once(name(row)).chain(Resource::ALL.map(|resource| quota_cell(row, resource))).collect()
+    });
+    let json: Map<String, Value> = rows.iter().map(|row| (name(row), quota_json(row))).collect();
+    let text = table(&["CLIENT", "OBJECTS", "BYTES", "CONNECTIONS", "CALLS/S"], lines);
+    CommandOutput { text, json: json!({"quotas": json}) }
+}
+
+fn name(row: &QuotaRow) -> String {
+    row.client.as_ref().map_or("default".into(), |(client, _)| client.to_string())
+}
+
+pub(crate) fn quota_cell(row: &QuotaRow, resource: Resource) -> String {
+    let quota = quota(row, resource).map_or("unlimited".into(), |quota| quota.to_string());
+    match (&row.client, resource) {
+        (Some((_, used)), Resource::Objects) => format!("{} of {quota}", used.objects),
+        (Some((_, used)), Resource::Bytes) => format!("{} of {quota}", used.bytes),
+        _ => quota,
+    }
+}
+
+pub(crate) fn quota_json(row: &QuotaRow) -> Value {
+    let quotas = Resource::ALL.map(|resource| (resource.to_string(), json!(quota(row, resource))));
+    let used = row.client.as_ref().map(|(_, used)| ("used".to_string(), json!(used)));
+    Value::Object(quotas.into_iter().chain(used).collect())
+}
+
+fn quota(row: &QuotaRow, resource: Resource) -> Option<u64> {
+    row.quotas.get(&resource).copied().filter(|quota| *quota != UNLIMITED)
 }

@@ -1,14 +1,38 @@
 //! `explain`: the latest operations of clients.
 
-use super::{CommandOutput, printable, table};
+use crate::cli::names;
+use crate::command::prelude::*;
 use crate::time_format::format_utc;
-use keyraft_core::domain::MemberId;
-use keyraft_core::domain::pkcs11_names;
+use keyraft_core::domain::{MemberId, pkcs11_names};
+use keyraft_core::limits;
 use keyraft_protocol::Operation;
-use serde_json::{Value, json};
+use serde_json::Value;
+
+/// Show the latest operations of clients and their results
+#[derive(Debug, Args)]
+pub struct Explain {
+    /// Only operations of this client: its name in 'keyraft client add', operator:NAME, or user:NAME or uid:N
+    /// for a local user
+    #[arg(long, value_name = "NAME", value_parser = names::caller)]
+    pub client: Option<String>,
+    /// Maximum number of operations
+    #[arg(long, value_name = "N", default_value_t = 20,
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::EXPLAIN_ROWS_MAX)))]
+    pub last: u32,
+}
+
+impl Action for Explain {
+    const TASK: Task = Task::Diagnose(3);
+    const EXAMPLES: &[&str] = &["explain --client web --last 50"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let (rows, silent) = client.request(typed::explain(self.client.clone(), self.last)).await?;
+        Ok(list_operations(&rows, &silent))
+    }
+}
 
 /// `explain`.
-pub fn operations(rows: &[Operation], silent: &[MemberId]) -> CommandOutput {
+fn list_operations(rows: &[Operation], silent: &[MemberId]) -> CommandOutput {
     let times: Vec<String> = rows.iter().map(|row| format_utc(row.at)).collect();
     // If all operations are from one day, its date is printed once.
     let date = times.first().and_then(|time| Some(time.split_once('T')?.0));
@@ -104,7 +128,7 @@ mod tests {
             reason: "the PIN is wrong".into(),
             ..done.clone()
         };
-        let view = operations(&[done.clone(), failed], &[MemberId(3)]);
+        let view = list_operations(&[done.clone(), failed], &[MemberId(3)]);
         assert_eq!(
             view.text,
             "TIME          CLIENT  OPERATION  MECHANISM  OBJECT  MEMBER     TRY  MS   RESULT\n\
@@ -117,7 +141,7 @@ mod tests {
         assert_eq!(view.json["operations"][1]["result"], "CKR_PIN_INCORRECT");
         assert_eq!(view.json["silent"], json!(["m3"]));
         let next_day = Operation { at: UnixMillis(done.at.0 + 1000), ..done.clone() };
-        let text = operations(&[done, next_day], &[]).text;
+        let text = list_operations(&[done, next_day], &[]).text;
         assert!(text.contains("\n2024-02-29T23:59:59.000Z") && text.contains("\n2024-03-01T00:"), "{text}");
     }
 }

@@ -1,17 +1,79 @@
-//! `status`, `status --watch` and `member can-stop`.
+//! `status`.
 
-use super::group::{risks, status_view};
-use super::member_lookup::find_member;
-use crate::cli::{Global, MemberName};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, Requests};
-use crate::output::{self, CommandOutput};
+use crate::cli::values;
+use crate::command::dependencies::dependencies;
+use crate::command::key::fingerprint::add_to_list;
+use crate::command::key::list::list_keys;
+use crate::command::prelude::*;
+use crate::command::report::with_problem;
+use crate::output::Risks;
 use crate::time_format::format_utc;
 use keyraft_core::clock::Clock;
-use keyraft_core::escape;
-use keyraft_protocol::typed;
+use keyraft_core::{escape, limits};
+use keyraft_protocol::GroupStatus;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::time::Duration;
+
+/// Show the status of the group. Exits with 0 if it is OK, 11 if it is degraded, and 12 if it is down
+#[derive(Debug, Args)]
+pub struct Status {
+    /// Show the status again and again, also while the member is stopped. With --json, one object on each line
+    #[arg(long)]
+    pub watch: bool,
+    /// Pause between two updates
+    #[arg(long, value_name = "DURATION", default_value_t = 2, requires = "watch",
+        value_parser = values::seconds::<u64>(1..=3600))]
+    pub interval: u64,
+    /// Also list up to 1,000 keys of each partition. In a locked group, this says for each whether it is locked
+    #[arg(long, conflicts_with = "watch")]
+    pub keys: bool,
+}
+
+impl Action for Status {
+    const TASK: Task = Task::Everyday(1);
+    const EXAMPLES: &[&str] = &["status", "status --watch --interval 5s"];
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        if !self.watch {
+            return self.at_member(global);
+        }
+        runtime(false)?
+            .block_on(watch(global, Duration::from_secs(self.interval)))
+            .map(|()| CommandOutput::default())
+    }
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let mut view = status_view(client).await?;
+        if self.keys {
+            for row in client.request(typed::partitions()).await? {
+                let objects = client.in_partition(&row.name).await?.objects()?;
+                let mut keys = list_keys(&objects, None, LISTED_KEYS, false).await?;
+                if global.json {
+                    add_to_list(&objects, &mut keys).await?;
+                }
+                view.text += &format!("\n\nkeys of the partition '{}':\n{}", row.name, keys.text);
+                view.json["keys_by_partition"][row.name.to_string()] = keys.json;
+            }
+        }
+        let problem = match output::status_exit(&view) {
+            Exit::Done => None,
+            // The others may be well.
+            Exit::Down
+                if view.json["conflicts"]
+                    .as_array()
+                    .is_some_and(|all| all.contains(&view.json["answered_by"])) =>
+            {
+                Some(CommandError::new(
+                    Exit::Down,
+                    "this member serves nothing: ask another one about the group",
+                    "",
+                ))
+            }
+            exit => Some(CommandError::new(exit, exit.meaning(), "")),
+        };
+        with_problem(view, problem, global.json)
+    }
+}
 
 /// Moves the cursor to the top left, and erases the screen from there.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
@@ -19,70 +81,13 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 /// The default of `key list --limit`.
 const LISTED_KEYS: usize = 1000;
 
-/// Prints the status. An error if the group is degraded or down.
-pub(super) async fn show(client: Requests<'_>, global: &Global, with_keys: bool) -> Result<(), CommandError> {
-    let mut view = status_view(client).await?;
-    if with_keys {
-        for row in client.request(typed::partitions()).await? {
-            let objects = client.in_partition(&row.name).await?.objects()?;
-            let mut keys = super::key::list(&objects, None, LISTED_KEYS, false).await?;
-            if global.json {
-                super::key_fingerprint::add_to_list(&objects, &mut keys).await?;
-            }
-            view.text += &format!("\n\nkeys of the partition '{}':\n{}", row.name, keys.text);
-            view.json["keys_by_partition"][row.name.to_string()] = keys.json;
-        }
-    }
-    super::print(&view, global.json)?;
-    match output::status_exit(&view) {
-        Exit::Done => Ok(()),
-        // The others may be well.
-        Exit::Down
-            if view.json["conflicts"]
-                .as_array()
-                .is_some_and(|all| all.contains(&view.json["answered_by"])) =>
-        {
-            Err(CommandError::new(
-                Exit::Down,
-                "this member serves nothing: ask another one about the group",
-                "",
-            ))
-        }
-        exit => Err(CommandError::new(exit, exit.meaning(), "")),
-    }
-}
-
-/// An error if the group would lose its quorum, a key or an application while the member is stopped.
-pub(super) async fn can_stop(
-    client: Requests<'_>,
-    member: &MemberName,
-    json: bool,
-) -> Result<CommandOutput, CommandError> {
-    let (member, group) = (find_member(client, member).await?, client.status().await?);
-    if group.members.iter().all(|row| row.member != member) {
-        let remedy = "'keyraft member list' shows the names and ids of the members";
-        return Err(CommandError::new(Exit::NotFound, format!("there is no member {member}"), remedy));
-    }
-    let reports = async { Ok(client.request(typed::health_reports()).await?) };
-    let (reports, risks) = tokio::try_join!(reports, risks(client, &group))?;
-    let view = output::can_stop(member, &group, &reports, &client.request(typed::addresses()).await?, &risks);
-    if view.json["can_stop"] == true {
-        return Ok(view);
-    }
-    super::print(&view, json)?;
-    Err(CommandError::new(Exit::CheckFailed, format!("{member} cannot stop now"), "see 'keyraft status'"))
-}
-
 /// Prints the status again and again, until a signal ends the process or the reader closes the output.
-pub(crate) async fn watch(
-    connect: impl AsyncFn() -> Result<Box<dyn MemberClient>, CommandError>,
-    global: &Global,
-    interval: Duration,
-) -> Result<(), CommandError> {
+async fn watch(global: &Global, interval: Duration) -> Result<()> {
     let mut out = std::io::stdout();
     loop {
         // A new connection shows at once that the member has stopped. A request would be retried until the deadline.
-        let result = async { status_view(Requests::new(&*connect().await?, global.deadline())).await }.await;
+        let result =
+            async { status_view(Requests::new(&global.connect().await?, global.deadline())).await }.await;
         let mut view = match result {
             Ok(view) => view,
             // Waiting does not help with these.
@@ -106,37 +111,109 @@ pub(crate) async fn watch(
     }
 }
 
+/// The output of `status`.
+pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
+    let group = client.status().await?;
+    // At the same time, because each waits for silent members.
+    let (reports, callers, risks) = tokio::try_join!(
+        client.request_if_allowed(&group, typed::health_reports()),
+        client.request_if_allowed(&group, typed::callers()),
+        risks(client, &group)
+    )?;
+    let group = output::with_refused_keys(group, reports.as_deref().unwrap_or_default());
+    let callers = callers.unwrap_or_default();
+    let addresses = if reports.is_some() { client.request(typed::addresses()).await? } else { Vec::new() };
+    let mut view =
+        output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix());
+    if let Some(backup) = risks.backup.map(|backup| output::backup_status(backup, Clock.unix())) {
+        view.text = format!("{}\n{}", view.text, backup.text);
+        view.json["backup"] = backup.json;
+    }
+    Ok(view)
+}
+
+/// Without what this caller has no permission for, or what a release is too old for.
+pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<Risks> {
+    let copies = async {
+        let (is_copy, copies) =
+            client.request_if_allowed(group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
+        // A copy refuses the other requests, which would be repeated until their deadline.
+        if is_copy {
+            return Err(Ok(Risks { is_copy, copies, ..Risks::default() }));
+        }
+        // An upgrade is when this is needed most, so the group's level does not matter.
+        let standing = client.request_if_supported(typed::standing()).await.map_err(Err)?;
+        // All other findings of such a member are about a history that is not the group's.
+        if standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&group.answered_by)) {
+            return Err(Ok(Risks { standing, copies, ..Risks::default() }));
+        }
+        Ok((copies, standing))
+    };
+    let dependents = client.request_if_allowed(group, typed::dependent_applications());
+    // One after the other, because a command has five connections.
+    let in_turn = async { (client.places(group).await, dependencies(client, group).await) };
+    let others = async { Ok(tokio::join!(dependents, in_turn)) };
+    let ((copies, standing), (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
+        Ok(all) => all,
+        Err(result) => return result,
+    };
+    // Every application depends on the only member.
+    let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
+    let backup = client.request_if_allowed(group, typed::backup_status()).await?;
+    let (certificates, lock, failed_lookups, scrubs) = tokio::try_join!(
+        client.request_if_allowed(group, typed::certificates()),
+        client.lock_status(group),
+        async { Ok(failed_lookups(client).await) },
+        // During an upgrade, the member answers for itself if its own release can.
+        client.request_if_supported(typed::scrub_status())
+    )?;
+    Ok(Risks {
+        scrubs: scrubs.unwrap_or_default(),
+        places: places?,
+        backup,
+        lock,
+        failed_lookups,
+        certificates,
+        dependencies: dependencies?,
+        dependents,
+        copies,
+        is_copy: false,
+        standing,
+    })
+}
+
+/// They only explain other findings, so any error leaves them out. The group's feature level does not matter, because
+/// a new member that reaches nobody does not know it.
+async fn failed_lookups(client: Requests<'_>) -> Vec<keyraft_protocol::FailedLookup> {
+    let typed = typed::failed_lookups();
+    let answer = client.member.call(typed.request, client.limit.min(limits::ATTEMPT)).await;
+    answer.and_then(typed.read).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::future::{BoxFuture, FutureExt};
+    use crate::member_client::MemberClient;
     use keyraft_core::domain::Release;
     use keyraft_core::limits::{CONNECTIONS_OPERATORS_MAX, OVERALL};
-    use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupStatus};
+    use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
     use std::sync::atomic::{AtomicUsize, Ordering};
-
-    /// Answers only with its status, and counts the other requests, each of which occupies a connection.
-    struct SlowMember(AtomicUsize);
-
-    impl MemberClient for SlowMember {
-        fn call(&self, request: ClientRequest, _: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
-            if matches!(request, ClientRequest::Status) {
-                let group =
-                    GroupStatus { feature_level: Release::BUILT.newest_level, ..output::tests::group() };
-                return async { Ok(Answer::Status(group.into())) }.boxed();
-            }
-            self.0.fetch_add(1, Ordering::Relaxed);
-            std::future::pending().boxed()
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn member_has_connections_for_64_simultaneous_commands() {
-        let member = SlowMember(AtomicUsize::new(0));
+        // The member answers only with its status. Each other request occupies a connection.
+        let waiting = std::sync::Arc::new(AtomicUsize::new(0));
+        let counter = waiting.clone();
+        let member = MemberClient::new(move |request, _| {
+            let is_status = matches!(request, ClientRequest::Status);
+            counter.fetch_add(usize::from(!is_status), Ordering::Relaxed);
+            let group = GroupStatus { feature_level: Release::BUILT.newest_level, ..output::tests::group() };
+            async move { if is_status { Ok(Answer::Status(group.into())) } else { std::future::pending().await } }
+        });
         let commands =
             futures::future::join_all((0..64).map(|_| status_view(Requests::new(&member, OVERALL))));
         assert!(tokio::time::timeout(OVERALL / 2, commands).await.is_err());
-        let connections = member.0.into_inner();
+        let connections = waiting.load(Ordering::Relaxed);
         assert!((64..=CONNECTIONS_OPERATORS_MAX).contains(&connections), "{connections}");
     }
 }

@@ -1,69 +1,146 @@
-//! Invitations, `recovery-mode` and `synchronize`.
+//! `synchronize`.
 
-use crate::cli::{RecoveryKind, RecoveryMode};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput};
-use keyraft_core::domain::{AutoRecovery, GroupOption, ServingRole};
-use keyraft_protocol::{ClientRequest, typed};
-use serde_json::json;
+use crate::command::prelude::*;
+use crate::command::report::{spinner, with_problem};
+use keyraft_core::domain::MemberId;
+use keyraft_protocol::{Compared, ComparisonRow, ComparisonTotals};
 
-/// The request for an invitation.
-pub(crate) fn invite(life: u64, is_standby: bool) -> typed::TypedRequest<String> {
-    typed::invite(life, if is_standby { ServingRole::Standby } else { ServingRole::Active })
-}
+/// Compare the token of every member with the state of the group, correct differences, and report them.
+/// Warning: this reverts changes that were made directly in a member's own slot or, if the option
+/// direct_changes is adopt, applies them to the whole group
+#[derive(Debug, Args)]
+pub struct Synchronize;
 
-/// The output of an invitation.
-pub(super) fn invitation(text: &str) -> CommandOutput {
-    CommandOutput::line(text, json!({"invitation": text}))
-}
+impl Action for Synchronize {
+    const TASK: Task = Task::Dangerous(2);
+    const EXAMPLES: &[&str] = &["synchronize"];
 
-/// `recovery-mode`.
-pub(super) async fn recovery_mode(
-    client: Requests<'_>,
-    options: &RecoveryMode,
-) -> Result<CommandOutput, CommandError> {
-    let retries = match options.mode {
-        RecoveryKind::Manual => 0,
-        RecoveryKind::Auto if options.retries == 0 => {
-            let remedy = "use another number, or 'keyraft option set auto_recovery 0'";
-            return Err(CommandError::usage("recovery-mode auto cannot have --retries 0", remedy));
-        }
-        RecoveryKind::Auto => options.retries,
-    };
-    let recovery = AutoRecovery { retries, interval_seconds: options.interval };
-    client.change(ClientRequest::SetOption(GroupOption::AutoRecovery(recovery))).await?;
-    Ok(CommandOutput::line(output::recovery_text(&recovery), output::recovery_json(&recovery)))
-}
-
-/// The report of `synchronize`. It is printed even if something failed, which is an error.
-pub(super) fn synchronized(answer: typed::Synchronized, json: bool) -> Result<CommandOutput, CommandError> {
-    let (rows, totals, more) = answer;
-    let view = output::synchronized(&rows, &totals, more);
-    let failures: u64 = totals.iter().map(|(_, totals)| totals.cannot).sum();
-    if failures == 0 && rows.iter().all(|row| row.action.urgency() > 0) {
-        return Ok(view);
+    fn question(&self) -> Option<String> {
+        let question = "deletes the objects that were created in a member's own slot or, if the option \
+            direct_changes is adopt, deletes in the whole group those that were deleted there";
+        Some(question.into())
     }
-    super::print(&view, json)?;
-    Err(CommandError::new(
-        Exit::CheckFailed,
-        "some members or objects could not be synchronized",
-        "the output above shows the reasons. Everything else was synchronized",
-    ))
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let spinner = spinner("comparing the group's state with every member's token", global.json);
+        let answer = client.request(typed::synchronize()).await;
+        spinner.finish_and_clear();
+        let (rows, totals, more) = answer?;
+        let has_failed = totals.iter().any(|(_, totals)| totals.cannot > 0)
+            || rows.iter().any(|row| row.action.urgency() == 0);
+        let help = "the output above shows the reasons. Everything else was synchronized";
+        let problem =
+            CommandError::new(Exit::CheckFailed, "some members or objects could not be synchronized", help);
+        with_problem(synchronized(&rows, &totals, more), has_failed.then_some(problem), global.json)
+    }
+}
+
+fn action(action: &Compared) -> (&'static str, Option<&str>) {
+    match action {
+        Compared::Imported => ("imported", None),
+        Compared::Dropped => ("dropped", None),
+        Compared::Kept => ("kept", None),
+        Compared::Cannot { why } => ("cannot", Some(why)),
+    }
+}
+
+/// `synchronize`. In the text, unchanged objects are only counted.
+fn synchronized(
+    rows: &[ComparisonRow],
+    totals: &[(MemberId, ComparisonTotals)],
+    more: bool,
+) -> CommandOutput {
+    let shown = rows.iter().filter(|row| row.action != Compared::Kept).map(|row| {
+        let (name, why) = action(&row.action);
+        vec![
+            row.member.to_string(),
+            row.object.map(|object| object.to_string()).unwrap_or_default(),
+            printable(&row.label),
+            why.map_or_else(|| name.to_string(), |why| format!("failed: {}", printable(why))),
+        ]
+    });
+    let shown: Vec<Vec<String>> = shown.collect();
+    let mut parts = Vec::new();
+    if !shown.is_empty() {
+        parts.push(table(&["MEMBER", "OBJECT", "LABEL", "ACTION"], shown));
+    }
+    if more {
+        parts.push(
+            "this list is incomplete: run 'keyraft synchronize' again, or see 'keyraft coverage'".into(),
+        );
+    }
+    let counts = totals.iter().map(|(member, n)| {
+        let cells = [n.imported, n.dropped, n.kept, n.cannot].map(|n| n.to_string());
+        std::iter::once(member.to_string()).chain(cells).collect()
+    });
+    parts.push(table(&["MEMBER", "IMPORTED", "DROPPED", "KEPT", "FAILED"], counts));
+    let row_json = |row: &ComparisonRow| {
+        let (name, why) = action(&row.action);
+        json!({
+            "member": row.member.to_string(),
+            "object": row.object.map(|object| object.0),
+            "label": row.label,
+            "action": name,
+            "why": why,
+        })
+    };
+    let totals_json = totals.iter().map(|(member, n)| {
+        json!({
+            "member": member.to_string(),
+            "imported": n.imported,
+            "dropped": n.dropped,
+            "kept": n.kept,
+            "cannot": n.cannot,
+        })
+    });
+    CommandOutput {
+        text: parts.join("\n\n"),
+        json: json!({
+            "rows": rows.iter().map(row_json).collect::<Vec<_>>(),
+            "members": totals_json.collect::<Vec<_>>(),
+            "more": more,
+        }),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::ObjectId;
 
     #[test]
-    fn recovery_mode_is_parsed_from_numbers() {
-        let expected = |retries, interval_seconds| Some(AutoRecovery { retries, interval_seconds });
-        assert_eq!(AutoRecovery::parse("-1"), expected(-1, 1));
-        assert_eq!(AutoRecovery::parse("0"), expected(0, 1));
-        assert_eq!(AutoRecovery::parse("5,60"), expected(5, 60));
-        for invalid in ["", "x", "-2", "501", "5,", "5,0", "5,x", "5,60,7", "5,86401"] {
-            assert_eq!(AutoRecovery::parse(invalid), None, "{invalid}");
-        }
+    fn synchronized_golden() {
+        let row = |member, object, label: &str, action| ComparisonRow {
+            member: MemberId(member),
+            object,
+            label: label.into(),
+            action,
+        };
+        let rows = [
+            row(3, None, "", Compared::Cannot { why: "m3 does not answer".into() }),
+            row(2, Some(ObjectId(7)), "pay\x1b", Compared::Cannot { why: "full".into() }),
+            row(2, Some(ObjectId(8)), "y", Compared::Imported),
+            row(1, Some(ObjectId(7)), "pay\x1b", Compared::Kept),
+        ];
+        let counts = |imported, kept, cannot| ComparisonTotals { imported, dropped: 0, kept, cannot };
+        let totals =
+            [(MemberId(1), counts(0, 1, 0)), (MemberId(2), counts(1, 0, 1)), (MemberId(3), counts(0, 0, 1))];
+        let view = synchronized(&rows, &totals, false);
+        assert_eq!(
+            view.text,
+            "MEMBER  OBJECT  LABEL      ACTION\n\
+             m3                         failed: m3 does not answer\n\
+             m2      7       pay\\u001b  failed: full\n\
+             m2      8       y          imported\n\
+             \n\
+             MEMBER  IMPORTED  DROPPED  KEPT  FAILED\n\
+             m1      0         0        1     0\n\
+             m2      1         0        0     1\n\
+             m3      0         0        0     1"
+        );
+        assert_eq!(view.json["rows"][1]["why"], "full");
+        assert_eq!(view.json["rows"][3]["action"], "kept");
+        assert_eq!(view.json["members"][1]["imported"], 1);
+        assert!(synchronized(&[], &totals, true).text.contains("this list is incomplete"));
     }
 }

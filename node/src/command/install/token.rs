@@ -1,9 +1,11 @@
-//! Command line of `token`.
+//! `token`.
 
-use clap::{Args, Subcommand};
-use std::path::PathBuf;
+use crate::command::prelude::*;
+use crate::engine::seal_pin::{self, SealPin};
+use crate::token_check;
+use crate::token_check::arguments::TokenCheck;
 
-/// Commands for tokens.
+/// Check, seal or accept a token
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Rehearse a member's life on a token with test keys, and print its role and configuration. Needs no group, and
@@ -20,52 +22,53 @@ pub enum TokenCommand {
     },
 }
 
-/// Options of `token check`.
-#[derive(Debug, Args)]
-pub struct TokenCheck {
-    /// PKCS#11 library, or "embedded". By default the token of the configuration file, which needs only its token section
-    #[arg(long, value_name = "FILE")]
-    pub module: Option<String>,
-    /// Label of the token, if the library has several
-    #[arg(long, requires = "module", group = "selector")]
-    pub label: Option<String>,
-    /// Serial number of the token, instead of its label
-    #[arg(long, requires = "module", group = "selector")]
-    pub serial: Option<String>,
-    /// Slot of the token, instead of its label
-    #[arg(long, requires = "module", group = "selector", value_name = "NUMBER")]
-    pub slot: Option<i64>,
-    /// File (mode 600) with the token's user PIN
-    #[arg(long, requires = "module", group = "login", value_name = "FILE")]
-    pub pin_file: Option<PathBuf>,
-    /// Environment variable with the token's user PIN
-    #[arg(long, requires = "module", group = "login", value_name = "NAME")]
-    pub pin_env: Option<String>,
-    /// The token asks for its PIN itself, for example on a keypad
-    #[arg(long, requires = "module", group = "login")]
-    pub protected_login: bool,
-    /// Text for the library's C_Initialize. If it contains a secret, use a configuration file instead
-    #[arg(long, requires = "module", value_name = "TEXT")]
-    pub initialize_args: Option<String>,
-    /// Environment variable that the library needs, to be copied into the printed section. Can be repeated
-    #[arg(long, requires = "module", value_name = "NAME")]
-    pub env: Vec<String>,
-    /// Store the test keys in the token as a member does, and delete them afterwards. By default they are session
-    /// objects
-    #[arg(long)]
-    pub write: bool,
-    /// Afterwards run a member's health checks until Ctrl-C, while you restart the device or leave it idle
-    #[arg(long)]
-    pub watch: bool,
+impl Action for TokenCommand {
+    const TASK: Task = Task::SetUp(6);
+    const EXAMPLES: &[&str] = &[
+        "token check --module libsofthsm2.so --label a --pin-file pin",
+        "token seal-pin --domain-secret-file domain-secret",
+        "token accept berlin",
+    ];
+
+    fn scope(&self) -> Scope {
+        if matches!(self, Self::Check(_) | Self::SealPin(_)) { Scope::DataDirectory } else { Scope::Group }
+    }
+
+    fn question(&self) -> Option<String> {
+        Some(match self {
+            Self::SealPin(options) if options.so_pin_file.is_some() => {
+                "replaces both PINs of the token, which then opens only with the device".into()
+            }
+            Self::Accept { name } => {
+                format!("lets the member '{name}' hold locked keys in a token from which they can be taken")
+            }
+            _ => return None,
+        })
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        match self {
+            Self::Check(options) => token_check::run(global, options, runtime(false)?),
+            Self::SealPin(options) => {
+                let config = self.prepare_offline(global)?;
+                runtime(false)?.block_on(seal_pin::run(&config, options))
+            }
+            Self::Accept { .. } => self.at_member(global),
+        }
+    }
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let Self::Accept { name } = self else { return Err(needs_no_member()) };
+        accept_token(client, name).await
+    }
 }
 
-/// Options of `token seal-pin`.
-#[derive(Debug, Args)]
-pub struct SealPin {
-    /// File (mode 600) with the secret of the cloning domain, which is sealed too
-    #[arg(long, value_name = "FILE")]
-    pub domain_secret_file: PathBuf,
-    /// File (mode 600) with the security officer's PIN of an existing token. That PIN stops working
-    #[arg(long = "token-so-pin-file", alias = "so-pin-file", value_name = "FILE")]
-    pub so_pin_file: Option<PathBuf>,
+/// `token accept`.
+pub(crate) async fn accept_token(client: Requests<'_>, name: &str) -> Result<CommandOutput> {
+    client.request(typed::accept_token(name.into())).await?;
+    Ok(CommandOutput::done(format!(
+        "one token of the member '{}' is accepted, even if keys can be taken from it\n\nNext, let that member join or \
+         recover. 'keyraft status' then says whether the promise holds",
+        printable(name)
+    )))
 }

@@ -1,28 +1,88 @@
 //! `key adopt`: one request for each object, so that the deadline does not depend on their number.
 
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Requests;
-use crate::output::{self, CommandOutput};
-use keyraft_protocol::typed;
+use crate::command::prelude::*;
+use crate::encoding::hex;
+use keyraft_protocol::{AdoptionOutcome, AdoptionRow};
+use serde_json::Value;
 
-pub(super) async fn run(client: Requests<'_>, label: Option<&str>) -> Result<CommandOutput, CommandError> {
-    let objects = client.request(typed::foreign_objects(label.map(str::to_string))).await?;
-    if let Some(label) = label.filter(|_| objects.is_empty()).map(output::printable) {
-        let what =
-            format!("the member's token has no key or certificate of its own with the label '{label}'");
-        return Err(CommandError::new(Exit::NotFound, what, "list its objects with the vendor's tool"));
+/// Take the keys and certificates that this member's token already holds into the group. The originals are
+/// not changed. Keys that cannot leave the token become usable in the member's own slot
+#[derive(Debug, Args)]
+pub struct KeyAdopt {
+    /// Only objects with this label
+    #[arg(long)]
+    label: Option<String>,
+}
+
+impl Action for KeyAdopt {
+    const TASK: Task = Task::ManageKeys(6);
+    const EXAMPLES: &[&str] = &["key adopt --label old-ca"];
+
+    fn scope(&self) -> Scope {
+        Scope::OneMember
     }
-    let (count, mut rows) = (objects.len(), Vec::new());
-    for object in objects {
-        match client.request(typed::adopt_key(object, client.partition)).await {
-            Ok(row) => rows.push(row),
-            Err(failure) => {
-                let help =
-                    format!("{} of {count} objects are done. Run 'keyraft key adopt' again", rows.len());
-                return Err(CommandError { help, ..failure.into() });
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let objects = client.request(typed::foreign_objects(self.label.clone())).await?;
+        if let Some(label) = self.label.as_deref().filter(|_| objects.is_empty()).map(printable) {
+            let what =
+                format!("the member's token has no key or certificate of its own with the label '{label}'");
+            return Err(CommandError::new(Exit::NotFound, what, "list its objects with the vendor's tool"));
+        }
+        let (count, mut rows) = (objects.len(), Vec::new());
+        for object in objects {
+            match client.request(typed::adopt_key(object, client.partition)).await {
+                Ok(row) => rows.push(row),
+                Err(failure) => {
+                    let help =
+                        format!("{} of {count} objects are done. Run 'keyraft key adopt' again", rows.len());
+                    return Err(CommandError { help, ..failure.into() });
+                }
             }
         }
+        rows.sort_by_key(|row| (row.label.clone(), row.class));
+        Ok(adopted(&rows))
     }
-    rows.sort_by_key(|row| (row.label.clone(), row.class));
-    Ok(output::adopted(&rows))
+}
+
+/// What became of each object of the token.
+fn adopted(rows: &[AdoptionRow]) -> CommandOutput {
+    let json = json!({"objects": rows.iter().map(row_json).collect::<Vec<_>>()});
+    if rows.is_empty() {
+        return CommandOutput::line("the member's token has no keys or certificates of its own", json);
+    }
+    let cells = rows.iter().map(|row| {
+        let (result, reason) = describe(&row.outcome);
+        let key_type = row.algorithm.map(|algorithm| algorithm.to_string()).unwrap_or_default();
+        vec![printable(&row.label), hex(&row.id), row.class.to_string(), key_type, result.into(), reason]
+    });
+    let mut text = table(&["LABEL", "ID", "CLASS", "TYPE", "RESULT", "REASON"], cells);
+    if rows.iter().any(|row| matches!(row.outcome, AdoptionOutcome::MemberOnly(_))) {
+        text.push_str(
+            "\nmember-only keys are neither replicated nor in backups. Applications find them in this member's \
+             own slot (ha_only = false)",
+        );
+    }
+    CommandOutput { text, json }
+}
+
+fn row_json(row: &AdoptionRow) -> Value {
+    let (result, reason) = describe(&row.outcome);
+    json!({
+        "label": row.label,
+        "id": hex(&row.id),
+        "class": row.class.to_string(),
+        "type": row.algorithm.map(|algorithm| algorithm.to_string()),
+        "result": result,
+        "reason": reason,
+    })
+}
+
+fn describe(outcome: &AdoptionOutcome) -> (&'static str, String) {
+    match outcome {
+        AdoptionOutcome::Adopted => ("adopted", String::new()),
+        AdoptionOutcome::Present(object) => ("present", format!("the group has it as object {object}")),
+        AdoptionOutcome::MemberOnly(reason) => ("member-only", reason.clone()),
+        AdoptionOutcome::Skipped(reason) => ("skipped", reason.clone()),
+    }
 }

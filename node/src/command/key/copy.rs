@@ -1,91 +1,113 @@
 //! `key copy`: clones a key into another group, or begins and ends the ceremony for a locked one.
 
-use super::key_lookup::KeyLookup;
-use super::key_selection::ids_of;
+use super::lookup::KeyLookup;
+use super::selection::ids_of;
 use crate::ceremony_file;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{Objects, Requests};
-use crate::operator_client::OperatorClient;
-use crate::output::{self, CommandOutput, printable, receiver_name};
+use crate::command::prelude::*;
+use crate::operator_client::connect_as_operator;
+use crate::output::receiver_name;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
 use crate::time_format::format_utc;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Name, ObjectClass, ObjectId};
 use keyraft_core::limits;
 use keyraft_custody::ceremony_file::RequestFile;
-use keyraft_protocol::{ApiError, CopyAnswer, CopySummary, FailureKind, ObjectRow, typed};
-use serde_json::{Value, json};
-use std::path::Path;
-use std::time::Duration;
+use keyraft_protocol::{ApiError, CopyAnswer, CopySummary, FailureKind, ObjectRow};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
 
-pub(super) async fn run(
-    source: &Objects<'_>,
-    key: &str,
-    folder: &Path,
-    partition: &Name,
-    out: Option<&Path>,
-    limit: Duration,
-) -> Result<CommandOutput, CommandError> {
-    if !folder.is_dir() {
-        // The argument is not repeated, because it may be the text of an invitation.
-        return Err(CommandError::usage(
-            "--to is not a folder. An invitation cannot be used: it would hand over all keys of its group",
-            "run 'keyraft operator add NAME --out FOLDER' in the other group",
-        ));
-    }
-    let mut originals = KeyLookup::new(source).find_object_or_pair(key).await?;
-    // One request copies the pair, and further ones its certificates.
-    originals.sort_by_key(|row| row.algorithm.is_none());
-    let locks = source.locks(&ids_of(&originals)).await?.unwrap_or_default().keys;
-    let is_locked = locks.values().any(|lock| lock.has_locked_smk());
-    if is_locked && out.is_none() {
-        return Err(CommandError::new(
-            Exit::Refused,
-            "the key is locked, so its copy is a ceremony with this group's recovery key",
-            "add --out REQUEST. Then run 'keyraft ceremony answer', and 'keyraft ceremony apply' in the other group",
-        ));
-    }
-    let other = OperatorClient::connect(folder, None, limit).await?;
-    let group =
-        Requests::new(&other, limit).in_partition(partition).await.map_err(|problem| match problem.exit {
-            Exit::NotFound => CommandError::new(
-                Exit::NotFound,
-                format!("the other group has no partition '{partition}'. Nothing was copied"),
-                "create it there, or name another one with --to-partition",
-            ),
-            _ => problem,
-        })?;
-    let ids = ids_of(&originals);
-    let is_protected = source.protected().await?.iter().any(|object| ids.contains(object));
-    let target = group.objects()?.protecting(is_protected);
-    for original in &originals {
-        check_label_is_free(&target, partition, original.class, original.bytes(A::LABEL).unwrap_or_default())
-            .await?;
-    }
-    if let Some(out) = out.filter(|_| is_locked) {
-        originals.sort_by_key(|row| !row.class.is_resident());
-        return request(source, group, ids_of(&originals), (partition, is_protected), out).await;
-    }
-    let explain = |failure: ApiError| match failure.kind {
-        FailureKind::Unsupported if is_protected => CommandError::new(
-            Exit::Refused,
-            failure.message,
-            "the key is protected, so the other group needs feature level 4: see its 'keyraft status'",
-        ),
-        _ => failure.into(),
-    };
-    let mut rows = Vec::new();
-    for part in ids.chunks(limits::OBJECTS_PER_REQUEST_MAX) {
-        let copies =
-            source.copy_to(&target, part).await.map_err(|failure| explain(with_copied(failure, &rows)))?;
-        for copy in copies {
-            rows.push(target.read(copy).await?);
+/// Copy a key to another group that has a cloning domain in common with this one
+#[derive(Debug, Args)]
+pub struct KeyCopy {
+    /// Object id, or a label that is unique. A label selects a pair with its certificates
+    key: String,
+    /// The folder that 'keyraft operator add' wrote in the other group
+    #[arg(long, value_name = "FOLDER")]
+    to: PathBuf,
+    /// The partition in the other group. By default the one with the same name
+    #[arg(long, value_name = "NAME")]
+    to_partition: Option<Name>,
+    /// For a locked key: write the request for 'keyraft ceremony answer' to this file
+    #[arg(long, value_name = "REQUEST")]
+    out: Option<PathBuf>,
+}
+
+impl Action for KeyCopy {
+    const TASK: Task = Task::ManageKeys(5);
+    const EXAMPLES: &[&str] =
+        &["key copy web --to other-group/", "key copy root --to other-group/ --out request"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let (source, folder, out, limit) = (&client.objects()?, &self.to, self.out.as_deref(), client.limit);
+        let partition = &self.to_partition.clone().unwrap_or_else(|| global.partition());
+        if !folder.is_dir() {
+            // The argument is not repeated, because it may be the text of an invitation.
+            return Err(CommandError::usage(
+                "--to is not a folder. An invitation cannot be used: it would hand over all keys of its group",
+                "run 'keyraft operator add NAME --out FOLDER' in the other group",
+            ));
         }
+        let mut originals = KeyLookup::new(source).find_object_or_pair(&self.key).await?;
+        // One request copies the pair, and further ones its certificates.
+        originals.sort_by_key(|row| row.algorithm.is_none());
+        let locks = source.locks(&ids_of(&originals)).await?.unwrap_or_default().keys;
+        let is_locked = locks.values().any(|lock| lock.has_locked_smk());
+        if is_locked && out.is_none() {
+            return Err(CommandError::refused(
+                "the key is locked, so its copy is a ceremony with this group's recovery key",
+                "add --out REQUEST. Then run 'keyraft ceremony answer', and 'keyraft ceremony apply' in the other group",
+            ));
+        }
+        let other = connect_as_operator(folder, None, limit).await?;
+        let group = Requests::new(&other, limit).in_partition(partition).await.map_err(|problem| {
+            match problem.exit {
+                Exit::NotFound => CommandError::new(
+                    Exit::NotFound,
+                    format!("the other group has no partition '{partition}'. Nothing was copied"),
+                    "create it there, or name another one with --to-partition",
+                ),
+                _ => problem,
+            }
+        })?;
+        let ids = ids_of(&originals);
+        let is_protected = source.protected().await?.iter().any(|object| ids.contains(object));
+        let target = group.objects()?.protecting(is_protected);
+        for original in &originals {
+            check_label_is_free(
+                &target,
+                partition,
+                original.class,
+                original.bytes(A::LABEL).unwrap_or_default(),
+            )
+            .await?;
+        }
+        if let Some(out) = out.filter(|_| is_locked) {
+            originals.sort_by_key(|row| !row.class.is_resident());
+            return request(source, group, ids_of(&originals), (partition, is_protected), out).await;
+        }
+        let explain = |failure: ApiError| match failure.kind {
+            FailureKind::Unsupported if is_protected => CommandError::refused(
+                failure.message,
+                "the key is protected, so the other group needs feature level 4: see its 'keyraft status'",
+            ),
+            _ => failure.into(),
+        };
+        let mut rows = Vec::new();
+        for part in ids.chunks(limits::OBJECTS_PER_REQUEST_MAX) {
+            let copies = source
+                .copy_to(&target, part)
+                .await
+                .map_err(|failure| explain(with_copied(failure, &rows)))?;
+            for copy in copies {
+                rows.push(target.read(copy).await?);
+            }
+        }
+        let unused = out.map(|_| {
+            "the key is not locked, so it was copied at once, and no request was written".to_string()
+        });
+        let view = output::objects_with_protection(&rows, false, |_| is_protected);
+        Ok(if unused.is_some() { view.with_warnings(unused.as_slice()) } else { view })
     }
-    let unused = out
-        .map(|_| "the key is not locked, so it was copied at once, and no request was written".to_string());
-    let view = output::objects_with_protection(&rows, false, |_| is_protected);
-    Ok(if unused.is_some() { view.with_warnings(unused.as_slice()) } else { view })
 }
 
 /// Begins the ceremony in the target group, and writes the source's request.
@@ -95,12 +117,12 @@ async fn request(
     objects: Vec<ObjectId>,
     (partition, protected): (&Name, bool),
     out: &Path,
-) -> Result<CommandOutput, CommandError> {
+) -> Result<CommandOutput> {
     check_creatable(out)?;
     let recipient = target.objects()?.prepare_locked_copy().await?;
     let exported = source.export_locked(recipient, objects, partition.clone(), protected).await;
     let written = exported.map_err(CommandError::from).and_then(|request| {
-        let view = describe(&request.summary);
+        let view = describe_copy(&request.summary);
         ceremony_file::write(out, &RequestFile::Copy(request)).map(|()| view)
     });
     if written.is_err() {
@@ -119,12 +141,12 @@ async fn request(
 }
 
 /// `ceremony apply` in the target group.
-pub(super) async fn apply(client: Requests<'_>, answer: &CopyAnswer) -> Result<CommandOutput, CommandError> {
+pub(crate) async fn apply_copy(client: Requests<'_>, answer: &CopyAnswer) -> Result<CommandOutput> {
     let CopySummary { target, objects, partition, protected, .. } = &answer.summary;
     let here = client.status().await?.group;
     if here != target.group {
         let what = format!("the answer is for group {}, and this is group {here}", target.group);
-        return Err(CommandError::new(Exit::Refused, what, "apply it in the group that receives the key"));
+        return Err(CommandError::refused(what, "apply it in the group that receives the key"));
     }
     let target = client.in_partition(partition).await?.objects()?;
     for object in objects {
@@ -140,7 +162,7 @@ pub(super) async fn apply(client: Requests<'_>, answer: &CopyAnswer) -> Result<C
 }
 
 /// What the operator confirms.
-pub(super) fn describe(summary: &CopySummary) -> CommandOutput {
+pub(crate) fn describe_copy(summary: &CopySummary) -> CommandOutput {
     let CopySummary { source, target, receiver, partition, .. } = summary;
     let expires = format_utc(target.expires);
     let mut text = format!(
@@ -188,14 +210,13 @@ async fn check_label_is_free(
     partition: &Name,
     class: ObjectClass,
     label: &[u8],
-) -> Result<(), CommandError> {
+) -> Result<()> {
     if label.is_empty() {
         return Ok(());
     }
     let template = [(A::CLASS, V::Number(class.number())), (A::LABEL, V::Bytes(label.to_vec()))];
     let Some(existing) = target.find(&template.into(), None).await?.0.pop() else { return Ok(()) };
-    Err(CommandError::new(
-        Exit::Refused,
+    Err(CommandError::refused(
         format!("the target group already has object {existing} with this label. Nothing was copied"),
         format!("'keyraft --operator FOLDER key show {existing} --partition {partition}' shows it"),
     ))

@@ -1,121 +1,165 @@
 //! `key delete`, `key restore` and `key purge`.
 
-use super::key_lookup::KeyLookup;
-use super::key_selection::ids_of;
-use crate::cli::{KeyDelete, KeyPurge};
+use super::lookup::KeyLookup;
+use super::selection::ids_of;
+use crate::command::prelude::*;
 use crate::confirmation::{confirm, should_ask};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Objects;
-use crate::output::{self, CommandOutput, describe_object, describe_objects};
+use crate::output::{describe_object, describe_objects};
 use crate::time_format::format_utc;
 use futures::future::join_all;
 use keyraft_core::domain::{AttributeType, AttributeValue, Name, ObjectClass, ObjectId, PartitionChange};
 use keyraft_core::limits;
 use keyraft_protocol::ObjectRow;
-use serde_json::json;
 
-pub(super) async fn delete(
-    objects: &Objects<'_>,
-    partition: &Name,
-    options: &KeyDelete,
-    json: bool,
-) -> Result<CommandOutput, CommandError> {
-    let rows = KeyLookup::new(objects).find_to_delete(&options.key, options.with_certificates).await?;
-    let (ids, protected) = (ids_of(&rows), objects.protected().await?);
-    let obstacle = rows.iter().find_map(|row| why_force_is_needed(row, &protected));
-    if let Some(why) = obstacle.as_ref().filter(|_| !options.force) {
-        return Err(CommandError::new(
-            Exit::Refused,
-            format!("{why}. Nothing was deleted"),
-            "use --force to delete it anyway",
-        ));
-    }
-    let mut view = output::objects_with_protection(&rows, false, |object| protected.contains(&object));
-    view.json["dry_run"] = json!(options.dry_run);
-    if options.dry_run || should_ask(options.yes, json) {
-        let plan = describe_deletion(objects, partition, &rows).await?;
-        if options.dry_run {
-            view.json["deleted"] = json!([]);
-            return Ok(CommandOutput::line(format!("would delete {plan}"), view.json));
-        }
-        confirm(&format!("This deletes {plan}"))?;
-    }
-    delete_together(objects, &rows, obstacle.is_some()).await?;
-    for (index, row) in rows.iter().enumerate() {
-        // The key is deleted, so the command must not fail any more.
-        let until =
-            objects.find_deleted(row.object).await.map(|kept| kept.map(|kept| format_utc(kept.until)));
-        let outcome = match &until {
-            Ok(Some(until)) => format!("can be restored until {until} with 'keyraft key restore'"),
-            Ok(None) => "is not kept: only a backup can restore it".into(),
-            Err(_) => "may be kept: see 'keyraft key list --deleted'".into(),
-        };
-        if let Ok(until) = until {
-            view.json["objects"][index]["kept_until"] = json!(until);
-        }
-        // Scripts compare the line on standard output.
-        if !json {
-            eprintln!("{} {outcome}", describe_object(row));
-        }
-    }
-    view.json["deleted"] = json!(ids);
-    let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-    Ok(CommandOutput::line(format!("deleted {}", ids.join(" and ")), view.json))
+/// Delete a key. A label selects a pair and the certificate imported with it, an id only one object
+#[derive(Debug, Args)]
+pub struct KeyDelete {
+    /// Object id, or a label that is unique. The prefix id: or label: says which
+    pub key: String,
+    /// Also the pair's certificates with this label that were stored separately
+    #[arg(long)]
+    pub with_certificates: bool,
+    /// Only show what would be deleted
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask on a terminal
+    #[arg(long)]
+    pub yes: bool,
+    /// Even if the key is protected, or has CKA_DESTROYABLE=false
+    #[arg(long)]
+    pub force: bool,
 }
 
-pub(super) async fn restore(
-    objects: &Objects<'_>,
-    names: &[String],
-    allow_duplicate: bool,
-) -> Result<CommandOutput, CommandError> {
-    let keys = find_deleted_keys(objects, names).await?;
-    if !allow_duplicate {
-        for (index, key) in keys.iter().enumerate() {
-            KeyLookup::new(objects).check_labels_are_free(key, &keys[..index].concat()).await?;
+impl Action for KeyDelete {
+    const TASK: Task = Task::Dangerous(1);
+    const EXAMPLES: &[&str] = &["key delete web --dry-run"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let (objects, partition) = (&client.objects()?, &global.partition());
+        let rows = KeyLookup::new(objects).find_to_delete(&self.key, self.with_certificates).await?;
+        let (ids, protected) = (ids_of(&rows), objects.protected().await?);
+        let obstacle = rows.iter().find_map(|row| why_force_is_needed(row, &protected));
+        if let Some(why) = obstacle.as_ref().filter(|_| !self.force) {
+            return Err(CommandError::refused(
+                format!("{why}. Nothing was deleted"),
+                "use --force to delete it anyway",
+            ));
         }
-    }
-    let mut rows = Vec::new();
-    for part in keys.iter().flat_map(|key| key.chunks(limits::OBJECTS_PER_REQUEST_MAX)) {
-        let ids = objects.restore(&ids_of(part)).await.map_err(|mut failure| {
-            if !rows.is_empty() {
-                failure.message += &format!(". Restored before that:{}", describe_objects(&rows));
+        let mut view = output::objects_with_protection(&rows, false, |object| protected.contains(&object));
+        view.json["dry_run"] = json!(self.dry_run);
+        if self.dry_run || should_ask(self.yes, global.json) {
+            let plan = describe_deletion(objects, partition, &rows).await?;
+            if self.dry_run {
+                view.json["deleted"] = json!([]);
+                return Ok(CommandOutput::line(format!("would delete {plan}"), view.json));
             }
-            failure
-        })?;
-        rows.extend(ids.into_iter().zip(part).map(|(object, old)| ObjectRow { object, ..old.clone() }));
+            confirm(&format!("This deletes {plan}"))?;
+        }
+        delete_together(objects, &rows, obstacle.is_some()).await?;
+        for (index, row) in rows.iter().enumerate() {
+            // The key is deleted, so the command must not fail any more.
+            let until =
+                objects.find_deleted(row.object).await.map(|kept| kept.map(|kept| format_utc(kept.until)));
+            let outcome = match &until {
+                Ok(Some(until)) => format!("can be restored until {until} with 'keyraft key restore'"),
+                Ok(None) => "is not kept: only a backup can restore it".into(),
+                Err(_) => "may be kept: see 'keyraft key list --deleted'".into(),
+            };
+            if let Ok(until) = until {
+                view.json["objects"][index]["kept_until"] = json!(until);
+            }
+            // Scripts compare the line on standard output.
+            if !global.json {
+                eprintln!("{} {outcome}", describe_object(row));
+            }
+        }
+        view.json["deleted"] = json!(ids);
+        let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
+        Ok(CommandOutput::line(format!("deleted {}", ids.join(" and ")), view.json))
     }
-    let protected = objects.protected().await?;
-    Ok(output::objects_with_protection(&rows, false, |object| protected.contains(&object)))
 }
 
-pub(super) async fn purge(
-    objects: &Objects<'_>,
-    partition: &Name,
-    options: &KeyPurge,
-    is_json: bool,
-) -> Result<CommandOutput, CommandError> {
-    let rows = match options.all {
-        true => objects.deleted().await?.iter().map(output::deleted_row).collect(),
-        false => find_deleted_keys(objects, &options.keys).await?.concat(),
-    };
-    let (ids, list) = (ids_of(&rows), describe_objects(&rows));
-    let json = json!({"purged": ids});
-    if ids.is_empty() {
-        return Ok(CommandOutput::line(format!("the partition '{partition}' has no deleted keys"), json));
+/// Bring back a deleted key that its partition still keeps. It gets a new object id
+#[derive(Debug, Args)]
+pub struct KeyRestore {
+    /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<String>,
+    /// Even if another key has its label
+    #[arg(long)]
+    allow_duplicate: bool,
+}
+
+impl Action for KeyRestore {
+    const TASK: Task = Task::ManageKeys(7);
+    const EXAMPLES: &[&str] = &["key restore web"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let objects = &client.objects()?;
+        let keys = find_deleted_keys(objects, &self.keys).await?;
+        if !self.allow_duplicate {
+            for (index, key) in keys.iter().enumerate() {
+                KeyLookup::new(objects).check_labels_are_free(key, &keys[..index].concat()).await?;
+            }
+        }
+        let mut rows = Vec::new();
+        for part in keys.iter().flat_map(|key| key.chunks(limits::OBJECTS_PER_REQUEST_MAX)) {
+            let ids = objects.restore(&ids_of(part)).await.map_err(|mut failure| {
+                if !rows.is_empty() {
+                    failure.message += &format!(". Restored before that:{}", describe_objects(&rows));
+                }
+                failure
+            })?;
+            rows.extend(ids.into_iter().zip(part).map(|(object, old)| ObjectRow { object, ..old.clone() }));
+        }
+        let protected = objects.protected().await?;
+        Ok(output::objects_with_protection(&rows, false, |object| protected.contains(&object)))
     }
-    if should_ask(options.yes, is_json) {
-        confirm(&format!(
-            "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
-        ))?;
+}
+
+/// Drop deleted keys, so that they cannot be restored
+#[derive(Debug, Args)]
+pub struct KeyPurge {
+    /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them
+    #[arg(required_unless_present = "all", value_name = "KEY")]
+    pub keys: Vec<String>,
+    /// All deleted keys of the partition
+    #[arg(long, conflicts_with = "keys")]
+    pub all: bool,
+    /// Do not ask on a terminal
+    #[arg(long)]
+    pub yes: bool,
+}
+
+impl Action for KeyPurge {
+    const TASK: Task = Task::Dangerous(2);
+    const EXAMPLES: &[&str] = &["key purge web"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let (objects, partition) = (&client.objects()?, &global.partition());
+        let rows = match self.all {
+            true => objects.deleted().await?.iter().map(output::deleted_row).collect(),
+            false => find_deleted_keys(objects, &self.keys).await?.concat(),
+        };
+        let (ids, list) = (ids_of(&rows), describe_objects(&rows));
+        let json = json!({"purged": ids});
+        if ids.is_empty() {
+            return Ok(CommandOutput::line(format!("the partition '{partition}' has no deleted keys"), json));
+        }
+        if should_ask(self.yes, global.json) {
+            confirm(&format!(
+                "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
+            ))?;
+        }
+        for part in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+            objects.change_partition(partition, PartitionChange::Purge(part.to_vec())).await?;
+        }
+        Ok(CommandOutput::line(format!("purged:{list}"), json))
     }
-    for part in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
-        objects.change_partition(partition, PartitionChange::Purge(part.to_vec())).await?;
-    }
-    Ok(CommandOutput::line(format!("purged:{list}"), json))
 }
 
 /// Each object needs a request of its own, so an error says whether the other key of a pair is gone.
-async fn delete_together(objects: &Objects<'_>, rows: &[ObjectRow], force: bool) -> Result<(), CommandError> {
+async fn delete_together(objects: &Objects<'_>, rows: &[ObjectRow], force: bool) -> Result<()> {
     let results = join_all(rows.iter().map(|row| async move {
         if force { objects.force_delete(row.object).await } else { objects.delete_manually(row.object).await }
     }))
@@ -137,11 +181,7 @@ fn why_force_is_needed(row: &ObjectRow, protected: &[ObjectId]) -> Option<String
         .then(|| format!("{} has CKA_DESTROYABLE = false", describe_object(row)))
 }
 
-async fn describe_deletion(
-    objects: &Objects<'_>,
-    partition: &Name,
-    rows: &[ObjectRow],
-) -> Result<String, CommandError> {
+async fn describe_deletion(objects: &Objects<'_>, partition: &Name, rows: &[ObjectRow]) -> Result<String> {
     let own = objects.requests().partition_rows().await?.into_iter().find(|row| row.name == *partition);
     let kept = match own.map_or(0, |row| row.keep_deleted_seconds) {
         0 => "no deleted keys: only a backup can restore them".into(),
@@ -151,10 +191,7 @@ async fn describe_deletion(
 }
 
 /// The objects of each name, each only once. A pair comes before its certificates, so that one request restores it.
-async fn find_deleted_keys(
-    objects: &Objects<'_>,
-    names: &[String],
-) -> Result<Vec<Vec<ObjectRow>>, CommandError> {
+async fn find_deleted_keys(objects: &Objects<'_>, names: &[String]) -> Result<Vec<Vec<ObjectRow>>> {
     let deleted = objects.deleted().await?;
     let mut keys: Vec<Vec<ObjectRow>> = Vec::new();
     for name in names {

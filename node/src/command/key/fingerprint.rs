@@ -1,17 +1,15 @@
 //! Adds fingerprints to `key show` and `key list --json`.
 
-use crate::exit::CommandError;
-use crate::member_client::{Objects, Requests};
-use crate::output::{self, CommandOutput};
+use crate::command::prelude::*;
 use keyraft_core::domain::{KeyFingerprint, NoFingerprint, ObjectId};
 use keyraft_core::limits;
 
 /// Adds the fingerprint of the object that `view` shows.
-pub(super) async fn add_to_object(
+pub(crate) async fn add_to_object(
     objects: &Objects<'_>,
     object: ObjectId,
     view: &mut CommandOutput,
-) -> Result<(), CommandError> {
+) -> Result<()> {
     for fingerprint in fetch(objects, &[object]).await? {
         // A row of the table would break it into two lines.
         view.text +=
@@ -21,7 +19,7 @@ pub(super) async fn add_to_object(
 }
 
 /// Adds the fingerprints to the JSON of a list.
-pub(super) async fn add_to_list(objects: &Objects<'_>, view: &mut CommandOutput) -> Result<(), CommandError> {
+pub(crate) async fn add_to_list(objects: &Objects<'_>, view: &mut CommandOutput) -> Result<()> {
     let Some(rows) = view.json["objects"].as_array_mut() else { return Ok(()) };
     let ids = Vec::from_iter(rows.iter().map(|row| ObjectId(row["object"].as_u64().unwrap_or_default())));
     for (row, fingerprint) in rows.iter_mut().zip(fetch(objects, &ids).await?) {
@@ -31,7 +29,7 @@ pub(super) async fn add_to_list(objects: &Objects<'_>, view: &mut CommandOutput)
 }
 
 /// Asks the other members in sync for those that the first one's token has not computed.
-async fn fetch(objects: &Objects<'_>, ids: &[ObjectId]) -> Result<Vec<KeyFingerprint>, CommandError> {
+async fn fetch(objects: &Objects<'_>, ids: &[ObjectId]) -> Result<Vec<KeyFingerprint>> {
     let needs_other_token = |found: &KeyFingerprint| matches!(found.value(), Err(NoFingerprint::Token(_)));
     let mut all = objects.fingerprints(ids).await?;
     if !all.iter().any(needs_other_token) {

@@ -1,21 +1,119 @@
-//! Reads the file of `key import`, and checks it against the type that was named.
+//! `key import`: reads the file, and checks it against the type that was named.
 
-use super::entries::{self, Entry};
-use crate::cli::{ImportKind, KeyImport};
+use super::creation::Creation;
+use super::creation::entries::{self, Entry};
+use super::creation::traits::KeyTraits;
+use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::{self, Encoding};
-use crate::exit::CommandError;
 use crate::secret::key_file_password;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::KeyAlgorithm;
 use keyraft_key_file::{self as key_file, Content, Item, KeyFile};
 use keyraft_protocol::SecretBytes;
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
+/// Import the keys and certificates of a file, completely or not at all
+#[derive(Debug, Args)]
+pub struct KeyImport {
+    /// The file, or - for standard input: PKCS#8, PKCS#1, SEC1, PKCS#12, OpenSSH, JWK, public keys, certificates
+    /// or PKCS#7, at most 1 MiB. A type may come before it, as with --type
+    #[arg(value_name = "FILE|TYPE", value_parser = PathBufValueParser::new().try_map(file_or_kind), required_unless_present_any = ["input", "kind"])]
+    first: Option<FileOrKind>,
+    /// The file, after a type. Standard input by default
+    file: Option<PathBuf>,
+    /// What the file must contain: a key type as for create, certificate, or data. Only data and the bare bytes
+    /// of a secret need it
+    #[arg(long = "type", value_name = "TYPE", value_parser = import_kind)]
+    kind: Option<ImportKind>,
+    /// File with the password of an encrypted key. By default $KEYRAFT_KEY_PASSWORD, or else the terminal is asked
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// The file must contain a public key, and no private key is imported
+    #[arg(long)]
+    pub public: bool,
+    /// Its attributes.
+    #[command(flatten)]
+    pub traits: KeyTraits,
+    /// The same as FILE
+    #[arg(long = "in", value_name = "FILE", conflicts_with = "file")]
+    input: Option<PathBuf>,
+    /// Encoding of the value, unless it is PEM. By default raw, but a secret that looks like hexadecimal or
+    /// base64 text is then refused
+    #[arg(long, value_enum)]
+    pub encoding: Option<Encoding>,
+}
+
+impl KeyImport {
+    /// The named type and the file, wherever they were given.
+    pub fn kind_and_file(&self) -> Result<(Option<ImportKind>, Option<&Path>)> {
+        match (&self.first, self.kind, self.file.as_deref().or(self.input.as_deref())) {
+            (None, kind, file) => Ok((kind, file)),
+            (Some(FileOrKind::Kind(kind)), None, file) => Ok((Some(*kind), file)),
+            (Some(FileOrKind::File(file)), kind, None) => Ok((kind, Some(file))),
+            _ => Err(CommandError::usage(
+                "this names two files, or two types",
+                "import one file after the other, or together with 'cat A B | keyraft key import -'",
+            )),
+        }
+    }
+
+    /// True for `key import TYPE [--in FILE]`, which scripts of earlier releases use. It chooses no label.
+    pub fn has_first_form(&self) -> bool {
+        matches!(self.first, Some(FileOrKind::Kind(_))) && self.file.is_none()
+    }
+}
+
+#[derive(Clone, Debug)]
+enum FileOrKind {
+    File(PathBuf),
+    Kind(ImportKind),
+}
+
+/// The type of an imported object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportKind {
+    /// A key.
+    Key(KeyAlgorithm),
+    /// A certificate.
+    Certificate,
+    /// A data object.
+    Data,
+}
+
+fn import_kind(text: &str) -> Result<ImportKind, String> {
+    match text {
+        "certificate" => Ok(ImportKind::Certificate),
+        "data" => Ok(ImportKind::Data),
+        key => key.parse().map(ImportKind::Key).map_err(|e| format!("{e}, or certificate, or data")),
+    }
+}
+
+/// A word that is neither a type nor looks like a file is probably a misspelt type.
+fn file_or_kind(path: PathBuf) -> Result<FileOrKind, String> {
+    let text = path.to_string_lossy();
+    match import_kind(&text) {
+        Ok(kind) => Ok(FileOrKind::Kind(kind)),
+        Err(_) if text == "-" || text.contains(['.', '/']) || path.exists() => Ok(FileOrKind::File(path)),
+        Err(problem) => Err(format!("there is no such file, and {problem}")),
+    }
+}
+
+impl Action for KeyImport {
+    const TASK: Task = Task::Everyday(4);
+    const EXAMPLES: &[&str] = &["key import web.p12 --label web --password-file password"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let (entries, warnings) = read(self)?;
+        Creation::new(client.objects()?, &self.traits, warnings, self.has_first_form()).run(&entries).await
+    }
+}
+
 /// What is to be imported, and warnings about its file.
-pub(super) fn read(import: &KeyImport) -> Result<(Vec<Entry>, Vec<String>), CommandError> {
+pub(crate) fn read(import: &KeyImport) -> Result<(Vec<Entry>, Vec<String>)> {
     let (kind, path) = import.kind_and_file()?;
     if import.public && kind.is_some_and(|kind| !matches!(kind, ImportKind::Key(key) if key.is_pair())) {
         return Err(CommandError::usage(
@@ -64,7 +162,7 @@ fn read_bare(
     import: &KeyImport,
     kind: ImportKind,
     value: Zeroizing<Vec<u8>>,
-) -> Result<(Vec<Entry>, Vec<String>), CommandError> {
+) -> Result<(Vec<Entry>, Vec<String>)> {
     let (warning, object) = if let ImportKind::Key(key) = kind {
         (check_secret(key, import.encoding, &value)?, NewObject::Key(key, SecretBytes(value)))
     } else {
@@ -88,7 +186,7 @@ fn read_formatted(
     import: &KeyImport,
     kind: Option<ImportKind>,
     value: &[u8],
-) -> Result<(Vec<Entry>, Vec<String>), CommandError> {
+) -> Result<(Vec<Entry>, Vec<String>)> {
     let certificates = without_pem_keys(value).filter(|_| kind == Some(ImportKind::Certificate));
     let value = certificates.as_ref().map_or(value, |text| text.as_bytes());
     let file = key_file::read(value, &mut || key_file_password(import.password_file.as_deref()));
@@ -133,7 +231,7 @@ fn without_pem_keys(file: &[u8]) -> Option<Zeroizing<String>> {
 }
 
 /// Refuses a file that lacks what was named, or has keys of another type. A secret without a type gets the named one.
-fn check_kind(items: &mut [Item], kind: Option<ImportKind>, import: &KeyImport) -> Result<(), CommandError> {
+fn check_kind(items: &mut [Item], kind: Option<ImportKind>, import: &KeyImport) -> Result<()> {
     let named = if let Some(ImportKind::Key(key)) = kind { Some(key) } else { None };
     let mut has_other_type = false;
     for item in items.iter_mut().filter(|_| named.is_some()) {
@@ -187,11 +285,7 @@ fn describe(item: &Item) -> String {
 
 /// Refuses a secret that is probably still encoded, or has another length than its type. Returns a warning for
 /// other text, which may be a passphrase.
-fn check_secret(
-    kind: KeyAlgorithm,
-    encoding: Option<Encoding>,
-    value: &[u8],
-) -> Result<Option<String>, CommandError> {
+fn check_secret(kind: KeyAlgorithm, encoding: Option<Encoding>, value: &[u8]) -> Result<Option<String>> {
     if encoding.is_none() && encoding::looks_encoded(value) {
         return Err(CommandError::usage(
             format!(
@@ -213,10 +307,12 @@ fn check_secret(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::{Cli, Command, Key, KeyCommand};
+    use crate::cli::Cli;
+    use crate::command::Command;
+    use crate::command::key::{Key, KeyCommand};
     use clap::Parser;
 
-    fn import(line: &str, value: &[u8]) -> Result<(NewObject, Vec<String>), CommandError> {
+    fn import(line: &str, value: &[u8]) -> Result<(NewObject, Vec<String>)> {
         let file = tempfile::NamedTempFile::new().expect("creates a file");
         std::fs::write(file.path(), value).expect("writes");
         let path = file.path().display().to_string();

@@ -1,12 +1,10 @@
-//! `key lock`.
+//! `key lock`. The change cannot be undone, so it is made only where it locks the key.
 
-use super::key_lookup::{KeyLookup, KeyRole};
-use super::key_selection::ids_of;
-use crate::cli::KeysToLock;
+use super::lookup::{KeyLookup, KeyRole};
+use super::selection::ids_of;
+use crate::command::prelude::*;
 use crate::confirmation::{confirm, should_ask};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Objects;
-use crate::output::{self, CommandOutput, describe_object, describe_objects};
+use crate::output::{describe_object, describe_objects};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyAlgorithm,
@@ -18,77 +16,96 @@ use std::time::Duration;
 
 /// A running member erases within a few seconds.
 const ERASURE_WAIT: Duration = Duration::from_secs(15);
+
 const ERASURE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The change cannot be undone, so it is made only where it locks the key.
-pub(super) async fn run(
-    objects: &Objects<'_>,
-    level: FeatureLevel,
-    options: &KeysToLock,
-    is_json: bool,
-) -> Result<CommandOutput, CommandError> {
-    let found = find_keys(objects, options).await?;
-    let Some(locks) = objects.locks(&ids_of(&found)).await? else {
-        return Err(CommandError::new(Exit::Refused, "the group is not locked", "see 'keyraft lock --help'"));
-    };
-    let protected = objects.protected().await?;
-    let (mut chosen, mut skipped) = (Vec::new(), Vec::new());
-    for row in &found {
-        let Some(&KeyLock::Unlocked(reason)) = locks.keys.get(&row.object) else { continue };
-        if reason == Unlocked::NotErased {
-            continue;
+/// Lock keys of a locked group. They can never derive or be extracted again, except from an older backup
+#[derive(Debug, Args)]
+pub struct KeysToLock {
+    /// Object ids, or labels that are unique
+    #[arg(required_unless_present = "all", value_name = "KEY")]
+    pub keys: Vec<String>,
+    /// All keys of the partition that can be locked, except extractable ones and those that only derive
+    #[arg(long, conflicts_with = "keys")]
+    pub all: bool,
+    /// Only show what would be locked
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask on a terminal
+    #[arg(long)]
+    pub yes: bool,
+}
+
+impl Action for KeysToLock {
+    const TASK: Task = Task::ManageKeys(3);
+    const EXAMPLES: &[&str] = &["key lock root --partition ca", "key lock --all --dry-run"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let (objects, level) = (&client.objects()?, client.status().await?.feature_level);
+        let found = find_keys(objects, self).await?;
+        let Some(locks) = objects.locks(&ids_of(&found)).await? else {
+            return Err(CommandError::refused("the group is not locked", "see 'keyraft lock --help'"));
+        };
+        let protected = objects.protected().await?;
+        let (mut chosen, mut skipped) = (Vec::new(), Vec::new());
+        for row in &found {
+            let Some(&KeyLock::Unlocked(reason)) = locks.keys.get(&row.object) else { continue };
+            if reason == Unlocked::NotErased {
+                continue;
+            }
+            match obstacle(row, reason, protected.binary_search(&row.object).is_ok(), self.all) {
+                Some(why) => skipped.push(format!("{} stays unlocked: {why}", describe_object(row))),
+                None => chosen.push(row.clone()),
+            }
         }
-        match obstacle(row, reason, protected.binary_search(&row.object).is_ok(), options.all) {
-            Some(why) => skipped.push(format!("{} stays unlocked: {why}", describe_object(row))),
-            None => chosen.push(row.clone()),
-        }
-    }
-    for (row, copy) in unlocked_copies(objects, &chosen).await? {
-        chosen.retain(|other| other.object != row.object);
-        skipped.push(format!(
+        for (row, copy) in unlocked_copies(objects, &chosen).await? {
+            chosen.retain(|other| other.object != row.object);
+            skipped.push(format!(
             "{} stays unlocked: {} is the same key, and would still yield it. Lock both, or delete and purge that one",
             describe_object(&row),
             describe_object(&copy)
         ));
-    }
-    for deleted in objects.deleted().await? {
-        let (id, is_copy) = (deleted.object, |row: &mut ObjectRow| yields(&deleted.record, row));
-        let why = format!("the deleted object {id} would still yield it. Run 'keyraft key purge {id}'");
-        skipped.extend(
-            chosen
-                .extract_if(.., is_copy)
-                .map(|row| format!("{} stays unlocked: {why}", describe_object(&row))),
-        );
-    }
-    if let Some(why) = skipped.first().filter(|_| !options.all) {
-        return Err(CommandError::new(Exit::Refused, format!("{why}. Nothing was changed"), ""));
-    }
-    if !options.dry_run && !chosen.is_empty() {
-        if should_ask(options.yes, is_json) {
-            confirm(&format!(
-                "This locks:{}\nThey can never derive (ECDH, KDFs) or be extracted again.",
-                describe_objects(&chosen)
-            ))?;
         }
-        lock_keys(objects, &chosen).await?;
-    }
-    let rows = if options.all { &chosen } else { &found };
-    let locks =
-        wait_for_erasure(objects, rows, if options.dry_run { Duration::ZERO } else { ERASURE_WAIT }).await?;
-    if locks.keys.values().any(is_not_erased) {
-        let text = "a key counts as locked only when all members have erased its unlocked version. 'keyraft status' names \
+        for deleted in objects.deleted().await? {
+            let (id, is_copy) = (deleted.object, |row: &mut ObjectRow| yields(&deleted.record, row));
+            let why = format!("the deleted object {id} would still yield it. Run 'keyraft key purge {id}'");
+            skipped.extend(
+                chosen
+                    .extract_if(.., is_copy)
+                    .map(|row| format!("{} stays unlocked: {why}", describe_object(&row))),
+            );
+        }
+        if let Some(why) = skipped.first().filter(|_| !self.all) {
+            return Err(CommandError::refused(format!("{why}. Nothing was changed"), ""));
+        }
+        if !self.dry_run && !chosen.is_empty() {
+            if should_ask(self.yes, global.json) {
+                confirm(&format!(
+                    "This locks:{}\nThey can never derive (ECDH, KDFs) or be extracted again.",
+                    describe_objects(&chosen)
+                ))?;
+            }
+            lock_keys(objects, &chosen).await?;
+        }
+        let rows = if self.all { &chosen } else { &found };
+        let locks =
+            wait_for_erasure(objects, rows, if self.dry_run { Duration::ZERO } else { ERASURE_WAIT }).await?;
+        if locks.keys.values().any(is_not_erased) {
+            let text = "a key counts as locked only when all members have erased its unlocked version. 'keyraft status' names \
                     those that have not, and they do it when they run";
-        skipped.push(text.into());
+            skipped.push(text.into());
+        }
+        if level < FeatureLevel::EIGHTH && !chosen.is_empty() {
+            let text = "below feature level 8, the members' disks keep the unlocked version of a key. Upgrade all members";
+            skipped.push(text.into());
+        }
+        let mut view =
+            output::objects_with_locks(rows, false, |id| protected.binary_search(&id).is_ok(), &locks);
+        let verb = if self.dry_run { "would be" } else { "were" };
+        view.text += &format!("\nkeys that {verb} changed: {}", chosen.len());
+        view.json["dry_run"] = self.dry_run.into();
+        Ok(view.with_warnings(&skipped))
     }
-    if level < FeatureLevel::EIGHTH && !chosen.is_empty() {
-        let text = "below feature level 8, the members' disks keep the unlocked version of a key. Upgrade all members";
-        skipped.push(text.into());
-    }
-    let mut view = output::objects_with_locks(rows, false, |id| protected.binary_search(&id).is_ok(), &locks);
-    let verb = if options.dry_run { "would be" } else { "were" };
-    view.text += &format!("\nkeys that {verb} changed: {}", chosen.len());
-    view.json["dry_run"] = options.dry_run.into();
-    Ok(view.with_warnings(&skipped))
 }
 
 /// True if a deleted object that is kept is an unlocked version of a key. Nothing shows that for a generic secret.
@@ -105,11 +122,7 @@ fn is_not_erased(lock: &KeyLock) -> bool {
 }
 
 /// The states of keys, once the members have erased their unlocked versions, or after `limit`.
-async fn wait_for_erasure(
-    objects: &Objects<'_>,
-    rows: &[ObjectRow],
-    limit: Duration,
-) -> Result<KeyLocks, CommandError> {
+async fn wait_for_erasure(objects: &Objects<'_>, rows: &[ObjectRow], limit: Duration) -> Result<KeyLocks> {
     let end = Clock.now() + limit;
     loop {
         let locks = objects.locks(&ids_of(rows)).await?.unwrap_or_default();
@@ -121,10 +134,7 @@ async fn wait_for_erasure(
 }
 
 /// The chosen keys of which the partition has another object that stays unlocked, each with such an object.
-async fn unlocked_copies(
-    objects: &Objects<'_>,
-    chosen: &[ObjectRow],
-) -> Result<Vec<(ObjectRow, ObjectRow)>, CommandError> {
+async fn unlocked_copies(objects: &Objects<'_>, chosen: &[ObjectRow]) -> Result<Vec<(ObjectRow, ObjectRow)>> {
     let kinds = BTreeSet::from_iter(chosen.iter().filter_map(|row| Some(row.algorithm?.key_type())));
     let ids = BTreeSet::from_iter(ids_of(chosen));
     let mut others = Vec::new();
@@ -149,7 +159,7 @@ async fn unlocked_copies(
     Ok(of_chosen.iter().zip(chosen).filter_map(with_copy).collect())
 }
 
-async fn find_keys(objects: &Objects<'_>, options: &KeysToLock) -> Result<Vec<ObjectRow>, CommandError> {
+async fn find_keys(objects: &Objects<'_>, options: &KeysToLock) -> Result<Vec<ObjectRow>> {
     if options.all {
         return Ok(objects.list(&Attributes::new(), usize::MAX).await?.0);
     }
@@ -181,7 +191,7 @@ fn obstacle(row: &ObjectRow, reason: Unlocked, is_protected: bool, is_all: bool)
     }
 }
 
-async fn lock_keys(objects: &Objects<'_>, rows: &[ObjectRow]) -> Result<(), CommandError> {
+async fn lock_keys(objects: &Objects<'_>, rows: &[ObjectRow]) -> Result<()> {
     let cleared: Attributes = [A::DERIVE, A::EXTRACTABLE].map(|flag| (flag, V::Bool(false))).into();
     for (done, row) in rows.iter().enumerate() {
         objects.set_attributes(row.object, &cleared).await.map_err(|mut failure| {

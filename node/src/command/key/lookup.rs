@@ -1,11 +1,9 @@
 //! Finds a key by its object id, or by its label if that is unique.
 
-use super::key_selection::{
+use super::selection::{
     are_duplicates, is_key_with_own_certificates, is_one_key, label_of, was_imported_with,
 };
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{Objects, Requests};
-use crate::output::{self, printable};
+use crate::command::prelude::*;
 use futures::{StreamExt, stream};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ObjectClass, ObjectId};
@@ -15,6 +13,7 @@ use keyraft_protocol::{
 
 /// Objects or partitions that one message names.
 const NAMED_MAX: usize = 8;
+
 /// Partitions that are searched at the same time for a missing key.
 const SEARCHES_MAX: usize = 8;
 
@@ -41,13 +40,13 @@ impl KeyRole {
 
 /// The name of a key on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum KeyName {
+pub(crate) enum KeyName {
     Object(ObjectId),
     Label(String),
 }
 
 /// Digits are an object id, also after `id:`. Everything after `label:` is a label.
-pub(super) fn parse(name: &str) -> KeyName {
+pub(crate) fn parse_key_name(name: &str) -> KeyName {
     match (name.strip_prefix("label:"), name.strip_prefix("id:").unwrap_or(name).parse()) {
         (Some(label), _) => KeyName::Label(label.into()),
         (None, Ok(number)) => KeyName::Object(ObjectId(number)),
@@ -74,12 +73,12 @@ impl<'a> KeyLookup<'a, '_> {
     }
 
     /// The only object with this name.
-    pub async fn find(&self, name: &str, role: KeyRole) -> Result<ObjectRow, CommandError> {
+    pub async fn find(&self, name: &str, role: KeyRole) -> Result<ObjectRow> {
         let all = Self { is_for_use: true, ..*self }.select(name, |_| true).await?;
         let (rows, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|row| role.accepts(row.class));
         match (rows.as_slice(), others.as_slice()) {
             ([one], _) => Ok(one.clone()),
-            ([], [other]) if parse(name) == KeyName::Object(other.object) => {
+            ([], [other]) if parse_key_name(name) == KeyName::Object(other.object) => {
                 Err(wrong_class(name, other.class))
             }
             ([], _) => Err(self.not_found(name).await),
@@ -88,16 +87,12 @@ impl<'a> KeyLookup<'a, '_> {
     }
 
     /// One object for an id. For a label, a single object, or both keys of a pair with their own certificates.
-    pub async fn find_object_or_pair(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
+    pub async fn find_object_or_pair(&self, name: &str) -> Result<Vec<ObjectRow>> {
         self.select(name, is_key_with_own_certificates).await
     }
 
     /// The same, but a certificate that was stored separately makes the label ambiguous, unless `with_certificates`.
-    pub async fn find_to_delete(
-        &self,
-        name: &str,
-        with_certificates: bool,
-    ) -> Result<Vec<ObjectRow>, CommandError> {
+    pub async fn find_to_delete(&self, name: &str, with_certificates: bool) -> Result<Vec<ObjectRow>> {
         let rows = self.find_object_or_pair(name).await?;
         let is_separate = |row: &ObjectRow| {
             row.class == ObjectClass::Certificate && !rows.iter().any(|key| was_imported_with(row, key))
@@ -111,21 +106,16 @@ impl<'a> KeyLookup<'a, '_> {
     }
 
     /// An object, or a pair with all certificates that have the pair's label.
-    pub async fn find_with_certificates(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
+    pub async fn find_with_certificates(&self, name: &str) -> Result<Vec<ObjectRow>> {
         self.select(name, is_one_key).await
     }
 
     /// Refuses objects whose label belongs to another key here, or to one in `earlier`.
-    pub async fn check_labels_are_free(
-        &self,
-        rows: &[ObjectRow],
-        earlier: &[ObjectRow],
-    ) -> Result<(), CommandError> {
+    pub async fn check_labels_are_free(&self, rows: &[ObjectRow], earlier: &[ObjectRow]) -> Result<()> {
         for row in rows.iter().filter(|row| !label_of(row).is_empty()) {
             let existing = self.find_by_label(label_of(row)).await?;
             if let Some(other) = existing.iter().chain(earlier).find(|other| are_duplicates(row, other)) {
-                return Err(CommandError::new(
-                    Exit::Refused,
+                return Err(CommandError::refused(
                     format!(
                         "{} has the same label, so applications could get either. Nothing was changed",
                         output::describe_object(other)
@@ -137,11 +127,7 @@ impl<'a> KeyLookup<'a, '_> {
         Ok(())
     }
 
-    async fn select(
-        &self,
-        name: &str,
-        is_unique: fn(&[ObjectRow]) -> bool,
-    ) -> Result<Vec<ObjectRow>, CommandError> {
+    async fn select(&self, name: &str, is_unique: fn(&[ObjectRow]) -> bool) -> Result<Vec<ObjectRow>> {
         match self.find_all(name).await? {
             rows if rows.is_empty() => Err(self.not_found(name).await),
             rows if is_unique(&rows) => Ok(rows),
@@ -150,8 +136,8 @@ impl<'a> KeyLookup<'a, '_> {
     }
 
     /// Refuses a name that is the id of one object and the label of another.
-    async fn find_all(&self, name: &str) -> Result<Vec<ObjectRow>, CommandError> {
-        let row = match parse(name) {
+    async fn find_all(&self, name: &str) -> Result<Vec<ObjectRow>> {
+        let row = match parse_key_name(name) {
             KeyName::Label(label) => return self.find_by_label(label.as_bytes()).await,
             KeyName::Object(object) => self.find_by_id(object).await?,
         };
@@ -174,7 +160,7 @@ impl<'a> KeyLookup<'a, '_> {
     }
 
     /// An object other than `object` with this label.
-    async fn find_other(&self, label: &str, object: ObjectId) -> Result<Option<ObjectRow>, CommandError> {
+    async fn find_other(&self, label: &str, object: ObjectId) -> Result<Option<ObjectRow>> {
         if self.is_for_use {
             let client = *self.objects.requests();
             let once =
@@ -189,7 +175,7 @@ impl<'a> KeyLookup<'a, '_> {
         Ok(self.find_by_label(label.as_bytes()).await?.into_iter().find(|row| row.object != object))
     }
 
-    async fn find_by_id(&self, object: ObjectId) -> Result<Option<ObjectRow>, CommandError> {
+    async fn find_by_id(&self, object: ObjectId) -> Result<Option<ObjectRow>> {
         if let Some(deleted) = self.deleted {
             return Ok(deleted.iter().find(|kept| kept.object == object).map(output::deleted_row));
         }
@@ -199,7 +185,7 @@ impl<'a> KeyLookup<'a, '_> {
         }
     }
 
-    async fn find_by_label(&self, label: &[u8]) -> Result<Vec<ObjectRow>, CommandError> {
+    async fn find_by_label(&self, label: &[u8]) -> Result<Vec<ObjectRow>> {
         if let Some(deleted) = self.deleted {
             return Ok(deleted
                 .iter()
@@ -265,7 +251,7 @@ impl SendRequest for OneAttempt<'_> {
 }
 
 /// The other partitions that have objects, or deleted ones. It is for hints, so it is empty after any error.
-pub(super) async fn other_partitions(client: Requests<'_>, deleted: bool) -> Vec<PartitionRow> {
+pub(crate) async fn other_partitions(client: Requests<'_>, deleted: bool) -> Vec<PartitionRow> {
     let typed = keyraft_protocol::typed::partitions();
     let mut rows = OneAttempt(client).send(typed.request).await.and_then(typed.read).unwrap_or_default();
     rows.retain(|row| {
@@ -275,7 +261,7 @@ pub(super) async fn other_partitions(client: Requests<'_>, deleted: bool) -> Vec
 }
 
 /// `--partition ca or --partition web`. None without partitions.
-pub(super) fn partition_options(rows: &[PartitionRow]) -> Option<String> {
+pub(crate) fn partition_options(rows: &[PartitionRow]) -> Option<String> {
     let named = rows.iter().take(NAMED_MAX).map(|row| format!("--partition {}", row.name));
     let rest = (rows.len() > NAMED_MAX).then(|| "see 'keyraft partition list'".into());
     named.chain(rest).reduce(|text, next| format!("{text} or {next}"))
@@ -294,7 +280,7 @@ fn wrong_class(name: &str, class: ObjectClass) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::key_selection::ids_of;
+    use crate::command::key::selection::ids_of;
     use crate::member_client::{MemberClient, objects};
     use futures::future::BoxFuture;
     use keyraft_core::domain::{AttributeRecord, Curve, KeyAlgorithm, LogIndex, MemberId};
@@ -312,8 +298,12 @@ mod tests {
         }
     }
 
-    impl MemberClient for Keys {
-        fn call(&self, request: ClientRequest, _: Duration) -> BoxFuture<'_, Result<Answer, ApiError>> {
+    impl Keys {
+        fn member(self) -> MemberClient {
+            MemberClient::new(move |request, _| self.call(request))
+        }
+
+        fn call(&self, request: ClientRequest) -> BoxFuture<'static, Result<Answer, ApiError>> {
             let ClientRequest::Operator(call) = request else {
                 return Box::pin(async { Err(ApiError::new(FailureKind::Unsupported, "no partitions")) });
             };
@@ -347,7 +337,7 @@ mod tests {
 
     #[tokio::test]
     async fn private_and_public_key_of_a_pair_are_found() {
-        let keys = Keys(&[ObjectClass::PrivateKey, ObjectClass::PublicKey]);
+        let keys = Keys(&[ObjectClass::PrivateKey, ObjectClass::PublicKey]).member();
         let objects = objects(&keys, LIMIT).expect("has random bytes");
         let lookup = KeyLookup::new(&objects);
         assert_eq!(lookup.find("x", KeyRole::Private).await.map(|r| r.object), Ok(ObjectId(1)));
@@ -362,7 +352,7 @@ mod tests {
 
     #[tokio::test]
     async fn ambiguous_and_missing_keys_are_reported() {
-        let keys = Keys(&[ObjectClass::SecretKey, ObjectClass::SecretKey]);
+        let keys = Keys(&[ObjectClass::SecretKey, ObjectClass::SecretKey]).member();
         let objects = objects(&keys, LIMIT).expect("has random bytes");
         let lookup = KeyLookup::new(&objects);
         let problem = lookup.find_object_or_pair("x").await.expect_err("is ambiguous");
@@ -373,7 +363,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_use_by_id_needs_no_quorum() {
-        let keys = Keys(&[ObjectClass::SecretKey]);
+        let keys = Keys(&[ObjectClass::SecretKey]).member();
         let objects = objects(&keys, LIMIT / 2).expect("has random bytes");
         let lookup = KeyLookup::new(&objects);
         assert_eq!(lookup.find("1", KeyRole::Private).await.map(|r| r.object), Ok(ObjectId(1)));
@@ -382,8 +372,8 @@ mod tests {
 
     #[test]
     fn digits_are_parsed_as_an_object_id() {
-        assert_eq!(parse("7"), KeyName::Object(ObjectId(7)));
-        assert_eq!(parse("label:7"), KeyName::Label("7".into()));
-        assert_eq!(parse("pay"), KeyName::Label("pay".into()));
+        assert_eq!(parse_key_name("7"), KeyName::Object(ObjectId(7)));
+        assert_eq!(parse_key_name("label:7"), KeyName::Label("7".into()));
+        assert_eq!(parse_key_name("pay"), KeyName::Label("pay".into()));
     }
 }

@@ -7,16 +7,16 @@ use keyraft_engine::virtual_slot::certificate::Fields;
 use keyraft_key_file::{self as key_file, Content};
 use keyraft_protocol::ObjectRow;
 
-pub(super) fn ids_of(rows: &[ObjectRow]) -> Vec<ObjectId> {
+pub(crate) fn ids_of(rows: &[ObjectRow]) -> Vec<ObjectId> {
     rows.iter().map(|row| row.object).collect()
 }
 
-pub(super) fn label_of(row: &ObjectRow) -> &[u8] {
+pub(crate) fn label_of(row: &ObjectRow) -> &[u8] {
     row.bytes(AttributeType::LABEL).unwrap_or_default()
 }
 
 /// True for a single object, and for both keys of a pair.
-pub(super) fn is_object_or_pair(rows: &[ObjectRow]) -> bool {
+fn is_object_or_pair(rows: &[ObjectRow]) -> bool {
     match rows {
         [a, b] => is_pair(a, b) || is_pair(b, a),
         _ => rows.len() == 1,
@@ -24,7 +24,7 @@ pub(super) fn is_object_or_pair(rows: &[ObjectRow]) -> bool {
 }
 
 /// The same, but the keys of a pair may have certificates.
-pub(super) fn is_one_key(rows: &[ObjectRow]) -> bool {
+pub(crate) fn is_one_key(rows: &[ObjectRow]) -> bool {
     let keys: Vec<_> = rows.iter().filter(|row| row.class != ObjectClass::Certificate).cloned().collect();
     let is_asymmetric =
         |row: &ObjectRow| matches!(row.class, ObjectClass::PrivateKey | ObjectClass::PublicKey);
@@ -32,14 +32,14 @@ pub(super) fn is_one_key(rows: &[ObjectRow]) -> bool {
 }
 
 /// The same, but only with certificates for this very key.
-pub(super) fn is_key_with_own_certificates(rows: &[ObjectRow]) -> bool {
+pub(crate) fn is_key_with_own_certificates(rows: &[ObjectRow]) -> bool {
     is_object_or_pair(rows)
         || is_one_key(rows) && rows.iter().all(|row| public_key_of(row) == public_key_of(&rows[0]))
 }
 
 /// True if `key import` stored a certificate together with this private key, which earlier releases never did.
 /// Only the public key then lies between their object ids.
-pub(super) fn was_imported_with(certificate: &ObjectRow, key: &ObjectRow) -> bool {
+pub(crate) fn was_imported_with(certificate: &ObjectRow, key: &ObjectRow) -> bool {
     let is_shared =
         |attribute| key.bytes(attribute).is_some() && key.bytes(attribute) == certificate.bytes(attribute);
     key.class == ObjectClass::PrivateKey
@@ -49,7 +49,7 @@ pub(super) fn was_imported_with(certificate: &ObjectRow, key: &ObjectRow) -> boo
 }
 
 /// The SubjectPublicKeyInfo of a key or a certificate.
-pub(super) fn public_key_of(row: &ObjectRow) -> Option<Vec<u8>> {
+pub(crate) fn public_key_of(row: &ObjectRow) -> Option<Vec<u8>> {
     match row.class {
         ObjectClass::Certificate => Some(certified_key(&Fields::of(row.bytes(AttributeType::VALUE)?)?)),
         _ => row.bytes(AttributeType::PUBLIC_KEY_INFO).map(<[u8]>::to_vec),
@@ -57,7 +57,7 @@ pub(super) fn public_key_of(row: &ObjectRow) -> Option<Vec<u8>> {
 }
 
 /// A certificate's public key in the form that keys have: without RSA-PSS, explicit curves or compressed points.
-pub(super) fn certified_key(Fields { public_key, .. }: &Fields) -> Vec<u8> {
+pub(crate) fn certified_key(Fields { public_key, .. }: &Fields) -> Vec<u8> {
     let converted = || {
         let mut file =
             key_file::read(public_key, &mut || Err(CommandError::unexpected("it has no password"))).ok()?;
@@ -69,7 +69,7 @@ pub(super) fn certified_key(Fields { public_key, .. }: &Fields) -> Vec<u8> {
 }
 
 /// True if a search for the label of one of them could return the other one instead.
-pub(super) fn are_duplicates(a: &ObjectRow, b: &ObjectRow) -> bool {
+pub(crate) fn are_duplicates(a: &ObjectRow, b: &ObjectRow) -> bool {
     a.object != b.object
         && !label_of(a).is_empty()
         && label_of(a) == label_of(b)

@@ -1,22 +1,44 @@
 //! `force-quorum`: shows what will be lost, asks for confirmation, and starts a new cluster epoch with one
 //! survivor.
 
+use crate::command::prelude::*;
 use crate::config::Config;
 use crate::engine::{self, RecoveryCheck};
-use crate::exit::{CommandError, Exit};
-use crate::output::CommandOutput;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::io::BufRead;
 
-/// Works with the store of the configured member, which must not be running.
-pub async fn run(config: &Config, is_confirmed: bool) -> Result<CommandOutput, CommandError> {
+/// Continue with this member alone, after a majority of the members is permanently lost. The
+/// member must be stopped
+#[derive(Debug, Args)]
+pub struct ForceQuorum {
+    /// Do not ask for the group's id, which --yes does not skip. The other members are removed, and data that only
+    /// they have is lost
+    #[arg(long, alias = "yes-this-loses-the-others")]
+    pub discard_other_members: bool,
+}
+
+impl Action for ForceQuorum {
+    const TASK: Task = Task::Dangerous(3);
+    const EXAMPLES: &[&str] = &["force-quorum"];
+
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let config = self.prepare_offline(global)?;
+        runtime(true)?.block_on(force(&config, self.discard_other_members))
+    }
+}
+
+async fn force(config: &Config, is_confirmed: bool) -> Result<CommandOutput> {
     let survivor = engine::examine_survivor(config).await?;
     let check = survivor.check().clone();
     if is_confirmed {
         eprint!("{check}");
     } else {
         eprint!("If you continue, {check}");
-        confirm(&check.group.to_string(), std::io::stdin().lock())?;
+        confirm_group(&check.group.to_string(), std::io::stdin().lock())?;
     }
     let result = engine::force_new_cluster(survivor, config).await?;
     let text = format!(
@@ -35,7 +57,7 @@ pub async fn run(config: &Config, is_confirmed: bool) -> Result<CommandOutput, C
 }
 
 /// The output of a command that has started a new cluster epoch. `lost` are the members that it has removed.
-pub(super) fn new_epoch_output(result: &RecoveryCheck, text: String, lost: &Value) -> CommandOutput {
+pub(crate) fn new_epoch_output(result: &RecoveryCheck, text: String, lost: &Value) -> CommandOutput {
     let json = json!({
         "group": result.group.to_string(),
         "member": result.member.to_string(),
@@ -49,15 +71,14 @@ pub(super) fn new_epoch_output(result: &RecoveryCheck, text: String, lost: &Valu
 }
 
 /// Asks the operator to type the group's id.
-pub(super) fn confirm(group: &str, mut input: impl BufRead) -> Result<(), CommandError> {
+pub(crate) fn confirm_group(group: &str, mut input: impl BufRead) -> Result<()> {
     eprint!("Nothing has been changed yet. To continue, type the group's id: ");
     let mut typed = String::new();
     input.read_line(&mut typed).map_err(|e| CommandError::io("reading standard input", &e))?;
     if typed.trim() == group {
         return Ok(());
     }
-    Err(CommandError::new(
-        Exit::Refused,
+    Err(CommandError::refused(
         "wrong group id. Nothing was changed",
         "run the command again and type the id exactly",
     ))
@@ -69,9 +90,9 @@ mod tests {
 
     #[test]
     fn confirmation_accepts_only_the_group_id() {
-        assert_eq!(confirm("00ff", &b"00ff\n"[..]), Ok(()));
+        assert_eq!(confirm_group("00ff", &b"00ff\n"[..]), Ok(()));
         for typed in ["", "\n", "yes\n", "00fe\n"] {
-            let problem = confirm("00ff", typed.as_bytes()).expect_err(typed);
+            let problem = confirm_group("00ff", typed.as_bytes()).expect_err(typed);
             assert!(problem.exit == Exit::Refused && problem.message.contains("Nothing was changed"));
         }
     }

@@ -1,47 +1,68 @@
 //! `migrate`: converts the data directory of a stopped member of commit b75852a.
 
-use super::{member_config, start_error, storage_error};
-use crate::cli::Migrate;
+use crate::command::prelude::*;
 use crate::config::Config;
-use crate::exit::{CommandError, Exit};
-use crate::output::CommandOutput;
-use keyraft_migrate::{MigrateError, Migration, OtherMember, Summary};
-use serde_json::{Value, json};
+use crate::engine::{member_config, migrate_error};
+use keyraft_migrate::{Migration, OtherMember, Summary};
+use serde_json::Value;
 
-/// Executes the command.
-pub async fn run(config: &Config, options: &Migrate) -> Result<CommandOutput, CommandError> {
-    let Some(migration) = examine(config)? else {
-        let text = format!("{} has the current format: there is nothing to migrate", config.data.display());
-        return Ok(CommandOutput::line(text, json!({"migrated": false, "needs_migration": false})));
-    };
-    let summary = migration.summary();
-    let contents = describe(&summary);
-    if options.dry_run {
-        return Ok(CommandOutput::line(format!("{contents}\nNothing was changed"), to_json(&summary, false)));
+/// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
+#[derive(Debug, Args)]
+pub struct Migrate {
+    /// Only show what the data directory contains, and where its log ends
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Confirm that no other member's log ends later. The other members are removed, and join again
+    #[arg(long)]
+    pub discard_other_members: bool,
+}
+
+impl Action for Migrate {
+    const TASK: Task = Task::Dangerous(5);
+    const EXAMPLES: &[&str] = &["migrate --dry-run"];
+
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
     }
-    if !summary.others.is_empty() && !options.discard_other_members {
-        return Err(CommandError::new(
-            Exit::Refused,
-            format!(
-                "the group has other members, which may have later changes. Nothing was changed\n{contents}"
-            ),
-            "stop all members, and run 'keyraft migrate --dry-run' on each. On the one with the highest epoch, then \
+
+    fn question(&self) -> Option<String> {
+        let question = "converts the data directory to a format that the old build cannot read";
+        (!self.dry_run && !self.discard_other_members).then(|| question.into())
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let config = &self.prepare_offline(global)?;
+        let Some(migration) = examine_migration(config)? else {
+            let text =
+                format!("{} has the current format: there is nothing to migrate", config.data.display());
+            return Ok(CommandOutput::line(text, json!({"migrated": false, "needs_migration": false})));
+        };
+        let summary = migration.summary();
+        let contents = describe(&summary);
+        if self.dry_run {
+            return Ok(CommandOutput::line(
+                format!("{contents}\nNothing was changed"),
+                to_json(&summary, false),
+            ));
+        }
+        if !summary.others.is_empty() && !self.discard_other_members {
+            return Err(CommandError::refused(
+                format!(
+                    "the group has other members, which may have later changes. Nothing was changed\n{contents}"
+                ),
+                "stop all members, and run 'keyraft migrate --dry-run' on each. On the one with the highest epoch, then \
              term, then index, run 'keyraft migrate --discard-other-members'. See docs/UPGRADING.md",
-        ));
+            ));
+        }
+        runtime(true)?.block_on(migration.run(&member_config(config)?)).map_err(migrate_error)?;
+        let text = format!("{contents}\n{} was migrated: start it with 'keyraft serve'", summary.member);
+        Ok(CommandOutput::line(text, to_json(&summary, true)))
     }
-    migration.run(&member_config(config)?).await.map_err(migrate_error)?;
-    let text = format!("{contents}\n{} was migrated: start it with 'keyraft serve'", summary.member);
-    Ok(CommandOutput::line(text, to_json(&summary, true)))
 }
 
 /// Reads and locks the data directory, if it needs a migration.
-pub fn examine(config: &Config) -> Result<Option<Migration>, CommandError> {
+pub(crate) fn examine_migration(config: &Config) -> Result<Option<Migration>> {
     Migration::examine(&config.data).map_err(migrate_error)
-}
-
-/// Finishes a migration that was interrupted after it was committed.
-pub fn finish_interrupted(config: &Config) -> Result<(), CommandError> {
-    keyraft_migrate::finish_interrupted(&config.data).map_err(migrate_error)
 }
 
 fn describe(summary: &Summary) -> String {
@@ -78,18 +99,4 @@ fn to_json(summary: &Summary, is_migrated: bool) -> Value {
         "own_slot_changes": summary.own_slot_changes,
         "other_members": summary.others.iter().map(other).collect::<Vec<_>>(),
     })
-}
-
-fn migrate_error(error: MigrateError) -> CommandError {
-    let problem = match error {
-        MigrateError::Unfinished { .. } => return CommandError::unexpected(error),
-        MigrateError::Member(error) => start_error(error),
-        MigrateError::Storage(error) => storage_error(error),
-        MigrateError::Io { .. } => CommandError::unexpected(error),
-        MigrateError::InUse(_)
-        | MigrateError::OtherMemberRuns { .. }
-        | MigrateError::Damaged(_)
-        | MigrateError::NotInGroup(_) => CommandError::new(Exit::Refused, error, ""),
-    };
-    CommandError { help: "nothing was migrated, and the data directory is as it was".into(), ..problem }
 }

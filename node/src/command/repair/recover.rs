@@ -1,28 +1,176 @@
-//! `force-restore`: restores the keys of a group that has lost all of its tokens from a member's
-//! data directory.
+//! `recover`, and `force-restore`, which restores the keys of a group that has lost all of its tokens from a
+//! member's data directory.
 
 use super::force_quorum::new_epoch_output;
+use super::migrate::examine_migration;
+use crate::command::diagnose::check::show_findings;
+use crate::command::install::new_token::{
+    CreateToken, created_member_output, new_token_so_pin, so_pin_source,
+};
+use crate::command::prelude::*;
+use crate::command::report::with_findings;
 use crate::config::Config;
 use crate::engine::{self, GroupRestore};
-use crate::exit::CommandError;
-use crate::output::CommandOutput;
 use crate::recovery_key::read_private;
-use serde_json::json;
+use crate::secret::SecretPurpose;
+use clap::builder::Resettable;
+use keyraft_engine::member::old_data_dir;
 use std::path::PathBuf;
+use tokio::runtime::Runtime;
 
-/// Reads the recovery key, and checks that it can decrypt the data directory. Changes nothing.
-pub async fn examine(
-    config: &Config,
-    key: &[PathBuf],
-    discard_others: bool,
-) -> Result<GroupRestore, CommandError> {
-    let key = read_private(key)?;
-    let storage = engine::open_member_storage(config).await?;
-    engine::examine_restore(config, key, discard_others, storage).await
+/// Use this member's token again after it was repaired or replaced
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("so_pin_file", |arg| arg.requires(Resettable::<clap::Id>::Reset).help(
+        "File (mode 600) with the PIN of the token's security officer. Without --create-token, it unlocks the token"
+    )),
+    mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("The same in an environment variable")),
+)]
+pub struct Recover {
+    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares.
+    /// Use it if the group has lost all of its tokens: a
+    /// new token receives all keys from this member's data directory. The other members must be stopped, and
+    /// have to join again
+    #[arg(long, value_name = "KEY", hide = true)]
+    pub recovery_key: Vec<PathBuf>,
+    /// Restore even if other members are running. The restored group continues without them
+    #[arg(long, alias = "yes-this-loses-the-others", requires = "recovery_key", hide = true)]
+    pub discard_other_members: bool,
+    /// For a locked group, this member's name: accept its token even if keys can be taken from it
+    #[arg(long, value_name = "NAME", requires = "recovery_key", hide = true)]
+    pub accept_token: Option<String>,
+    /// Creation of the token.
+    #[command(flatten)]
+    pub token: CreateToken,
+}
+
+/// Continue with this member alone and the recovery key, after all tokens are lost. All members must be stopped
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("recovery_key", |arg| arg.hide(false).required(true)),
+    mut_arg("accept_token", |arg| arg.hide(false)),
+    mut_arg("discard_other_members", |arg| arg.hide(false)),
+)]
+pub struct ForceRestore {
+    /// The options of `recover`, whose hidden ones are the earlier spelling of this command.
+    #[command(flatten)]
+    pub options: Recover,
+}
+
+impl Action for Recover {
+    const TASK: Task = Task::Diagnose(6);
+    const EXAMPLES: &[&str] = &["recover", "recover --create-token --token-so-pin-file token-so-pin"];
+
+    fn scope(&self) -> Scope {
+        Scope::OneMember
+    }
+
+    fn question(&self) -> Option<String> {
+        let question = "removes all other members from the group, and loses the changes that only they have";
+        (!self.recovery_key.is_empty() && !self.discard_other_members).then(|| question.into())
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        if global.is_member_running()? {
+            check_running_recovery(self)?;
+            return self.at_member(global);
+        }
+        let config = self.prepare_offline(global)?;
+        let runtime = runtime(true)?;
+        if !self.recovery_key.is_empty() {
+            let key = read_private(&self.recovery_key)?;
+            let storage = runtime.block_on(engine::open_member_storage(&config))?;
+            let restore = runtime
+                .block_on(engine::examine_restore(&config, key, self.discard_other_members, storage))?
+                .accepting(self.accept_token.as_slice());
+            prepare_token(&config, &self.token, &runtime)?;
+            return runtime.block_on(finish(&config, restore));
+        }
+        // A migration needs the PIN, so the token is unlocked first.
+        if !self.token.create_token
+            && so_pin_source(&self.token).is_some()
+            && old_data_dir::identity(&config.data).is_some()
+            && let Some(_locked) = examine_migration(&config)?
+        {
+            prepare_token(&config, &self.token, &runtime)?;
+            let text = "the token accepts its PIN: continue with 'keyraft migrate'";
+            return Ok(CommandOutput::line(text.to_string(), json!({"needs_migration": true})));
+        }
+        // If the member is starting, or its supervisor is waiting, no other process may use its token.
+        let storage = runtime.block_on(engine::open_member_storage(&config))?;
+        let is_unlocked = prepare_token(&config, &self.token, &runtime)?;
+        // A token that has kept its keys needs no other member.
+        let created = if is_unlocked && runtime.block_on(engine::check(&config))?.errors.is_empty() {
+            engine::existing_member(&config)?
+        } else {
+            runtime.block_on(engine::recover(&config, storage))?
+        };
+        let text = format!(
+            "{} of group {} can use its token again: start it with 'keyraft serve'",
+            created.member, created.group
+        );
+        Ok(created_member_output(text, &created))
+    }
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        match client.request(typed::recover()).await? {
+            None => Ok(CommandOutput::done("this member rejoins as soon as it has caught up")),
+            Some(lines) if lines.is_empty() => {
+                Ok(CommandOutput::done("the token works: there is nothing to recover"))
+            }
+            Some(lines) => with_findings(&lines, show_findings(&lines), global.json),
+        }
+    }
+}
+
+impl Action for ForceRestore {
+    const TASK: Task = Task::Dangerous(4);
+    const EXAMPLES: &[&str] =
+        &["force-restore --recovery-key recovery.key --create-token --token-so-pin-file token-so-pin"];
+
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        self.options.start(global)
+    }
+}
+
+/// Refuses the options that are for a stopped member.
+fn check_running_recovery(options: &Recover) -> Result<()> {
+    let (what, help) = if !options.recovery_key.is_empty() {
+        (
+            "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
+            "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this command again",
+        )
+    } else if options.token.create_token {
+        (
+            "--create-token creates a new token, but the member is still running with its old one",
+            "stop the member, then run this command again. To continue with the old token, omit --create-token",
+        )
+    } else if so_pin_source(&options.token).is_some() {
+        (
+            "the security officer's PIN unlocks a token, but the member is still running with it",
+            "stop the member, then run this command again",
+        )
+    } else {
+        return Ok(());
+    };
+    Err(CommandError::usage(what, help))
+}
+
+/// Creates or unlocks the token, if the options ask for that. True if an existing token accepts the PIN now.
+fn prepare_token(config: &Config, options: &CreateToken, runtime: &Runtime) -> Result<bool> {
+    if let Some(so_pin) = new_token_so_pin(options)? {
+        return engine::replace_token(config, &so_pin).map(|()| false);
+    }
+    let Some(source) = so_pin_source(options) else { return Ok(false) };
+    runtime.block_on(engine::unlock_token(config, &source.read(SecretPurpose::NewTokenSoPin)?)).map(|()| true)
 }
 
 /// Imports the keys into the configured token, and prints the next steps.
-pub async fn finish(config: &Config, restore: GroupRestore) -> Result<CommandOutput, CommandError> {
+pub(crate) async fn finish(config: &Config, restore: GroupRestore) -> Result<CommandOutput> {
     let result = engine::restore(restore, config).await?;
     for warning in &result.warnings {
         eprintln!("warning: {warning}");

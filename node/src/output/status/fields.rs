@@ -1,6 +1,6 @@
 //! The fields of `status --json` that the member's own state has.
 
-use super::super::{options, smk};
+use super::super::{list_options, smk};
 use super::MemberRow;
 use super::redundancy::{Quorum, serving};
 use data_encoding::BASE64;
@@ -42,7 +42,7 @@ pub(super) fn json(
         "unsettled": status.pending, // its name before 0.1.0
         "user_pin": status.user_pin,
         "so_pin": status.so_pin,
-        "options": options(status).json,
+        "options": list_options(status).json,
         "members": members,
         "recovery": recovery_copies(status),
         "smk": smk(&status.smk).json,

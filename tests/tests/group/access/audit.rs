@@ -6,7 +6,6 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::audit::{self, Outcome, Record};
 use keyraft_node::exit::Exit;
-use keyraft_node::member_client::MemberClient;
 use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotRequest};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::PIN;

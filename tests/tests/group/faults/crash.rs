@@ -7,7 +7,8 @@ use keyraft_node::mechanism;
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::{Embedded, Protected, Shim, SoftHsm};
 use keyraft_tests::keys::{
-    AnyMember, CreatedKey, DATA, check_usable, create, delete, label, list, objects, use_key, wait_replicated,
+    CreatedKey, DATA, any_member, check_usable, create, delete, label, list, objects, use_key,
+    wait_replicated,
 };
 use keyraft_tests::replication::{expected_smks, replication};
 use keyraft_tests::token::{embedded_objects, softhsm_objects};
@@ -85,7 +86,7 @@ async fn run_with_kill(
             .step_by(CLIENTS as usize)
             .map(|k| (*k).clone())
             .collect();
-        let client_member = AnyMember::new(paths.clone(), rng.below(MEMBERS as u64) as usize);
+        let client_member = any_member(paths.clone(), rng.below(MEMBERS as u64) as usize);
         let rng = Rng::new(seed ^ (client + 1) << 32);
         let stop = &stop;
         async move { run_client(client_member, rng, format!("{run}-{client}"), keys, stop).await }
@@ -109,7 +110,7 @@ async fn run_with_kill(
 
 /// A client that creates and deletes keys until `stop` is set.
 async fn run_client(
-    member: AnyMember,
+    member: keyraft_node::member_client::MemberClient,
     mut rng: Rng,
     name: String,
     mut keys: Vec<CreatedKey>,

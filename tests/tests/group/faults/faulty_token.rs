@@ -16,7 +16,7 @@ use keyraft_tests::TokenKind::{Embedded, Protected, Shim, SoftHsm};
 use keyraft_tests::clients::{add_client, group_with};
 use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::{
-    AnyMember, CreatedKey, DATA, check_usable, create, create_at, list, objects, show, use_key,
+    CreatedKey, DATA, any_member, check_usable, create, create_at, list, objects, show, use_key,
     wait_replicated,
 };
 use keyraft_tests::logs::wait_logged;
@@ -64,7 +64,7 @@ impl Load {
             callers.spawn(async move {
                 let named = mechanism::default_for(Some(EC), Purpose::Sign).expect("EC keys sign");
                 let data = named.token_input(DATA.to_vec());
-                let client = AnyMember::new(paths, first);
+                let client = any_member(paths, first);
                 while !stop.load(Ordering::Relaxed) {
                     let call = use_key(&client, object, UseKind::Sign, named, &data, None);
                     let result =

@@ -1,12 +1,10 @@
 //! The load of a drill: signatures with a temporary key, and the creation and deletion of others.
 
-use crate::command::key_lookup::with_label;
-use crate::command::key_operations::KeyOperation;
-use crate::exit::CommandError;
-use crate::member_client::{Objects, Requests};
+use crate::command::key::lookup::with_label;
+use crate::command::key::operations::KeyOperation;
+use crate::command::prelude::*;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
-use keyraft_client::objects::NamedMechanism;
-use keyraft_client::objects::NewObject;
+use keyraft_client::objects::{NamedMechanism, NewObject};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AttributeType, KeyAlgorithm, ObjectClass, ObjectId, UseKind};
 use keyraft_core::key_encoding::PublicKey;
@@ -17,8 +15,10 @@ use zeroize::Zeroizing;
 
 /// Pause between two operations of a caller.
 const PAUSE: Duration = Duration::from_millis(5);
+
 /// An operation that takes longer counts as late: it was lost once and retried.
 const LATE: Duration = Duration::from_secs(1);
+
 /// The signed data.
 const DATA: &[u8] = b"data of keyraft drill";
 
@@ -80,7 +80,7 @@ pub(super) struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    pub fn new(client: Requests<'a>, end: Instant, pair: &[ObjectRow]) -> Result<Self, CommandError> {
+    pub fn new(client: Requests<'a>, end: Instant, pair: &[ObjectRow]) -> Result<Self> {
         let object = |class| pair.iter().find(|row| row.class == class);
         let spki = object(ObjectClass::PublicKey).and_then(|row| row.bytes(AttributeType::PUBLIC_KEY_INFO));
         let public = spki.and_then(PublicKey::parse).map(|key| key.key().to_vec());

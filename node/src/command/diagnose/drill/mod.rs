@@ -3,59 +3,67 @@
 mod load; // the load
 mod report; // the result
 
-use crate::cli::Drill;
-use crate::command::key_lookup::with_label;
-use crate::exit::{CommandError, Exit};
-use crate::member_client::{MemberClient, Objects, Requests};
-use crate::output::CommandOutput;
+use crate::cli::values;
+use crate::command::dependencies::warn_if_last;
+use crate::command::key::lookup::with_label;
+use crate::command::prelude::*;
+use crate::command::report::with_problem;
+use crate::member_client::MemberClient;
 use crate::process;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, ObjectClass};
-use keyraft_protocol::{Answer, ClientRequest, FailureKind, GroupStatus, ObjectRow, typed};
+use keyraft_protocol::{Answer, ClientRequest, FailureKind, GroupStatus, ObjectRow};
 use load::{Load, LoadStats};
 use report::DrillReport;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// Concurrent callers that sign.
-const SIGNERS: usize = 4;
-/// Interval in which the current primary is checked.
-const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Test a failover: make another member the primary under a small load, and show the effect on the load
+#[derive(Debug, Args)]
+pub struct Drill {
+    /// Duration of the load. The primary changes after a third of it
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value_t = 10,
+        value_parser = values::seconds::<u64>(2..=600))]
+    pub seconds: u64,
+    /// Proceed even if members are down
+    #[arg(long)]
+    pub force: bool,
+}
 
-pub(super) async fn run(
-    client: Requests<'_>,
-    options: &Drill,
-    json: bool,
-) -> Result<CommandOutput, CommandError> {
-    let before = client.status().await?;
-    if !options.force {
-        check_healthy(&before)?;
-    }
-    if let Some(primary) = before.primary {
-        // It keeps serving during the drill, which therefore does not show this part of its loss.
-        super::dependencies::warn_if_last(client, &before, primary).await;
-    }
-    let objects = client.objects()?;
-    let label = format!("keyraft-drill-{:016x}", objects.nonce());
-    let pair = NewObject::Generated(KeyAlgorithm::Ec(Curve::P256));
-    let key = objects.create(&pair, &with_label(&label)).await?;
-    let result = drill(client, options, json, &before, (&objects, &label), &key).await;
-    // The keys of the test are deleted in any case.
-    let leftover_keys = delete_test_keys(&objects, &label).await;
-    let report = DrillReport { leftover_keys: leftover_keys?, ..result? };
-    let view = report.view();
-    match report.problem() {
-        None => Ok(view),
-        Some(problem) => {
-            super::print(&view, json)?;
-            Err(problem)
+impl Action for Drill {
+    const TASK: Task = Task::Diagnose(5);
+    const EXAMPLES: &[&str] = &["drill --duration 30s"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let before = client.status().await?;
+        if !self.force {
+            check_healthy(&before)?;
         }
+        if let Some(primary) = before.primary {
+            // It keeps serving during the drill, which therefore does not show this part of its loss.
+            warn_if_last(client, &before, primary).await;
+        }
+        let objects = client.objects()?;
+        let label = format!("keyraft-drill-{:016x}", objects.nonce());
+        let pair = NewObject::Generated(KeyAlgorithm::Ec(Curve::P256));
+        let key = objects.create(&pair, &with_label(&label)).await?;
+        let result = drill(client, self, global.json, &before, (&objects, &label), &key).await;
+        // The keys of the test are deleted in any case.
+        let leftover_keys = delete_test_keys(&objects, &label).await;
+        let report = DrillReport { leftover_keys: leftover_keys?, ..result? };
+        with_problem(report.view(), report.problem(), global.json)
     }
 }
 
+/// Concurrent callers that sign.
+const SIGNERS: usize = 4;
+
+/// Interval in which the current primary is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
 /// An error if the group is in a state in which a transfer could cause an outage.
-fn check_healthy(status: &GroupStatus) -> Result<(), CommandError> {
+fn check_healthy(status: &GroupStatus) -> Result<()> {
     let out_of_sync: Vec<String> =
         status.members.iter().filter(|m| !m.in_sync).map(|m| m.member.to_string()).collect();
     let why = if status.primary.is_none() {
@@ -72,11 +80,11 @@ fn check_healthy(status: &GroupStatus) -> Result<(), CommandError> {
         return Ok(());
     };
     let what = format!("the group is not healthy: {why}. Nothing was done");
-    Err(CommandError::new(Exit::Refused, what, "see 'keyraft status', or use --force"))
+    Err(CommandError::refused(what, "see 'keyraft status', or use --force"))
 }
 
 /// Deletes and purges objects with the label of the test. Returns how many were left beside its signing key.
-async fn delete_test_keys(objects: &Objects<'_>, label: &str) -> Result<usize, CommandError> {
+async fn delete_test_keys(objects: &Objects<'_>, label: &str) -> Result<usize> {
     let (rows, _) = objects.list(&with_label(label), usize::MAX).await?;
     for row in &rows {
         objects.delete(row.object).await?;
@@ -98,7 +106,7 @@ async fn drill(
     before: &GroupStatus,
     (objects, label): (&Objects<'_>, &str),
     key: &[ObjectRow],
-) -> Result<DrillReport, CommandError> {
+) -> Result<DrillReport> {
     let start = Clock.now();
     let duration = Duration::from_secs(options.seconds);
     let load = Load::new(client, start + duration, key)?;
@@ -152,7 +160,7 @@ async fn transfer_leadership(
     client: Requests<'_>,
     at: Instant,
     load: &Load<'_>,
-) -> Result<(Instant, Instant), CommandError> {
+) -> Result<(Instant, Instant)> {
     while Clock.now() < at {
         if !load.is_running() {
             return Err(CommandError::new(
@@ -170,7 +178,7 @@ async fn transfer_leadership(
 
 /// Records the current primary until the end.
 async fn record_primaries(
-    client: &dyn MemberClient,
+    client: &MemberClient,
     end: Instant,
     load: &Load<'_>,
     bar: &indicatif::ProgressBar,

@@ -1,10 +1,9 @@
 //! The result of a drill.
 
 use super::load::LoadStats;
-use crate::exit::{CommandError, Exit};
-use crate::output::CommandOutput;
+use crate::command::prelude::*;
 use keyraft_core::domain::MemberId;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::time::Duration;
 
 /// The result of a drill.

@@ -1,8 +1,8 @@
 //! Sorts the content of a file into keys with their certificates, and names them. Pure.
 
-use crate::cli::KeyTraits;
-use crate::command::key_selection::certified_key;
-use crate::exit::CommandError;
+use super::traits::KeyTraits;
+use crate::command::key::selection::certified_key;
+use crate::exit::{CommandError, Result};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{KeyAlgorithm, ObjectClass};
 use keyraft_core::limits;
@@ -14,7 +14,7 @@ const SUFFIX_MAX_BYTES: usize = 16;
 
 /// Objects that share a label and a CKA_ID.
 #[derive(Debug, Default)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// A key or a data object. None if there are only certificates.
     pub key: Option<NewObject>,
     /// The SubjectPublicKeyInfo of the key and the certificates.
@@ -45,7 +45,7 @@ impl Entry {
         self.key.as_ref().map(NewObject::class)
     }
 
-    fn of_item(Item { name, content }: Item) -> Result<Self, CommandError> {
+    fn of_item(Item { name, content }: Item) -> Result<Self> {
         let mut entry = Self { default_label: name.as_deref().and_then(as_label), ..Self::default() };
         match content {
             Content::PrivateKey { pkcs8, algorithm, public } => {
@@ -100,7 +100,7 @@ impl Entry {
 }
 
 /// The keys of a file, or else its leaf certificate, and then the other certificates.
-pub(super) fn sort(items: Vec<Item>, warnings: &mut Vec<String>) -> Result<Vec<Entry>, CommandError> {
+pub(crate) fn sort(items: Vec<Item>, warnings: &mut Vec<String>) -> Result<Vec<Entry>> {
     let (count, max) = (items.len(), limits::OBJECTS_PER_BATCH_MAX);
     if count > max {
         let what = format!("the file has {count} keys and certificates, and the maximum is {max}");
@@ -138,7 +138,7 @@ pub(super) fn sort(items: Vec<Item>, warnings: &mut Vec<String>) -> Result<Vec<E
 }
 
 /// Applies `--label` and `--id`, and chooses the default labels. `stem` is the file's name without its extension.
-pub(super) fn name(entries: &mut [Entry], traits: &KeyTraits, stem: Option<&str>) {
+pub(crate) fn name(entries: &mut [Entry], traits: &KeyTraits, stem: Option<&str>) {
     let stem = stem.and_then(as_label);
     // The name of a file such as fullchain.pem says nothing about one of its parts.
     let has_one_key = entries.len() == 1 || entries.iter().filter(|entry| entry.key.is_some()).count() == 1;

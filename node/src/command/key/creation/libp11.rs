@@ -8,7 +8,7 @@ use keyraft_protocol::ObjectRow;
 const KNOWN_TYPES: [u64; 2] = [CKK_RSA, CKK_EC];
 
 /// Warns on standard error if a new key hides others of its partition from the engine.
-pub(super) async fn warn(objects: &Objects<'_>, created: &[ObjectRow]) {
+pub(crate) async fn warn(objects: &Objects<'_>, created: &[ObjectRow]) {
     if let Some(warning) = warning(objects, created).await {
         eprintln!("warning: {warning}");
     }

@@ -1,17 +1,14 @@
 //! `key create` and `key import`. They search for the objects that have their names or their public keys, make a plan,
 //! and let the group execute it on the condition that no further such object has appeared.
 
-mod entries; // keys with their certificates (pure)
-#[path = "../import.rs"]
-mod input; // reads the file, and checks its type
+pub(super) mod entries; // keys with their certificates (pure)
 mod libp11; // a warning about OpenSSL's engine
 mod plan; // names, and what exists already (pure)
+pub(super) mod traits; // the attributes on the command line
 
-use super::key_selection::{ids_of, public_key_of};
-use crate::cli::{KeyCreate, KeyImport, KeyTraits};
-use crate::exit::{CommandError, Exit};
-use crate::member_client::Objects;
-use crate::output::{self, CommandOutput, describe_object, printable};
+use super::selection::{ids_of, public_key_of};
+use crate::command::prelude::*;
+use crate::output::describe_object;
 use aws_lc_rs::{cipher, hmac};
 use entries::Entry;
 use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
@@ -22,22 +19,12 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, Condition, FailureKind, ObjectRow, SecretBytes};
 use plan::Plan;
-use serde_json::json;
 use std::collections::BTreeSet;
-
-pub(super) async fn create(objects: Objects<'_>, options: &KeyCreate) -> Result<CommandOutput, CommandError> {
-    let entry = Entry::single(NewObject::Generated(options.algorithm), &options.traits);
-    Creation::new(objects, &options.traits, Vec::new(), false).run(&[entry]).await
-}
-
-pub(super) async fn import(objects: Objects<'_>, options: &KeyImport) -> Result<CommandOutput, CommandError> {
-    let (entries, warnings) = input::read(options)?;
-    Creation::new(objects, &options.traits, warnings, options.has_first_form()).run(&entries).await
-}
+use traits::KeyTraits;
 
 /// One run of either command.
 #[derive(derive_new::new)]
-struct Creation<'a> {
+pub(crate) struct Creation<'a> {
     objects: Objects<'a>,
     traits: &'a KeyTraits,
     /// Those about the file.
@@ -76,7 +63,7 @@ impl Existing {
 }
 
 impl Creation<'_> {
-    async fn run(mut self, entries: &[Entry]) -> Result<CommandOutput, CommandError> {
+    pub(crate) async fn run(mut self, entries: &[Entry]) -> Result<CommandOutput> {
         self.objects = self.objects.protecting(self.traits.protect);
         let is_nameless = |entry: &Entry| {
             entry.label.is_none()
@@ -113,7 +100,7 @@ impl Creation<'_> {
     }
 
     /// For an object that depends on no other. A search afterwards also sees what was created at the same time.
-    async fn create_and_warn(mut self, entries: &[Entry]) -> Result<CommandOutput, CommandError> {
+    async fn create_and_warn(mut self, entries: &[Entry]) -> Result<CommandOutput> {
         let plan = Plan::new(entries, self.traits, &[]);
         let created = self.create_one_by_one(&plan).await?;
         let mut existing = Existing::default();
@@ -144,10 +131,10 @@ impl Creation<'_> {
         }
     }
 
-    async fn check(&mut self, plan: &Plan<'_>) -> Result<(), CommandError> {
+    async fn check(&mut self, plan: &Plan<'_>) -> Result<()> {
         let refuse = |why: String| {
             let help = "choose another --label or --id, or delete that object with 'keyraft key delete'";
-            Err(CommandError::new(Exit::Refused, format!("{}. Nothing was created", printable(&why)), help))
+            Err(CommandError::refused(format!("{}. Nothing was created", printable(&why)), help))
         };
         match plan.conflicts.first() {
             Some(conflict) if self.traits.unique => return refuse(conflict.clone()),
@@ -213,11 +200,7 @@ impl Creation<'_> {
     }
 
     /// None if the plan is out of date.
-    async fn execute(
-        &self,
-        plan: &Plan<'_>,
-        condition: &Condition,
-    ) -> Result<Option<Vec<ObjectRow>>, CommandError> {
+    async fn execute(&self, plan: &Plan<'_>, condition: &Condition) -> Result<Option<Vec<ObjectRow>>> {
         if plan.new.is_empty() {
             return Ok(Some(Vec::new()));
         }
@@ -234,8 +217,7 @@ impl Creation<'_> {
         }
         let feature =
             if self.is_conditional() { "--if-absent and --unique" } else { "files with several objects" };
-        Err(CommandError::new(
-            Exit::Refused,
+        Err(CommandError::refused(
             format!(
                 "{feature} need feature level {needed}, and the group is at level {level}. Nothing was created"
             ),

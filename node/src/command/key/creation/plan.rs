@@ -1,8 +1,8 @@
 //! Decides which objects are created under which names, given those that exist. Pure.
 
 use super::entries::Entry;
-use crate::cli::{KeyTraits, Usage};
-use crate::command::key_selection::{label_of, was_imported_with};
+use super::traits::{KeyTraits, Usage};
+use crate::command::key::selection::{label_of, was_imported_with};
 use crate::encoding::hex;
 use crate::output::describe_object;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -18,7 +18,7 @@ const SHORT_ID_BYTES: usize = 8;
 
 /// What a command does.
 #[derive(Default)]
-pub(super) struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     /// The objects to create.
     pub new: Vec<(NewObject, Attributes)>,
     /// Existing objects that take the place of new ones.

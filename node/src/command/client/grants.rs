@@ -1,83 +1,64 @@
-//! Partitions, clients and their grants.
+//! `client list`, `client show`, `client grant` and `client revoke`: the roles of clients in partitions.
 
-use super::enrolled_client::with_details;
-use super::{CommandOutput, name_value_table, printable, quotas, table};
-use crate::encoding::{hex, percent_encode};
-use keyraft_core::domain::{ClientDetails, ClientRole, Name, PartitionId, Principal, Resource};
-use keyraft_core::limits::PARTITION_NAME_MAX_BYTES;
-use keyraft_protocol::{ClientRow, PartitionRow, QuotaRow};
-use serde_json::{Value, json};
+use super::enrollment::with_details;
+use super::quota::{quota_cell, quota_json};
+use crate::command::own_lists::{self, Listed};
+use crate::command::partition::{Roles, roles_json, roles_text};
+use crate::command::prelude::*;
+use crate::encoding::hex;
+use crate::output::name_value_table;
+use keyraft_core::domain::{
+    ClientDetails, ClientRole, Name, PartitionChange, PartitionId, Principal, Resource,
+};
+use keyraft_protocol::{ApiError, ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 use std::collections::BTreeMap;
 
-/// The roles of one client by partition, or those in one partition by client.
-type Roles = Vec<(String, ClientRole)>;
-
-/// `partition list`.
-pub fn partitions(rows: &[PartitionRow]) -> CommandOutput {
-    let lines = rows.iter().map(|row| {
-        vec![
-            row.name.to_string(),
-            slot(row).map_or("-".into(), |slot| slot.to_string()),
-            row.usage.objects.to_string(),
-            row.deleted.to_string(),
-            keep_deleted(row),
-            row.grants.len().to_string(),
-        ]
-    });
-    let text = table(&["PARTITION", "SLOT", "OBJECTS", "DELETED", "KEEP DELETED", "CLIENTS"], lines);
-    CommandOutput { text, json: json!({"partitions": rows.iter().map(row_json).collect::<Value>()}) }
+pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
+    let status = client.status().await?;
+    let usual = async {
+        let clients = client.request(typed::clients()).await?;
+        Ok((clients, client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default()))
+    };
+    let (source, list) = own_lists::usual_or_own(client, OwnListRequest::Clients, usual).await?;
+    let (Listed::Usual((clients, details)) | Listed::Own(OwnList::Clients(clients, details))) = list else {
+        return Err(ApiError::unexpected_answer().into());
+    };
+    let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
+    Ok(source.describe(list_clients(&clients, &details, partitions.as_deref())))
 }
 
-/// `partition show`. Only a locked group has `refuses_unlocked`.
-pub fn partition(row: &PartitionRow, refuses_unlocked: Option<bool>) -> CommandOutput {
-    let quota = |resource| row.quotas.get(&resource).map_or("unlimited".into(), u64::to_string);
-    let pin = |is_set| if is_set { "set" } else { "not set" }.to_string();
-    let mut lines = vec![
-        ("partition", row.name.to_string()),
-        ("slot", slot(row).map_or("the group's slot in client.toml".into(), |slot| slot.to_string())),
-        ("label", printable(&row.label)),
-        ("serial", row.serial.clone()),
-        ("URI", token_uri(row)),
-        ("user PIN", pin(row.user_pin)),
-        ("SO PIN", pin(row.so_pin)),
-        ("objects", format!("{} of {}", row.usage.objects, quota(Resource::Objects))),
-        ("bytes", format!("{} of {}", row.usage.bytes, quota(Resource::Bytes))),
-        ("calls/s", quota(Resource::Calls)),
-        ("keep deleted", keep_deleted(row)),
-        ("deleted", row.deleted.to_string()),
-        ("clients", roles_text(&roles_in(row))),
-    ];
-    let mut json = row_json(row);
-    if let Some(rule) = refuses_unlocked.map(|refuses| if refuses { "refuse" } else { "allow" }) {
-        lines.push(("unlocked keys", rule.into()));
-        json["unlocked_keys"] = json!(rule);
+pub(crate) async fn show_one(client: Requests<'_>, who: &Principal) -> Result<CommandOutput> {
+    let clients = client.request(typed::clients()).await?;
+    let row = clients.iter().find(|row| Principal::of_application(&row.name) == *who);
+    if let (None, Some(name)) = (row, who.application_name()) {
+        let what = format!("there is no client '{name}'");
+        return Err(CommandError::new(Exit::NotFound, what, "see 'keyraft client list'"));
     }
-    if row.id.is_default() {
-        lines.push(("socket users", "officers, unless their grants were changed".into()));
-    }
-    let text = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
-    CommandOutput { text, json }
+    let status = client.status().await?;
+    let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
+    let details = client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default();
+    let details = row.and_then(|row| details.get(&row.name));
+    Ok(show_client(who, row, details, partitions.as_deref(), &client.request(typed::quotas()).await?))
 }
 
-/// `partition create`.
-pub fn created_partition(row: &PartitionRow) -> CommandOutput {
-    let (name, shown) = (&row.name, partition(row, None));
-    let steps = [
-        ("Set the PIN with which applications log in", "pin set --role user --pin-file FILE"),
-        ("Create a key", "key create ec:p256 --label LABEL"),
-        ("Add an application", "client add NAME --out DIR"),
-        ("Or admit an existing one", "client grant NAME --role user"),
-    ];
-    let mut text = format!("the partition {name} was created\n\n{}\n\nNext steps:", shown.text);
-    let steps = steps.iter().skip(row.user_pin.into());
-    text.extend(
-        steps.map(|(what, command)| format!("\n- {what}:\n    keyraft {command} --partition {name}")),
-    );
-    CommandOutput { text, ..shown }
+/// `client grant`, or without a role `client revoke`.
+pub(crate) async fn set_role(
+    client: Requests<'_>,
+    who: &Principal,
+    partition: &Name,
+    role: Option<ClientRole>,
+) -> Result<CommandOutput> {
+    let change = match role {
+        Some(role) => PartitionChange::Grant(who.clone(), role),
+        None => PartitionChange::Revoke(who.clone()),
+    };
+    let before = client.request(typed::partitions()).await?;
+    client.objects()?.change_partition(partition, change).await?;
+    Ok(changed_grants(who, partition, &before, &client.request(typed::partitions()).await?))
 }
 
 /// What a client has after `client grant` or `client revoke` in the partition `changed`.
-pub fn changed_grants(
+fn changed_grants(
     client: &Principal,
     changed: &Name,
     before: &[PartitionRow],
@@ -110,7 +91,7 @@ pub fn changed_grants(
 }
 
 /// `client list`. A group below feature level 4 has no `partitions`.
-pub fn clients(
+fn list_clients(
     clients: &[ClientRow],
     details: &BTreeMap<Name, ClientDetails>,
     partitions: Option<&[PartitionRow]>,
@@ -160,7 +141,7 @@ pub fn clients(
 }
 
 /// `client show`. A user of sockets has no `row`.
-pub fn client(
+fn show_client(
     who: &Principal,
     row: Option<&ClientRow>,
     details: Option<&ClientDetails>,
@@ -190,56 +171,14 @@ pub fn client(
     let quotas_of =
         |wanted| all_quotas.iter().find(|row| row.client.as_ref().map(|(client, _)| client) == wanted);
     if let Some(own) = quotas_of(Some(who)).or_else(|| quotas_of(None)) {
-        lines.extend(Resource::ALL.map(|resource| [resource.to_string(), quotas::cell(own, resource)]));
-        json["quotas"] = quotas::row_json(own);
+        lines.extend(Resource::ALL.map(|resource| [resource.to_string(), quota_cell(own, resource)]));
+        json["quotas"] = quota_json(own);
     }
     CommandOutput { text: name_value_table(lines), json }
 }
 
-/// The PKCS#11 URI of a partition's token (RFC 7512). A group's label can be longer than a token's.
-pub fn token_uri(row: &PartitionRow) -> String {
-    let label = &row.label[..row.label.floor_char_boundary(PARTITION_NAME_MAX_BYTES)];
-    format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' '), ""))
-}
-
-fn row_json(row: &PartitionRow) -> Value {
-    let quotas = [Resource::Objects, Resource::Bytes, Resource::Calls]
-        .map(|resource| (resource.to_string(), row.quotas.get(&resource)));
-    json!({
-        "partition": row.name,
-        "id": row.id.0,
-        "slot": slot(row),
-        "label": row.label,
-        "serial": row.serial,
-        "uri": token_uri(row),
-        "has_user_pin": row.user_pin,
-        "has_so_pin": row.so_pin,
-        "used": row.usage,
-        "quotas": BTreeMap::from(quotas),
-        "keep_deleted_seconds": row.keep_deleted_seconds,
-        "deleted": row.deleted,
-        "grants": roles_json(&roles_in(row)),
-    })
-}
-
-/// The slot of `default` depends on each client's configuration.
-fn slot(row: &PartitionRow) -> Option<u64> {
-    (!row.id.is_default()).then(|| row.id.slot_id())
-}
-
-fn keep_deleted(row: &PartitionRow) -> String {
-    match row.keep_deleted_seconds {
-        0 => "off".into(),
-        seconds => keyraft_core::duration::format_seconds(seconds),
-    }
-}
-
 fn initial_role() -> (String, ClientRole) {
     (PartitionId::DEFAULT_NAME.into(), ClientRole::Officer)
-}
-
-fn roles_in(row: &PartitionRow) -> Roles {
-    row.grants.iter().map(|(client, role)| (client.to_string(), *role)).collect()
 }
 
 fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Roles> {
@@ -250,13 +189,4 @@ fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Roles> {
         }
     }
     all
-}
-
-fn roles_text(roles: &Roles) -> String {
-    let parts: Vec<_> = roles.iter().map(|(name, role)| format!("{name} ({role})")).collect();
-    if parts.is_empty() { "none".into() } else { parts.join(", ") }
-}
-
-fn roles_json(roles: &Roles) -> Value {
-    roles.iter().map(|(name, role)| (name.clone(), role.to_string())).collect()
 }

@@ -1,0 +1,143 @@
+//! The options of all commands, and the member or the data directory that they name.
+
+use super::values;
+use crate::config::Config;
+use crate::confirmation::should_ask;
+use crate::engine::{self, SocketClient};
+use crate::exit::{CommandError, Exit, Result};
+use crate::member_client::MemberClient;
+use crate::operator_client::connect_as_operator;
+use crate::process;
+use clap::Args;
+use keyraft_core::domain::{Name, PartitionId};
+use keyraft_core::limits;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The configuration file of a member that was installed from a package.
+pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
+
+/// Options of all commands.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Global options")]
+pub struct Global {
+    /// Configuration file. If the default does not exist, your keyraft.toml in the working directory
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "KEYRAFT_MEMBER_CONFIG",
+        default_value = DEFAULT_CONFIG
+    )]
+    pub config: PathBuf,
+    /// Socket of the member to connect to, instead of the one in the configuration file
+    #[arg(long, global = true, value_name = "PATH", env = "KEYRAFT_SOCKET")]
+    pub socket: Option<PathBuf>,
+    /// Folder written by 'keyraft operator add': manage its group over the network, instead of a member on this
+    /// machine
+    #[arg(long, global = true, value_name = "FOLDER", env = "KEYRAFT_OPERATOR")]
+    pub operator: Option<PathBuf>,
+    /// With --operator: use only the member at this address, instead of those in the folder
+    #[arg(long, global = true, value_name = "HOST:PORT", value_parser = host_and_port)]
+    pub via: Option<String>,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// How long the command waits. A change that exceeds it may still happen
+    #[arg(long = "timeout", alias = "deadline", global = true, value_name = "DURATION",
+        default_value_t = limits::OVERALL.as_secs(), value_parser = values::seconds::<u64>(1..=3600))]
+    pub deadline: u64,
+    /// Do not ask before a change that cannot be undone
+    #[arg(long, global = true)]
+    pub yes: bool,
+    /// True if the command only reads.
+    #[arg(skip)]
+    pub is_query: bool,
+    /// True if `--timeout` is on the command line.
+    #[arg(skip)]
+    pub has_explicit_deadline: bool,
+    /// The `--partition` of `key`, for its verbs.
+    #[arg(skip)]
+    pub partition: Option<Name>,
+}
+
+impl Global {
+    /// The timeout.
+    pub fn deadline(&self) -> Duration {
+        Duration::from_secs(self.deadline)
+    }
+
+    /// The partition of the keys.
+    pub(crate) fn partition(&self) -> Name {
+        self.partition.clone().unwrap_or_else(default_partition)
+    }
+
+    /// See [`should_ask`].
+    pub(crate) fn should_ask(&self) -> bool {
+        should_ask(self.yes, self.json)
+    }
+
+    /// Connects to the group in the operator's folder, or else to the member on this machine.
+    pub(crate) async fn connect(&self) -> Result<MemberClient> {
+        if let Some(folder) = &self.operator {
+            return connect_as_operator(folder, self.via.as_deref(), self.deadline()).await;
+        }
+        SocketClient::new(self.socket_path()?).connect().await
+    }
+
+    pub(crate) fn socket_path(&self) -> Result<PathBuf> {
+        match &self.socket {
+            Some(path) => Ok(path.clone()),
+            None => Ok(Config::load(&self.config)?.socket),
+        }
+    }
+
+    /// True if a member answers at the socket. In this case it executes the command, because only one process can
+    /// use a token.
+    pub(crate) fn is_member_running(&self) -> Result<bool> {
+        let is_named = self.socket.is_some() || self.operator.is_some();
+        Ok(is_named || std::os::unix::net::UnixStream::connect(self.socket_path()?).is_ok())
+    }
+
+    /// Reads the configuration for a command that opens the token in this process. The process may execute itself
+    /// again, which would lose data that was already read from a pipe. So standard input and other files are read
+    /// after this.
+    pub(crate) fn load_member_config(&self) -> Result<Config> {
+        let path = &self.config;
+        if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+            let what = format!(
+                "the configuration {} is not a regular file, but it has to be read more than once",
+                path.display()
+            );
+            return Err(CommandError::new(
+                Exit::Config,
+                what,
+                "save it as a file, and use that for --config",
+            ));
+        }
+        let config = Config::load(&self.config)?;
+        process::apply_environment(&config)?;
+        process::harden_process()?;
+        Ok(config)
+    }
+
+    /// The same for a command that writes to the data directory, which may belong to the user of a service.
+    pub(crate) fn load_stopped_member_config(&self) -> Result<Config> {
+        let config = self.load_member_config()?;
+        process::check_data_owner(&config)?;
+        keyraft_migrate::finish_interrupted(&config.data).map_err(engine::migrate_error)?;
+        Ok(config)
+    }
+}
+
+/// The partition that every group has.
+pub(crate) fn default_partition() -> Name {
+    PartitionId::DEFAULT_NAME.parse().expect("is a valid name")
+}
+
+fn host_and_port(text: &str) -> Result<String, &'static str> {
+    match text.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
+        _ => Err("this is not an address: use one like 10.1.0.2:7400, as shown by 'keyraft member list'"),
+    }
+}

@@ -1,0 +1,124 @@
+//! Opens the file of a backup, and describes it.
+
+use super::stream;
+use crate::command::install::new_token::CreateToken;
+use crate::command::prelude::*;
+use crate::command::streams;
+use crate::encoding::hex;
+use crate::engine::RecoveryKey;
+use crate::secret::fill_random;
+use crate::time_format::format_utc;
+use keyraft_core::domain::{ConflictReport, ConflictingObject, unlisted_differences};
+use keyraft_core::events::Event;
+use keyraft_engine::member::VerifiedBackup;
+use keyraft_protocol::BackupSummary;
+use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
+use serde_json::Value;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Options of `backup verify` and `backup list`.
+#[derive(Debug, Args)]
+pub struct BackupFile {
+    /// File written by 'keyraft backup create', or - for standard input
+    pub file: PathBuf,
+    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    #[arg(long, value_name = "KEY", required = true)]
+    pub recovery_key: Vec<PathBuf>,
+}
+
+/// Options of `backup restore`.
+#[derive(Debug, Args)]
+pub struct BackupRestore {
+    /// File written by 'keyraft backup create', or - for standard input
+    pub file: PathBuf,
+    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    #[arg(long, value_name = "KEY", required = true)]
+    pub recovery_key: Vec<PathBuf>,
+    /// For a locked group, this member's name: accept its token even if keys can be taken from it
+    #[arg(long, value_name = "NAME", conflicts_with = "keys")]
+    pub accept_token: Option<String>,
+    /// With --key: the fingerprint of the group's current locked SMK, which is needed if that was rotated since the backup
+    #[arg(long, value_name = "FINGERPRINT", requires = "keys")]
+    pub confirm: Option<String>,
+    /// Creation of the token.
+    #[command(flatten)]
+    pub token: CreateToken,
+}
+
+pub(crate) fn verify_backup(file: &Path, recovery_key: &[PathBuf]) -> Result<VerifiedBackup> {
+    verify_with(file, crate::recovery_key::read_private(recovery_key)?)
+}
+
+pub(crate) fn verify_with(file: &Path, key: impl Into<Arc<RecoveryKey>>) -> Result<VerifiedBackup> {
+    let (path, file) = match streams::file(Some(file)) {
+        Some(path) => (path.display().to_string(), File::open(path)),
+        None => ("standard input".into(), stream::input()),
+    };
+    let file = file.map_err(|error| {
+        CommandError::usage(format!("cannot read {path}: {error}"), "use a file from 'keyraft backup create'")
+    })?;
+    VerifiedBackup::open(file, key).map_err(|error| {
+        tracing::error!(code = Event::BackupRefused.code(), file = %path, "the backup is refused");
+        CommandError::refused(format!("{path}: {error}"), "")
+    })
+}
+
+pub(crate) fn describe_backup(backup: &BackupSummary) -> String {
+    format!("{} objects of group {} as of {}", backup.objects, backup.group, format_utc(backup.created))
+}
+
+pub(crate) fn summary_json(backup: &BackupSummary) -> Value {
+    json!({
+        "group": backup.group.to_string(),
+        "member": backup.member.to_string(),
+        "created": format_utc(backup.created),
+        "index": backup.index.0,
+        "objects": backup.objects,
+    })
+}
+
+/// An embedded token that has only session objects, so no key reaches its directory.
+pub(crate) fn temporary_token(dir: &Path) -> Result<Token> {
+    let mut random = [0; 16];
+    fill_random(&mut random)?;
+    let (source, pin) = (ModuleSource::temporary(dir.join("token")), Pin::new(hex(&random)));
+    let opened = keyraft_token::initialize(&source, "restore", &pin, &pin).and_then(|()| {
+        let (slot, settings) = (SlotChoice::Only, TokenSettings::default());
+        Token::open_throwaway(
+            TokenConfig { source, slot, pin: Some(pin), residency: None, fips: None, settings },
+            false,
+        )
+    });
+    opened.map_err(|error| {
+        CommandError::refused(format!("a temporary embedded token cannot be created: {error}"), "")
+    })
+}
+
+/// Adds to the backup of a member in conflict what only that member knows. `report` has the reason if that is unknown.
+pub(crate) fn backup_differences(
+    view: &mut CommandOutput,
+    heading: &str,
+    report: Result<&ConflictReport, &str>,
+) {
+    let lines = report.map_or_else(|why| vec![unlisted_differences(why)], ConflictReport::sentences);
+    view.text += &format!("\n{heading}");
+    view.text.extend(lines.iter().map(|line| format!("\n  - {}", printable(line))));
+    view.text += "\nRestore the missing keys with 'keyraft backup restore FILE --key id:N' at another member, and repeat \
+                  the deletions and revocations there.";
+    let object = |row: &ConflictingObject| {
+        json!({
+            "difference": row.difference.to_string(),
+            "object": row.object.0,
+            "class": row.class.to_string(),
+            "partition": row.partition,
+            "label": row.label,
+        })
+    };
+    view.json["conflict"] = json!({
+        "objects": report.ok().map(|report| Vec::from_iter(report.objects.iter().map(object))),
+        "complete": report.is_ok_and(|report| report.is_exact && report.left_out == 0),
+        "findings": lines,
+    });
+}

@@ -1,0 +1,47 @@
+//! `backup restore` of a whole group.
+
+use super::file::{describe_backup, summary_json};
+use crate::command::prelude::*;
+use crate::config::Config;
+use crate::engine::{self, NewMember};
+use crate::inputs::Inputs;
+use keyraft_engine::member::VerifiedBackup;
+
+/// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.
+pub(crate) async fn restore_group(
+    config: &Config,
+    verify: impl FnOnce() -> Result<VerifiedBackup>,
+    so_pin: Option<&str>,
+) -> Result<CommandOutput> {
+    let mut inputs = Inputs::default();
+    let member = NewMember::read(config, so_pin, &mut inputs);
+    inputs.check()?;
+    let member = member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))?;
+    let report = member.restore(verify()?).await?;
+    engine::clear_attempt(config)?;
+    if let Some((object, reason)) = report.unsupported.first_key_value() {
+        eprintln!(
+            "warning: this token does not support {} of the keys (object {object}: {reason}). They can be used \
+             when a member joins whose token does. 'keyraft coverage' lists them",
+            report.unsupported.len()
+        );
+    }
+    if let Some(object) = report.unsupported_kept.first() {
+        eprintln!(
+            "warning: this token does not support {} of the deleted keys that are kept, such as object {object}. \
+             They can hold up rotations and new members: 'keyraft key purge' drops them",
+            report.unsupported_kept.len()
+        );
+    }
+    let text = format!(
+        "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \
+         others with 'keyraft invite'",
+        describe_backup(&report.backup),
+        report.backup.member,
+        report.epoch
+    );
+    let mut json = summary_json(&report.backup);
+    json["epoch"] = report.epoch.0.into();
+    json["unsupported"] = report.unsupported.keys().map(|object| object.0).collect();
+    Ok(CommandOutput::line(text, json))
+}

@@ -1,0 +1,183 @@
+//! `init`.
+
+use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
+use crate::cli::values;
+use crate::command::prelude::*;
+use crate::command::report::print;
+use crate::engine::{self, CreatedMember, InitGroup, NewMember};
+use crate::inputs::Inputs;
+use crate::recovery_key::{self, KeyInToken};
+use crate::secret::{self, SecretPurpose, SecretSource};
+use keyraft_core::domain::Replication;
+use keyraft_protocol::SecretBytes;
+use std::path::PathBuf;
+
+/// Create a group with this machine's token as its first member
+#[derive(Debug, Args)]
+pub struct Init {
+    /// Label of the group's virtual token
+    #[arg(long, default_value = "keyraft", value_parser = values::label)]
+    pub label: String,
+    /// File or pkcs11: URI of an RSA public key. Its private key, which should be kept offline, can decrypt all keys
+    /// of the group
+    #[arg(long, value_name = "FILE")]
+    pub recovery_key: Option<PathBuf>,
+    /// How keys reach the other tokens: smk (under a key that all of them have) or cloning (each under a key of its
+    /// own). It cannot be changed later
+    #[arg(long, default_value_t, value_name = "smk|cloning")]
+    pub replication: Replication,
+    /// Whether the group is locked.
+    #[command(flatten)]
+    pub lock: InitLock,
+    /// Creation of the token.
+    #[command(flatten)]
+    pub token: CreateToken,
+    /// The group's PINs.
+    #[command(flatten)]
+    pub pins: GroupPins,
+}
+
+/// The options of `init` for a locked group.
+#[derive(Debug, Args)]
+pub struct InitLock {
+    /// Create a locked group, whose keys cannot be taken from a member's token. New members and tokens then need a
+    /// ceremony with the recovery key. It cannot be changed later
+    #[arg(long, requires = "recovery_key")]
+    pub locked: bool,
+    /// This member's name: accept its token even if keys can be taken from it, as from the embedded token
+    #[arg(long, value_name = "NAME", requires = "locked")]
+    pub accept_token: Option<String>,
+}
+
+impl InitLock {
+    /// An error if another token is accepted than that of the member with this name.
+    pub fn check_name(&self, member: &str) -> Result<()> {
+        match &self.accept_token {
+            Some(name) if name != member => Err(CommandError::usage(
+                format!("--accept-token names '{name}', but this member is '{member}'"),
+                "use the member's name",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The PINs that applications use to log in to the group. Members store only hashes of them.
+#[derive(Debug, Args)]
+pub struct GroupPins {
+    /// File (mode 600) with the user PIN of the group's virtual token
+    #[arg(long, value_name = "FILE", group = "group_pin")]
+    pub group_pin_file: Option<PathBuf>,
+    /// Environment variable with this PIN
+    #[arg(long, value_name = "NAME", group = "group_pin")]
+    pub group_pin_env: Option<String>,
+    /// systemd credential with this PIN
+    #[arg(long, value_name = "NAME", group = "group_pin")]
+    pub group_pin_credential: Option<String>,
+    /// File (mode 600) with the security officer's PIN of the group's virtual token
+    #[arg(long, value_name = "FILE", group = "group_so_pin")]
+    pub group_so_pin_file: Option<PathBuf>,
+    /// Environment variable with this PIN
+    #[arg(long, value_name = "NAME", group = "group_so_pin")]
+    pub group_so_pin_env: Option<String>,
+    /// systemd credential with this PIN
+    #[arg(long, value_name = "NAME", group = "group_so_pin")]
+    pub group_so_pin_credential: Option<String>,
+}
+
+impl Action for Init {
+    const TASK: Task = Task::SetUp(3);
+    const EXAMPLES: &[&str] = &[
+        "init --label production --recovery-key recovery.pem",
+        "init --locked --recovery-key recovery.pem",
+        "init --create-token --token-so-pin-file token-so-pin",
+    ];
+
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let config = self.prepare_offline(global)?;
+        let created = match engine::already_created(&config, false)? {
+            Some(created) => CreatedMember { recoverable: self.recovery_key.is_some(), ..created },
+            None => {
+                let mut inputs = Inputs::default();
+                let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
+                let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
+                inputs.take(self.lock.check_name(&config.name));
+                let recovery_key = inputs.take(initial_recovery_key(self)).flatten();
+                let (user_pin, so_pin) = group_pins(&self.pins, &mut inputs);
+                inputs.check()?;
+                let label = self.label.clone();
+                let group = InitGroup {
+                    label,
+                    recovery_key,
+                    replication: self.replication,
+                    user_pin,
+                    so_pin,
+                    locked: self.lock.locked,
+                    accepted_tokens: self.lock.accept_token.iter().cloned().collect(),
+                    ..InitGroup::default()
+                };
+                runtime(true)?.block_on(member.ok_or_else(secrets_not_read)?.init(group))?
+            }
+        };
+        let pins = &self.pins;
+        if pins.group_pin_file.is_none()
+            && pins.group_pin_env.is_none()
+            && pins.group_pin_credential.is_none()
+        {
+            eprintln!(
+                "note: no --group-pin-file was specified: applications cannot log in until you set a PIN with \
+             'keyraft pin set --role user'"
+            );
+        }
+        if self.lock.locked
+            && let Err(problem) = recovery_key::files::check_absent(&config.path)
+        {
+            eprintln!("warning: {problem}");
+        }
+        if !created.recoverable {
+            eprintln!(
+                "warning: no --recovery-key was specified: if all tokens are lost, all keys are lost too"
+            );
+        }
+        let text = format!(
+            "created group {} '{}' with this member as {}: start it with 'keyraft serve'",
+            created.group, self.label, created.member
+        );
+        print(&created_member_output(text, &created), global.json)?;
+        engine::clear_attempt(&config).map(|()| CommandOutput::default())
+    }
+}
+
+fn initial_recovery_key(options: &Init) -> Result<Option<Vec<u8>>> {
+    let Some(key) = &options.recovery_key else { return Ok(None) };
+    let what = match options.replication {
+        Replication::Cloning if options.lock.locked => "cannot be locked",
+        Replication::Cloning if KeyInToken::parse(key)?.is_some() => {
+            "cannot be restored with a recovery key in a token"
+        }
+        _ => return recovery_key::read_public(key).map(Some),
+    };
+    Err(CommandError::usage(format!("a group that replicates by cloning {what}"), "omit --replication"))
+}
+
+/// The user's and the security officer's PIN of the group, if they are specified.
+fn group_pins(pins: &GroupPins, inputs: &mut Inputs) -> (Option<SecretBytes>, Option<SecretBytes>) {
+    let mut read = |source: Option<SecretSource>, purpose| {
+        source.and_then(|source| inputs.take(engine::group_pin(&source, purpose)))
+    };
+    let user = secret::first_source(
+        pins.group_pin_file.as_ref(),
+        pins.group_pin_env.as_ref(),
+        pins.group_pin_credential.as_ref(),
+    );
+    let so = secret::first_source(
+        pins.group_so_pin_file.as_ref(),
+        pins.group_so_pin_env.as_ref(),
+        pins.group_so_pin_credential.as_ref(),
+    );
+    (read(user, SecretPurpose::GroupPin), read(so, SecretPurpose::GroupSoPin))
+}

@@ -1,0 +1,82 @@
+//! `invite`.
+
+use super::token::accept_token;
+use crate::cli::values;
+use crate::command::prelude::*;
+use crate::config::Config;
+use crate::setup;
+use keyraft_core::domain::ServingRole;
+use keyraft_core::limits;
+
+/// Print an invitation for one new member
+#[derive(Debug, Args)]
+pub struct Invite {
+    #[command(flatten)]
+    options: InviteLife,
+    /// Invite a standby member, which has all keys but serves only while no active member does
+    #[arg(long)]
+    standby: bool,
+    /// Include the secret of the cloning domain and the user PIN, for 'keyraft setup --join'. The output
+    /// gives access to all keys
+    #[arg(long)]
+    with_secrets: bool,
+    /// The new member's name: let it join a locked group even if keys can be taken from its token
+    #[arg(long, value_name = "NAME")]
+    accept_token: Option<String>,
+}
+
+/// The lifetime of an invitation.
+#[derive(Debug, Args)]
+pub struct InviteLife {
+    /// Lifetime of the invitation
+    #[arg(long, value_name = "DURATION", default_value_t = limits::INVITE_LIFE_SECONDS,
+        value_parser = values::seconds::<u64>(1..=2_592_000))]
+    pub life: u64,
+}
+
+impl Action for Invite {
+    const TASK: Task = Task::SetUp(2);
+    const EXAMPLES: &[&str] = &["invite --with-secrets --life 15m", "invite --standby"];
+
+    fn scope(&self) -> Scope {
+        if self.with_secrets { Scope::DataDirectory } else { Scope::Group }
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        if !self.with_secrets {
+            return self.at_member(global);
+        }
+        let config = Config::load(&global.config)?;
+        // The device's library needs its environment.
+        let config = if config.domain_secret.is_sealed() { global.load_member_config()? } else { config };
+        runtime(false)?.block_on(async {
+            let member = global.connect().await?;
+            let client = Requests::new(&member, global.deadline());
+            Ok(invitation(&setup::invite(client, &config, self.request(client).await?).await?))
+        })
+    }
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        Ok(invitation(&client.request(self.request(client).await?).await?))
+    }
+}
+
+impl Invite {
+    /// Accepts the new member's token if that is wanted, and returns the request for the invitation.
+    async fn request(&self, client: Requests<'_>) -> Result<typed::TypedRequest<String>> {
+        if let Some(name) = &self.accept_token {
+            accept_token(client, name).await?;
+        }
+        Ok(invite_request(self.options.life, self.standby))
+    }
+}
+
+/// The request for an invitation.
+pub(crate) fn invite_request(life: u64, is_standby: bool) -> typed::TypedRequest<String> {
+    typed::invite(life, if is_standby { ServingRole::Standby } else { ServingRole::Active })
+}
+
+/// The output of an invitation.
+pub(crate) fn invitation(text: &str) -> CommandOutput {
+    CommandOutput::line(text, json!({"invitation": text}))
+}

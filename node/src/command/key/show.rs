@@ -1,0 +1,136 @@
+//! `key show`.
+
+use super::fingerprint::add_to_object;
+use super::lookup::{KeyLookup, KeyRole};
+use crate::command::prelude::*;
+use crate::encoding::{self, hex};
+use crate::output::{name_value_table, object_json};
+use keyraft_core::domain::{AttributeType, AttributeValue, KeyAlgorithm, ObjectClass};
+use keyraft_protocol::ObjectRow;
+use serde_json::Value;
+
+/// Show a key with its attributes
+#[derive(Debug, Args)]
+pub struct KeyShow {
+    /// Object id, or a label that is unique
+    key: String,
+    /// Print the public key or the certificate in PEM format
+    #[arg(long)]
+    pem: bool,
+}
+
+impl Action for KeyShow {
+    const TASK: Task = Task::Everyday(2);
+    const EXAMPLES: &[&str] = &["key show web --pem"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let objects = &client.objects()?;
+        let row = &find(objects, &self.key, self.pem).await?;
+        if self.pem {
+            let pem = pem_of(row)?;
+            return Ok(CommandOutput::line(pem.trim_end(), json!({"pem": pem})));
+        }
+        let mut view = show_object(row, objects.protected().await?.contains(&row.object));
+        add_to_object(objects, row.object, &mut view).await?;
+        if let Some(lock) =
+            objects.locks(&[row.object]).await?.and_then(|mut locks| locks.keys.remove(&row.object))
+        {
+            view.text += &format!("\n\nthe key is {}", output::describe_lock(lock, &mut view.json));
+        }
+        Ok(view)
+    }
+}
+
+/// A label refers to the private key of a pair. With --pem it refers to the public key.
+async fn find(objects: &Objects<'_>, name: &str, pem: bool) -> Result<ObjectRow> {
+    let lookup = KeyLookup::new(objects);
+    let first = if pem { KeyRole::Public } else { KeyRole::Private };
+    match lookup.find(name, first).await {
+        Err(problem) if matches!(problem.exit, Exit::NotFound | Exit::Usage) => {
+            lookup.find(name, KeyRole::Any).await.map_err(|_| problem)
+        }
+        found => found,
+    }
+}
+
+fn pem_of(row: &ObjectRow) -> Result<String> {
+    let found = match row.class {
+        ObjectClass::PublicKey | ObjectClass::PrivateKey => {
+            row.bytes(AttributeType::PUBLIC_KEY_INFO).map(|der| encoding::to_pem("PUBLIC KEY", der))
+        }
+        ObjectClass::Certificate => {
+            row.bytes(AttributeType::VALUE).map(|der| encoding::to_pem("CERTIFICATE", der))
+        }
+        _ => None,
+    };
+    found.ok_or_else(|| {
+        CommandError::usage(format!("object {} has no public key or certificate", row.object), "omit --pem")
+    })
+}
+
+/// `key show`: all readable attributes. For a readable key only the lengths of its secret parts are printed.
+fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
+    let is_key = matches!(row.class, ObjectClass::SecretKey | ObjectClass::PrivateKey);
+    let value = |attribute: AttributeType, value: &AttributeValue| match value {
+        AttributeValue::Bool(flag) => json!(flag),
+        AttributeValue::Number(number) => json!(number),
+        AttributeValue::Bytes(bytes) if is_key && attribute.is_secret_part() => {
+            json!(format!("<{} bytes>", bytes.len()))
+        }
+        AttributeValue::Bytes(bytes) if matches!(attribute, AttributeType::LABEL | AttributeType::OWNER) => {
+            json!(String::from_utf8_lossy(bytes))
+        }
+        AttributeValue::Bytes(bytes) => json!(hex(bytes)),
+        AttributeValue::Template(map) => json!(format!("<{} attributes>", map.len())),
+    };
+    let attributes: serde_json::Map<String, Value> =
+        row.attributes.iter().map(|(attribute, v)| (attribute.to_string(), value(*attribute, v))).collect();
+    let first_rows = [
+        ["object".to_string(), row.object.to_string()],
+        ["class".into(), row.class.to_string()],
+        ["kind".into(), row.algorithm.map(|k| k.to_string()).unwrap_or_default()],
+    ];
+    // A post-quantum public key would fill up to a hundred lines.
+    let is_post_quantum = row.algorithm.is_some_and(KeyAlgorithm::is_post_quantum);
+    let is_public_key = |name: &str| name == "CKA_PUBLIC_KEY_INFO" || (name == "CKA_VALUE" && !is_key);
+    let shown = attributes.iter().map(|(name, v)| {
+        let text = match v.as_str() {
+            Some(_) if is_post_quantum && is_public_key(name) => "<use --pem or --json>".to_string(),
+            Some(text) => printable(text),
+            None => v.to_string(),
+        };
+        [name.clone(), text]
+    });
+    let protection = is_protected.then(|| ["protected".into(), "yes".into()]);
+    let text = name_value_table(first_rows.into_iter().chain(protection).chain(shown));
+    let mut json = object_json(row);
+    json["protected"] = json!(is_protected);
+    json["attributes"] = Value::Object(attributes);
+    CommandOutput { text, json }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::tests::row;
+
+    #[test]
+    fn a_secret_value_is_never_printed() {
+        let view = show_object(&row(), false);
+        for text in [view.text, view.json.to_string()] {
+            assert!(text.contains("<6 bytes>"), "{text}");
+            assert!(!text.contains(&hex(b"secret")) && !text.contains("\"secret\",\"v"), "{text}");
+        }
+    }
+
+    #[test]
+    fn post_quantum_public_key_is_only_in_the_json() {
+        let value = AttributeValue::Bytes(vec![0xAB; 1952]);
+        let attributes = [AttributeType::VALUE, AttributeType::PUBLIC_KEY_INFO].map(|a| (a, value.clone()));
+        let (class, algorithm) = (ObjectClass::PublicKey, "ml-dsa:65".parse().ok());
+        let view =
+            show_object(&ObjectRow { class, algorithm, attributes: attributes.into(), ..row() }, false);
+        assert!(!view.text.contains("abab"), "{}", view.text);
+        assert_eq!(view.json["attributes"]["CKA_VALUE"], "ab".repeat(1952));
+    }
+}
