@@ -6,6 +6,9 @@
 #[macro_use]
 mod stderr; // `eprint!` and `eprintln!` that escape control characters
 
+#[macro_use]
+mod fields; // `fields!`, which declares the JSON of a result
+
 pub mod addresses; // virtual addresses on Linux
 mod ceremony_file; // reads and writes requests and answers
 pub mod cli; // the command line

@@ -12,29 +12,31 @@ mod status; // the verdict about a group
 mod table; // the layout of tables
 mod vacancies; // the places of former members
 
+pub(crate) use addresses::AddressFields;
 pub use addresses::AddressRow;
 pub use backup::backup_status;
 pub use dependencies::DependencyView;
-pub(crate) use key_lists::object_json;
+pub(crate) use key_lists::{FingerprintFields, KeyFields};
 pub use key_lists::{
     deleted_objects, deleted_row, describe_fingerprint, describe_lock, describe_object, describe_objects,
     objects_with_locks, objects_with_protection,
 };
 pub(crate) use keyraft_core::escape::line as printable;
+pub(crate) use lock::ceremony_line;
 pub use lock::{
     CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ROTATE_COMMAND, ceremony_request, receiver_name,
 };
-pub(crate) use lock::{ceremony_json, ceremony_line};
-pub use member_state::{
-    domain_warnings, leave_reason, members, recovery_json, recovery_text, with_refused_keys,
-};
+pub(crate) use lock::{ReceiverFields, RunningCeremony};
+pub(crate) use member_state::RecoveryFields;
+pub use member_state::{domain_warnings, leave_reason, members, recovery_text, with_refused_keys};
 pub use options::list_options;
 pub(crate) use options::{option_json, option_text};
 pub use smk::smk;
 pub use status::{Risks, SingleMember, can_stop, status, status_exit, status_with_risks};
 pub(crate) use table::{name_value_table, table};
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 #[cfg(test)]
 pub(crate) use {status::tests::report as sample_report, tests::group as sample_group};
@@ -49,24 +51,52 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// A result with a single line.
-    pub fn line(text: impl Into<String>, json: Value) -> Self {
-        Self { text: text.into(), json }
+    /// A text, and a struct with the same facts.
+    pub fn new(text: impl Into<String>, fields: impl Serialize) -> Self {
+        Self { text: text.into(), json: to_json(fields) }
+    }
+
+    /// Adds the fields of another struct.
+    pub fn with(mut self, fields: impl Serialize) -> Self {
+        add_fields(&mut self.json, fields);
+        self
     }
 
     /// Adds a line for each warning.
     pub fn with_warnings(mut self, warnings: &[String]) -> Self {
         if !warnings.is_empty() {
             self.text.extend(warnings.iter().map(|warning| format!("\nwarning: {}", printable(warning))));
-            self.json["warnings"] = json!(warnings);
+            add_fields(&mut self.json, Warnings { warnings: warnings.into() });
         }
         self
     }
 
     /// A result without data.
     pub fn done(text: impl Into<String>) -> Self {
-        Self::line(text, json!({"done": true}))
+        Self::new(text, Done { done: true })
     }
+}
+
+/// Adds the fields of a struct to an object.
+pub(crate) fn add_fields(object: &mut Value, fields: impl Serialize) {
+    if let (Value::Object(object), Value::Object(fields)) = (object, to_json(fields)) {
+        object.extend(fields);
+    }
+}
+
+/// A value is printed with its fields in alphabetical order, whatever their order in a struct.
+pub(crate) fn to_json(fields: impl Serialize) -> Value {
+    serde_json::to_value(fields).expect("the keys of all maps are texts")
+}
+
+/// Members or other things by their names.
+pub(crate) fn names<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String> {
+    all.into_iter().map(|one| one.to_string()).collect()
+}
+
+fields! {
+    struct Done { done: bool }
+    pub(crate) struct Warnings { warnings: Vec<String> }
 }
 
 #[cfg(test)]

@@ -21,6 +21,11 @@ pub fn format_duration(millis: u64) -> String {
     }
 }
 
+/// A duration in whole milliseconds.
+pub fn millis(time: std::time::Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -135,9 +135,9 @@ async fn add(client: Requests<'_>, address: VirtualAddress) -> Result<CommandOut
 
 /// A table of addresses, followed by their problems.
 fn address_table(rows: &[AddressRow<'_>]) -> CommandOutput {
-    let json = json!({"addresses": rows.iter().map(AddressRow::json).collect::<Vec<_>>()});
+    let json = Addresses { addresses: rows.iter().map(output::AddressFields::new).collect() };
     if rows.is_empty() {
-        return CommandOutput::line(
+        return CommandOutput::new(
             "the group has no virtual addresses: see 'keyraft address add --help'",
             json,
         );
@@ -145,5 +145,9 @@ fn address_table(rows: &[AddressRow<'_>]) -> CommandOutput {
     let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "NO QUORUM"];
     let mut text = table(&header, rows.iter().map(AddressRow::cells));
     text.extend(rows.iter().map(AddressRow::problem_lines));
-    CommandOutput { text, json }
+    CommandOutput::new(text, json)
+}
+
+fields! {
+    struct Addresses { addresses: Vec<output::AddressFields> }
 }

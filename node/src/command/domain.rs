@@ -6,7 +6,6 @@ use crate::output::domain_warnings;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_core::domain::DomainId;
 use keyraft_protocol::{DomainChange, GroupStatus, MemberStatus, SecretBytes};
-use serde_json::Value;
 use std::path::PathBuf;
 
 /// Manage cloning domains, the secrets that a member must know to receive the keys
@@ -67,11 +66,19 @@ fn list_domains(status: &GroupStatus) -> CommandOutput {
         let configured = domains.next().unwrap_or_default();
         vec![row.member.to_string(), printable(&row.name), configured, domains.collect::<Vec<_>>().join(", ")]
     };
-    let domain = |domain: &DomainId| json!({"name": domain.name, "check": hex(&domain.check)});
-    let members = status.members.iter().map(|row| {
-        json!({"member": row.member.to_string(), "domains": row.domains.iter().map(domain).collect::<Value>()})
-    });
+    let members = status.members.iter().map(MemberDomains::new).collect();
     let text = table(&["MEMBER", "NAME", "CONFIGURED", "ADDED"], status.members.iter().map(cells));
-    CommandOutput { text, json: json!({"members": members.collect::<Value>()}) }
-        .with_warnings(&domain_warnings(status))
+    CommandOutput::new(text, Domains { members }).with_warnings(&domain_warnings(status))
+}
+
+fields! {
+    struct Domains { members: Vec<MemberDomains> }
+    struct MemberDomains(row: &MemberStatus) {
+        member: String = row.member.to_string(),
+        domains: Vec<Domain> = row.domains.iter().map(Domain::new).collect(),
+    }
+    struct Domain(domain: &DomainId) {
+        name: String = domain.name.clone(),
+        check: String = hex(&domain.check),
+    }
 }

@@ -3,14 +3,15 @@
 use super::member_lookup::vacant_places;
 use super::prelude::*;
 use crate::cli::values;
+use crate::time_format::millis;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use humantime::format_duration;
+use keyraft_core::domain::{Cluster, Ports};
 use keyraft_core::domain::{
     HostConfig, HostConfigEdit, HostSettings, HostSettingsUpdate, ManagementChange, Name, Place, PoolSize,
     Server,
 };
 use keyraft_protocol::GroupSettings;
-use serde_json::Value;
 use std::time::Duration;
 
 /// Manage host configurations, which say which members and sites applications use
@@ -260,7 +261,7 @@ fn show_config(group: &GroupSettings, name: &Name, config: &HostConfig) -> Comma
     lines.extend(describe_config(group, config).iter().map(|line| format!("  {line}")));
     lines.push(format!("  clients: {}", list_or_none(group.clients_of(name))));
     lines.extend(config.warnings().iter().map(|warning| format!("warning: {warning}")));
-    CommandOutput { text: lines.join("\n"), json: config_json(group, name, config) }
+    CommandOutput::new(lines.join("\n"), ConfigFields::new(group, name, config))
 }
 
 /// `host-config list`.
@@ -281,9 +282,9 @@ fn list_configs(group: &GroupSettings) -> CommandOutput {
     } else {
         table(&["NAME", "CLUSTERS", "PLAIN SERVERS", "CLIENTS", "DESCRIPTION"], rows)
     };
-    let json: Value =
-        group.host_configs.iter().map(|(name, config)| config_json(group, name, config)).collect();
-    CommandOutput { text, json: json!({"host_configs": json}) }
+    let host_configs =
+        group.host_configs.iter().map(|(name, config)| ConfigFields::new(group, name, config)).collect();
+    CommandOutput::new(text, HostConfigs { host_configs })
 }
 
 /// One line for each setting and for each list of servers.
@@ -312,32 +313,22 @@ pub(crate) fn describe_config(group: &GroupSettings, config: &HostConfig) -> Vec
     lines
 }
 
-fn config_json(group: &GroupSettings, name: &Name, config: &HostConfig) -> Value {
-    let server = |server: &Server| match server {
-        Server::Member(member) => json!({"member": member.to_string(), "name": member_name(group, server)}),
-        Server::Address { host, ports } => json!({"host": host, "ports": ports}),
+#[derive(serde::Serialize)]
+#[serde(untagged)]
+enum ServerFields {
+    Member { member: String, name: Option<String> },
+    Address { host: String, ports: Ports },
+}
+
+fn servers(group: &GroupSettings, servers: &[Server]) -> Vec<ServerFields> {
+    let fields = |server: &Server| match server.clone() {
+        Server::Member(id) => ServerFields::Member {
+            member: id.to_string(),
+            name: member_name(group, server).map(String::from),
+        },
+        Server::Address { host, ports } => ServerFields::Address { host, ports },
     };
-    let servers = |servers: &[Server]| servers.iter().map(server).collect::<Value>();
-    let clusters = config
-        .clusters
-        .iter()
-        .map(|cluster| json!({"name": cluster.name, "servers": servers(&cluster.servers)}));
-    let settings = &config.settings;
-    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    json!({
-        "name": name,
-        "description": settings.description,
-        "failover_threshold": settings.failover_threshold,
-        "enable_failover": settings.enable_failover,
-        "request_timeout_ms": millis(settings.request_timeout),
-        "deadline_ms": millis(settings.deadline),
-        "failback_delay_ms": millis(settings.failback_delay),
-        "connections": settings.connections,
-        "clusters": clusters.collect::<Value>(),
-        "servers": servers(&config.servers),
-        "clients": group.clients_of(name),
-        "warnings": config.warnings().iter().map(ToString::to_string).collect::<Value>(),
-    })
+    servers.iter().map(fields).collect()
 }
 
 fn member_name<'a>(group: &'a GroupSettings, server: &Server) -> Option<&'a str> {
@@ -348,4 +339,27 @@ fn member_name<'a>(group: &'a GroupSettings, server: &Server) -> Option<&'a str>
 fn list_or_none(items: impl IntoIterator<Item = String>) -> String {
     let items: Vec<String> = items.into_iter().collect();
     if items.is_empty() { "none".into() } else { printable(&items.join(", ")) }
+}
+
+fields! {
+    struct ConfigFields(group: &GroupSettings, name: &Name, config: &HostConfig) {
+        name: Name = name.clone(),
+        description: String = config.settings.description.clone(),
+        failover_threshold: u8 = config.settings.failover_threshold,
+        enable_failover: bool = config.settings.enable_failover,
+        request_timeout_ms: u64 = millis(config.settings.request_timeout),
+        deadline_ms: u64 = millis(config.settings.deadline),
+        failback_delay_ms: u64 = millis(config.settings.failback_delay),
+        connections: PoolSize = config.settings.connections,
+        clusters: Vec<ClusterFields> =
+            config.clusters.iter().map(|it| ClusterFields::new(group, it)).collect(),
+        servers: Vec<ServerFields> = servers(group, &config.servers),
+        clients: Vec<String> = group.clients_of(name),
+        warnings: Vec<String> = output::names(config.warnings()),
+    }
+    struct HostConfigs { host_configs: Vec<ConfigFields> }
+    struct ClusterFields(group: &GroupSettings, cluster: &Cluster) {
+        name: Name = cluster.name.clone(),
+        servers: Vec<ServerFields> = servers(group, &cluster.servers),
+    }
 }

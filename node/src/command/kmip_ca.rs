@@ -47,12 +47,17 @@ impl Action for KmipCaCommand {
             }
         };
         let authorities = client.request(typed::kmip_authority(request)).await?;
-        let (mut lines, mut json) = (Vec::new(), json!({"next": null}));
+        let (mut lines, mut shown) = (Vec::new(), Vec::new());
         for (role, der) in ["current", "next"].into_iter().zip(&authorities) {
             let end = pki::kmip::expiry(ExpiryKind::KmipAuthority, der).map_err(CommandError::unexpected)?;
             let (expires, sha256) = (format_utc(end.at), hex(digest(&SHA256, der).as_ref()));
             lines.push(format!("{role}: {}, expires {expires}\n  SHA-256 {sha256}", end.name));
-            json[role] = json!({"subject": end.name, "expires": expires, "sha256": sha256, "certificate": to_pem("CERTIFICATE", der)});
+            shown.push(Authority {
+                subject: end.name,
+                expires,
+                sha256,
+                certificate: to_pem("CERTIFICATE", der),
+            });
         }
         let hand_out = "Give all KMIP clients the output of 'keyraft client authority --kmip'";
         if authorities.len() > 1 {
@@ -60,6 +65,12 @@ impl Action for KmipCaCommand {
         } else if matches!(self, Self::Activate) {
             lines.push(format!("{hand_out} again, to end their trust in the old CA.\nCreate a backup, because older ones restore the old CA"));
         }
-        Ok(CommandOutput { text: lines.join("\n"), json })
+        let mut shown = shown.into_iter();
+        Ok(CommandOutput::new(lines.join("\n"), Authorities { current: shown.next(), next: shown.next() }))
     }
+}
+
+fields! {
+    struct Authorities { current: Option<Authority>, next: Option<Authority> }
+    struct Authority { subject: String, expires: String, sha256: String, certificate: String }
 }

@@ -6,7 +6,6 @@ use crate::encoding::hex;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
 use keyraft_core::domain::{Certification, Fingerprint, ManagementChange, Name};
-use serde_json::Value;
 use std::path::{Path, PathBuf};
 
 /// Manage the certificates of operators on other machines
@@ -64,9 +63,9 @@ impl Action for OperatorCommand {
                     "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
                  and use it there with --operator or KEYRAFT_OPERATOR"
                 );
-                Ok(CommandOutput::line(
+                Ok(CommandOutput::new(
                     text,
-                    json!({"operator": name, "folder": folder, "read_only": read_only}),
+                    Folder { operator: name.clone(), folder, read_only: Some(*read_only) },
                 ))
             }
             Self::Refresh => {
@@ -107,7 +106,7 @@ pub(crate) async fn replace_operator(client: Requests<'_>, name: &Name, out: &Pa
         "the operator {name} has a new key in place of its old one, and open invitations were revoked. Copy {folder} \
          to its machine in a way that keeps {KEY} secret"
     );
-    Ok(CommandOutput::line(text, json!({"operator": name, "folder": folder})))
+    Ok(CommandOutput::new(text, Folder { operator: name.clone(), folder, read_only: None }))
 }
 
 /// `operator list`.
@@ -116,13 +115,21 @@ fn list_operators(operators: &[(Name, Fingerprint)], read_only: &[(Name, Fingerp
     let rows = all().map(|(name, key, read_only)| {
         vec![name.to_string(), key, if read_only { "read-only" } else { "full" }.into()]
     });
-    let json: Vec<Value> = all()
-        .map(|(name, key, read_only)| json!({"operator": name, "key": key, "read_only": read_only}))
-        .collect();
+    let json = all().map(|(name, key, read_only)| Operator { operator: name.clone(), key, read_only });
     let text = if operators.is_empty() {
         "no operator has a certificate: 'keyraft operator add' creates one".into()
     } else {
         table(&["OPERATOR", "KEY SHA-256", "ACCESS"], rows)
     };
-    CommandOutput { text, json: json!({"operators": json}) }
+    CommandOutput::new(text, Operators { operators: json.collect() })
+}
+
+fields! {
+    struct Folder {
+        operator: Name,
+        folder: String,
+        #[serde(skip_serializing_if = "Option::is_none")] read_only: Option<bool>,
+    }
+    struct Operators { operators: Vec<Operator> }
+    struct Operator { operator: Name, key: String, read_only: bool }
 }

@@ -11,6 +11,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{ClientRequest, GroupStatus};
+use std::collections::BTreeMap;
 
 /// Show or set the options of the group
 #[derive(Debug, Subcommand)]
@@ -59,13 +60,8 @@ impl Action for Options {
                 }
                 client.change(ClientRequest::SetOption(option)).await?;
                 let text = format!("{name} is {value}{}", option_note(option));
-                Ok(match option_warning(option, group.options, group.members.len()) {
-                    Some(warning) => CommandOutput::line(
-                        format!("{text}\nwarning: {warning}"),
-                        json!({"done": true, "warnings": [warning]}),
-                    ),
-                    None => CommandOutput::done(text),
-                })
+                let warning = option_warning(option, group.options, group.members.len()).map(String::from);
+                Ok(CommandOutput::done(text).with_warnings(warning.as_slice()))
             }
         }
     }
@@ -109,7 +105,7 @@ impl Action for RecoveryMode {
         };
         let recovery = AutoRecovery { retries, interval_seconds: self.interval };
         client.change(ClientRequest::SetOption(GroupOption::AutoRecovery(recovery))).await?;
-        Ok(CommandOutput::line(output::recovery_text(&recovery), output::recovery_json(&recovery)))
+        Ok(CommandOutput::new(output::recovery_text(&recovery), output::RecoveryFields::new(&recovery)))
     }
 }
 
@@ -187,7 +183,7 @@ fn option_table() -> String {
 /// `option get`.
 fn show_option(option: &OptionInfo, status: &GroupStatus) -> CommandOutput {
     let value = (option.value)(&status.options);
-    CommandOutput::line(value.to_string(), json!({option.name: option_json(value)}))
+    CommandOutput::new(value.to_string(), BTreeMap::from([(option.name, option_json(value))]))
 }
 
 #[cfg(test)]

@@ -18,12 +18,9 @@ pub(crate) enum Source {
 
 impl Source {
     /// Adds the field `quorum`, and a warning if there is none.
-    pub fn describe(self, mut view: CommandOutput) -> CommandOutput {
-        view.json["quorum"] = match self {
-            Self::Quorum => true.into(),
-            Self::Member(_) => false.into(),
-            Self::Unknown => serde_json::Value::Null,
-        };
+    pub fn describe(self, view: CommandOutput) -> CommandOutput {
+        let quorum = (!matches!(self, Self::Unknown)).then_some(matches!(self, Self::Quorum));
+        let view = view.with(Vouched { quorum });
         let Self::Member(member) = self else { return view };
         view.with_warnings(&[format!(
             "{member} has no quorum, so this is its own state, which may lack the latest changes: see 'keyraft status'"
@@ -118,4 +115,8 @@ pub(crate) async fn list_objects(
         }
         after = ids.last().copied();
     }
+}
+
+fields! {
+    struct Vouched { quorum: Option<bool> }
 }

@@ -6,10 +6,10 @@ use crate::encoding::percent_encode;
 use crate::engine::group_pin;
 use crate::output::name_value_table;
 use crate::secret::{SecretPurpose, SecretSource};
+use keyraft_core::domain::QuotaUsage;
 use keyraft_core::domain::{ClientRole, Name, PartitionChange, PartitionSettings, Resource, Role};
 use keyraft_core::limits::{KEEP_DELETED_MAX_SECONDS, PARTITION_NAME_MAX_BYTES};
 use keyraft_protocol::{ClientRequest, PartitionRow, SecretBytes};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -206,7 +206,7 @@ fn list_partitions(rows: &[PartitionRow]) -> CommandOutput {
         ]
     });
     let text = table(&["PARTITION", "SLOT", "OBJECTS", "DELETED", "KEEP DELETED", "CLIENTS"], lines);
-    CommandOutput { text, json: json!({"partitions": rows.iter().map(partition_json).collect::<Value>()}) }
+    CommandOutput::new(text, Partitions { partitions: rows.iter().map(PartitionFields::new).collect() })
 }
 
 /// `partition show`. Only a locked group has `refuses_unlocked`.
@@ -228,16 +228,13 @@ fn show_partition(row: &PartitionRow, refuses_unlocked: Option<bool>) -> Command
         ("deleted", row.deleted.to_string()),
         ("clients", roles_text(&roles_in(row))),
     ];
-    let mut json = partition_json(row);
-    if let Some(rule) = refuses_unlocked.map(|refuses| if refuses { "refuse" } else { "allow" }) {
-        lines.push(("unlocked keys", rule.into()));
-        json["unlocked_keys"] = json!(rule);
-    }
+    let unlocked_keys = refuses_unlocked.map(|refuses| if refuses { "refuse" } else { "allow" });
+    lines.extend(unlocked_keys.map(|rule| ("unlocked keys", rule.into())));
     if row.id.is_default() {
         lines.push(("socket users", "officers, unless their grants were changed".into()));
     }
     let text = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
-    CommandOutput { text, json }
+    CommandOutput::new(text, PartitionFields::new(row)).with(LockRule { unlocked_keys })
 }
 
 /// `partition create`.
@@ -263,26 +260,6 @@ pub(crate) fn token_uri(row: &PartitionRow) -> String {
     format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' '), ""))
 }
 
-fn partition_json(row: &PartitionRow) -> Value {
-    let quotas = [Resource::Objects, Resource::Bytes, Resource::Calls]
-        .map(|resource| (resource.to_string(), row.quotas.get(&resource)));
-    json!({
-        "partition": row.name,
-        "id": row.id.0,
-        "slot": slot(row),
-        "label": row.label,
-        "serial": row.serial,
-        "uri": token_uri(row),
-        "has_user_pin": row.user_pin,
-        "has_so_pin": row.so_pin,
-        "used": row.usage,
-        "quotas": BTreeMap::from(quotas),
-        "keep_deleted_seconds": row.keep_deleted_seconds,
-        "deleted": row.deleted,
-        "grants": roles_json(&roles_in(row)),
-    })
-}
-
 /// The slot of `default` depends on each client's configuration.
 fn slot(row: &PartitionRow) -> Option<u64> {
     (!row.id.is_default()).then(|| row.id.slot_id())
@@ -304,6 +281,27 @@ pub(crate) fn roles_text(roles: &Roles) -> String {
     if parts.is_empty() { "none".into() } else { parts.join(", ") }
 }
 
-pub(crate) fn roles_json(roles: &Roles) -> Value {
+pub(crate) fn roles_json(roles: &Roles) -> BTreeMap<String, String> {
     roles.iter().map(|(name, role)| (name.clone(), role.to_string())).collect()
+}
+
+fields! {
+    struct PartitionFields(row: &PartitionRow) {
+        partition: Name = row.name.clone(),
+        id: u32 = row.id.0,
+        slot: Option<u64> = slot(row),
+        label: String = row.label.clone(),
+        serial: String = row.serial.clone(),
+        uri: String = token_uri(row),
+        has_user_pin: bool = row.user_pin,
+        has_so_pin: bool = row.so_pin,
+        used: QuotaUsage = row.usage,
+        quotas: BTreeMap<String, Option<u64>> =
+            [Resource::Objects, Resource::Bytes, Resource::Calls].map(|it| (it.to_string(), row.quotas.get(&it).copied())).into(),
+        keep_deleted_seconds: u64 = row.keep_deleted_seconds,
+        deleted: u64 = row.deleted,
+        grants: BTreeMap<String, String> = roles_json(&roles_in(row)),
+    }
+    struct Partitions { partitions: Vec<PartitionFields> }
+    struct LockRule { #[serde(skip_serializing_if = "Option::is_none")] unlocked_keys: Option<&'static str> }
 }

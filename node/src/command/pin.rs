@@ -89,11 +89,14 @@ impl Action for PinCommand {
         }
         let until =
             format_utc(UnixMillis(Clock.unix().0.saturating_add(keep_old_seconds.saturating_mul(1000))));
-        let mut output = CommandOutput::done(format!(
+        let view = CommandOutput::done(format!(
             "{done}. An old PIN and its logins stay valid until about {until}: before then, give all applications the new \
          PIN, and restart them"
         ));
-        output.json["old_pin_until"] = json!(until);
-        Ok(output)
+        Ok(view.with(OldPin { old_pin_until: until }))
     }
+}
+
+fields! {
+    struct OldPin { old_pin_until: String }
 }

@@ -80,12 +80,12 @@ fn settings_push(plan: &Plan, target: &GroupSettings, dry_run: bool) -> CommandO
                 ("overwrite", "option", name.to_string(), vec![option_text(*old)], vec![option_text(*new)])
             }
         };
-        let removed: Vec<&String> = old.iter().filter(|line| !new.contains(line)).collect();
-        let added: Vec<&String> = new.iter().filter(|line| !old.contains(line)).collect();
+        let removed = Vec::from_iter(old.iter().filter(|line| !new.contains(line)).cloned());
+        let added = Vec::from_iter(new.into_iter().filter(|line| !old.contains(line)));
         lines.push(format!("{action} {kind} {name}"));
         lines.extend(removed.iter().map(|line| format!("  - {line}")));
         lines.extend(added.iter().map(|line| format!("  + {line}")));
-        changes.push(json!({"action": action, "kind": kind, "name": name, "old": removed, "new": added}));
+        changes.push(Change { action, kind, name, old: removed, new: added });
     }
     lines.extend(plan.warnings.iter().map(|warning| format!("warning: {}", printable(warning))));
     let group = target.group.to_string();
@@ -94,6 +94,17 @@ fn settings_push(plan: &Plan, target: &GroupSettings, dry_run: bool) -> CommandO
         (false, true) => format!("dry run: group {group} was not changed"),
         (false, false) => format!("the changes were made in group {group}"),
     });
-    let json = json!({"group": group, "dry_run": dry_run, "changes": changes, "warnings": plan.warnings});
-    CommandOutput { text: lines.join("\n"), json }
+    let json = Pushed { group, dry_run, changes, warnings: plan.warnings.clone() };
+    CommandOutput::new(lines.join("\n"), json)
+}
+
+fields! {
+    struct Change {
+        action: &'static str,
+        kind: &'static str,
+        name: String,
+        old: Vec<String>,
+        new: Vec<String>,
+    }
+    struct Pushed { group: String, dry_run: bool, changes: Vec<Change>, warnings: Vec<String> }
 }

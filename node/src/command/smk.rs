@@ -42,7 +42,7 @@ impl Action for SmkCommand {
         let Some(lock) = client.lock_status(&group).await? else { return Ok(view) };
         let shown = LockView::new(&lock);
         view.text += &format!("\n{}", shown.text);
-        view.json["lock"] = shown.json;
+        view = view.with(LockedSmk { lock: shown.json });
         let mut warnings = shown.problems;
         if matches!(self, Self::Rotate { .. }) && lock.smk.is_some() {
             warnings.push(format!(
@@ -79,4 +79,8 @@ async fn rotate(client: Requests<'_>, wait: bool) -> Result<GroupStatus> {
 /// With an outdated generation, the request would count as the repetition of an earlier one.
 async fn latest_status(client: Requests<'_>) -> Result<GroupStatus> {
     Ok(client.request(typed::status_at_read_index()).await?)
+}
+
+fields! {
+    struct LockedSmk { lock: serde_json::Value }
 }

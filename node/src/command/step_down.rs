@@ -24,6 +24,10 @@ impl Action for StepDown {
         let text = primary
             .as_ref()
             .map_or("the primary has stepped down".into(), |m| format!("the primary is now {m}"));
-        Ok(CommandOutput::line(text, json!({"done": true, "primary": primary})))
+        Ok(CommandOutput::done(text).with(NewPrimary { primary }))
     }
+}
+
+fields! {
+    struct NewPrimary { primary: Option<String> }
 }

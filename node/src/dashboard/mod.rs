@@ -57,7 +57,7 @@ async fn run(client: MemberClient, options: &Dashboard, json: bool) -> Result<()
          From another machine, first forward the port: ssh -L {port}:127.0.0.1:{port} THIS-MACHINE\n\
          Press Ctrl-C to stop."
     );
-    print(&CommandOutput::line(text, json!({"link": link, "port": port})), json)?;
+    print(&CommandOutput::new(text, Link { link, port }), json)?;
     let server = Arc::new(Server::new(client, access));
     tokio::select! {
         result = axum::serve(http::limit_connections(listener), server::router(server.clone())) => {
@@ -88,6 +88,10 @@ fn random() -> Result<[u8; 16], CommandError> {
         CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
     })?;
     Ok(bytes)
+}
+
+fields! {
+    struct Link { link: String, port: u16 }
 }
 
 #[cfg(test)]

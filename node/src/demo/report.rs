@@ -2,7 +2,8 @@
 
 use crate::exit::{CommandError, Exit, Result};
 use keyraft_core::clock::Clock;
-use serde_json::{Value, json};
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -76,8 +77,11 @@ impl DemoReport {
         }
         let count = self.checks.len();
         self.print_line(&format!("\n{count} of {count} checks passed"));
-        let summary_lines: serde_json::Map<String, Value> =
-            self.summary_lines.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
-        json!({"passed": count, "failed": 0, "checks": self.checks, "facts": summary_lines})
+        let facts = self.summary_lines.iter().cloned().collect();
+        crate::output::to_json(Summary { passed: count, failed: 0, checks: self.checks.clone(), facts })
     }
+}
+
+fields! {
+    struct Summary { passed: usize, failed: usize, checks: Vec<String>, facts: BTreeMap<String, String> }
 }

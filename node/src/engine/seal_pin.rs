@@ -10,7 +10,6 @@ use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
 use keyraft_custody::admission::Domain;
 use keyraft_engine::member::data_dir;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenError};
-use serde_json::json;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -89,7 +88,7 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
             .map_err(io_error)?;
     }
     let text = report(is_member, exists, so_pin.is_some());
-    Ok(CommandOutput::line(text, json!({"file": key.file().display().to_string(), "token_created": !exists})))
+    Ok(CommandOutput::new(text, Sealed { file: key.file().display().to_string(), token_created: !exists }))
 }
 
 /// After an interrupted command, the token still has its old PINs.
@@ -173,4 +172,8 @@ fn report(is_member: bool, token_existed: bool, had_clear_pin: bool) -> String {
          {}Continue with {next}",
         if had_clear_pin { old_copies } else { "" }
     )
+}
+
+fields! {
+    struct Sealed { file: String, token_created: bool }
 }

@@ -1,9 +1,10 @@
 //! What the members report about a virtual address.
 
+use super::names;
 use super::printable;
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
 use keyraft_protocol::{AddressState, MemberHealth};
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 /// A virtual address, and what the members of its order report about it.
 pub struct AddressRow<'a> {
@@ -84,22 +85,18 @@ impl<'a> AddressRow<'a> {
             self.without_quorum().into(),
         ]
     }
-
-    pub(crate) fn json(&self) -> Value {
-        let problems = self.problems.iter().map(|(member, why)| (member.to_string(), json!(why)));
-        json!({
-            "address": self.address.to_string(),
-            "interface": self.address.interface,
-            "holders": names(&self.holders),
-            "backups": names(&self.backups),
-            "order": names(&self.address.order),
-            "preempt": self.address.preempt,
-            "without_quorum": self.without_quorum(),
-            "problems": problems.collect::<Map<_, _>>(),
-        })
-    }
 }
 
-fn names(members: &[MemberId]) -> Vec<String> {
-    members.iter().map(MemberId::to_string).collect()
+fields! {
+    pub(crate) struct AddressFields(row: &AddressRow<'_>) {
+        address: String = row.address.to_string(),
+        interface: String = row.address.interface.clone(),
+        holders: Vec<String> = names(&row.holders),
+        backups: Vec<String> = names(&row.backups),
+        order: Vec<String> = names(&row.address.order),
+        preempt: bool = row.address.preempt,
+        without_quorum: &'static str = row.without_quorum(),
+        problems: BTreeMap<String, String> =
+            row.problems.iter().map(|(member, why)| (member.to_string(), why.clone())).collect(),
+    }
 }

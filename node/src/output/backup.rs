@@ -4,7 +4,6 @@ use super::CommandOutput;
 use crate::time_format::{format_duration, format_utc};
 use keyraft_core::clock::UnixMillis;
 use keyraft_protocol::BackupStatus;
-use serde_json::json;
 
 /// The line about the last backup in `status`.
 pub fn backup_status(status: BackupStatus, now: UnixMillis) -> CommandOutput {
@@ -17,13 +16,17 @@ pub fn backup_status(status: BackupStatus, now: UnixMillis) -> CommandOutput {
         None if status.has_recovery_key => format!("last backup: never; {keys} in no backup"),
         None => "last backup: never, because the group has no recovery key".into(),
     };
-    let json = json!({
-        "recovery_key": status.has_recovery_key,
-        "created": status.last.map(format_utc),
-        "age_seconds": age.map(|age| age / 1000),
-        "newer_keys": status.newer_keys,
-    });
-    CommandOutput { text, json }
+    let json = LastBackup::new(status, age);
+    CommandOutput::new(text, json)
+}
+
+fields! {
+    struct LastBackup(status: BackupStatus, age: Option<u64>) {
+        recovery_key: bool = status.has_recovery_key,
+        created: Option<String> = status.last.map(format_utc),
+        age_seconds: Option<u64> = age.map(|age| age / 1000),
+        newer_keys: u64 = status.newer_keys,
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use super::{CommandOutput, printable};
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits::DEPENDENCY_EXAMPLES_MAX;
 use keyraft_protocol::{Dependencies, Dependency, DependencyKind as Kind};
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// The dependencies, each with those of its members that serve.
@@ -81,7 +80,7 @@ impl<'a> DependencyView<'a> {
         (!self.silent.is_empty()).then(|| {
             format!(
                 "{} did not report in time, and may lack keys: see 'keyraft coverage'",
-                ids(&self.silent).join(", ")
+                super::names(&self.silent).join(", ")
             )
         })
     }
@@ -90,23 +89,7 @@ impl<'a> DependencyView<'a> {
     pub fn append_to(&self, mut output: CommandOutput) -> CommandOutput {
         let notes = self.notes();
         output.text.extend(notes.iter().map(|note| format!("\nnote: {note}")));
-        output.json["notes"] = notes.into();
-        self.add_fields(&mut output.json);
-        output
-    }
-
-    pub(super) fn add_fields(&self, fields: &mut Value) {
-        let rows = self.rows.iter().map(|(row, serving)| {
-            json!({
-                "kind": row.kind,
-                "count": row.count,
-                "names": row.names,
-                "members": ids(&row.members),
-                "members_to_spare": serving.len().checked_sub(1),
-            })
-        });
-        fields["dependencies"] = rows.collect();
-        fields["importing_members"] = ids(self.importing).into();
+        output.with(Notes { notes }).with(DependencyFields::new(self))
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
@@ -163,7 +146,7 @@ fn note(row: &Dependency, serving: usize) -> String {
         1 => "none may fail".into(),
         more => format!("{} may fail", more - 1),
     };
-    format!("only {} can {verb} {what} ({spare}): {names}", ids(&row.members).join(", "))
+    format!("only {} can {verb} {what} ({spare}): {names}", super::names(&row.members).join(", "))
 }
 
 fn counted_noun(row: &Dependency) -> String {
@@ -183,6 +166,18 @@ fn examples<'a>(names: impl Iterator<Item = &'a String>, count: usize) -> String
     }
 }
 
-fn ids(members: &[MemberId]) -> Vec<String> {
-    members.iter().map(ToString::to_string).collect()
+fields! {
+    pub(crate) struct DependencyRow(row: &Dependency, serving: &[MemberId]) {
+        kind: Kind = row.kind,
+        count: usize = row.count,
+        names: Vec<String> = row.names.clone(),
+        members: Vec<String> = super::names(&row.members),
+        members_to_spare: Option<usize> = serving.len().checked_sub(1),
+    }
+    struct Notes { notes: Vec<String> }
+    pub(crate) struct DependencyFields(view: &DependencyView<'_>) {
+        dependencies: Vec<DependencyRow> =
+            view.rows.iter().map(|(row, serving)| DependencyRow::new(row, serving)).collect(),
+        importing_members: Vec<String> = super::names(view.importing),
+    }
 }

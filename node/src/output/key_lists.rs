@@ -3,9 +3,10 @@
 use super::{CommandOutput, printable, table};
 use crate::encoding::hex;
 use crate::time_format::format_utc;
+use keyraft_core::domain::NoFingerprint;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, KeyFingerprint, KeyLock, ObjectId};
 use keyraft_protocol::{DeletedObject, KeyLocks, ObjectRow};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 /// The results of commands that create objects. `more` is true if there are further objects.
 pub fn objects_with_protection(
@@ -24,30 +25,23 @@ pub fn objects_with_locks(
     locks: &KeyLocks,
 ) -> CommandOutput {
     let entries = rows.iter().map(|row| {
-        let (mut cells, mut json, is_protected) =
-            (first_cells(row), object_json(row), is_protected(row.object));
+        let (mut cells, is_protected) = (first_cells(row), is_protected(row.object));
+        let lock = locks.keys.get(&row.object).copied();
         cells.push(hex_of(&row.attributes, AttributeType::ID));
         cells.push(if is_protected { "yes" } else { "" }.into());
-        json["protected"] = json!(is_protected);
-        cells.push(
-            locks.keys.get(&row.object).map(|lock| describe_lock(*lock, &mut json)).unwrap_or_default(),
-        );
-        (cells, json)
+        cells.push(lock.map(describe_lock).unwrap_or_default());
+        (cells, KeyFields::new(row, is_protected, lock))
     });
     // Only a table with rows leaves out its empty columns.
     list(if rows.is_empty() { &["ID"] } else { &["ID", "PROTECTED", "LOCK"] }, entries, more)
 }
 
-/// Adds the lock of a key to its JSON, and returns it as text.
-pub fn describe_lock(lock: KeyLock, json: &mut Value) -> String {
-    json["lock"] = json!(lock.to_string());
+/// The lock of a key in words.
+pub fn describe_lock(lock: KeyLock) -> String {
     match lock {
         KeyLock::Locked => "locked".into(),
         KeyLock::WasUnlocked => "locked, but was unlocked".into(),
-        KeyLock::Unlocked(reason) => {
-            json["unlocked_because"] = json!(reason.to_string());
-            format!("unlocked: {reason}")
-        }
+        KeyLock::Unlocked(reason) => format!("unlocked: {reason}"),
     }
 }
 
@@ -55,14 +49,11 @@ pub fn describe_lock(lock: KeyLock, json: &mut Value) -> String {
 pub fn deleted_objects(deleted: &[DeletedObject], more: bool) -> CommandOutput {
     let entries = deleted.iter().map(|kept| {
         let row = deleted_row(kept);
-        let (mut cells, mut json) = (first_cells(&row), object_json(&row));
+        let mut cells = first_cells(&row);
         let [at, until] = [kept.deleted, kept.until].map(format_utc);
         let minute = |time: &str| time.rsplit_once(':').map_or(time.into(), |(start, _)| format!("{start}Z"));
         cells.extend([minute(&at), printable(&kept.by.0), minute(&until)]);
-        json["deleted_at"] = json!(at);
-        json["deleted_by"] = json!(kept.by);
-        json["kept_until"] = json!(until);
-        (cells, json)
+        (cells, DeletedKey::new(kept))
     });
     list(&["DELETED", "BY", "KEPT UNTIL"], entries, more)
 }
@@ -98,9 +89,9 @@ fn first_cells(row: &ObjectRow) -> Vec<String> {
     ]
 }
 
-fn list(
+fn list<T: Serialize>(
     last_columns: &[&str],
-    entries: impl Iterator<Item = (Vec<String>, Value)>,
+    entries: impl Iterator<Item = (Vec<String>, T)>,
     more: bool,
 ) -> CommandOutput {
     let (cells, objects): (Vec<_>, Vec<_>) = entries.unzip();
@@ -108,7 +99,7 @@ fn list(
     if more {
         text.push_str("\nthere are more objects: increase --limit, or select a --label");
     }
-    CommandOutput { text, json: json!({"objects": objects, "more": more}) }
+    CommandOutput::new(text, ObjectList { objects, more })
 }
 
 fn text_of(attributes: &Attributes, attribute: AttributeType) -> String {
@@ -125,24 +116,44 @@ fn hex_of(attributes: &Attributes, attribute: AttributeType) -> String {
     }
 }
 
-pub(crate) fn object_json(row: &ObjectRow) -> Value {
-    json!({
-        "object": row.object.0,
-        "class": row.class.to_string(),
-        "kind": row.algorithm.map(|k| k.to_string()),
-        "label": text_of(&row.attributes, AttributeType::LABEL),
-        "id": hex_of(&row.attributes, AttributeType::ID),
-    })
+/// The fingerprint of a key, or why it has none.
+pub fn describe_fingerprint(fingerprint: &KeyFingerprint) -> String {
+    let none = |reason: &NoFingerprint| format!("none, because {}", printable(&reason.to_string()));
+    fingerprint.value().map_or_else(none, |value| value.to_string())
 }
 
-/// Adds a fingerprint to the JSON of its object, and returns it as text.
-pub fn describe_fingerprint(fingerprint: &KeyFingerprint, json: &mut Value) -> String {
-    json["fingerprint"] = json!(fingerprint.value().ok().map(|value| value.to_string()));
-    match fingerprint.value() {
-        Ok(value) => value.to_string(),
-        Err(reason) => {
-            json["no_fingerprint_because"] = json!(reason.to_string());
-            format!("none, because {}", printable(&reason.to_string()))
-        }
+#[derive(Serialize)]
+struct ObjectList<T> {
+    objects: Vec<T>,
+    more: bool,
+}
+
+fields! {
+    pub(crate) struct ObjectFields(row: &ObjectRow) {
+        object: u64 = row.object.0,
+        class: String = row.class.to_string(),
+        kind: Option<String> = row.algorithm.map(|k| k.to_string()),
+        label: String = text_of(&row.attributes, AttributeType::LABEL),
+        id: String = hex_of(&row.attributes, AttributeType::ID),
+    }
+    pub(crate) struct KeyFields(row: &ObjectRow, is_protected: bool, lock: Option<KeyLock>) {
+        #[serde(flatten)] object: ObjectFields = ObjectFields::new(row),
+        protected: bool = is_protected,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        lock: Option<String> = lock.map(|lock| lock.to_string()),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        unlocked_because: Option<String> =
+            if let Some(KeyLock::Unlocked(why)) = lock { Some(why.to_string()) } else { None },
+    }
+    struct DeletedKey(kept: &DeletedObject) {
+        #[serde(flatten)] object: ObjectFields = ObjectFields::new(&deleted_row(kept)),
+        deleted_at: String = format_utc(kept.deleted),
+        deleted_by: String = kept.by.0.clone(),
+        kept_until: String = format_utc(kept.until),
+    }
+    pub(crate) struct FingerprintFields(found: &KeyFingerprint) {
+        fingerprint: Option<String> = found.value().ok().map(|value| value.to_string()),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        no_fingerprint_because: Option<String> = found.value().err().map(ToString::to_string),
     }
 }

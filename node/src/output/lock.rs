@@ -1,10 +1,10 @@
 //! The requests of ceremonies, and the state of a locked group.
 
-use super::{CommandOutput, printable};
+use super::{CommandOutput, names, printable, to_json};
 use crate::time_format::format_utc;
-use keyraft_core::domain::{CeremonyPurpose, Fingerprint, LockedSmk, MemberId, Receiver};
+use keyraft_core::domain::{CeremonyPurpose, Fingerprint, LockedSmk, Receiver};
 use keyraft_protocol::{CeremonyRequest, CeremonyStatus, KeyCounts, LockStatus};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// What a member of a locked group needs after `join`, `recover` or `setup`.
 pub const CEREMONY_IS_NEXT: &str =
@@ -19,9 +19,8 @@ pub const ROTATE_COMMAND: &str = "keyraft ceremony request --rotate --out REQUES
 /// A request, and the SMK that its answer brings. Its texts are not trusted, and all fingerprints are computed here.
 pub fn ceremony_request(request: &CeremonyRequest, new: Option<&LockedSmk>) -> CommandOutput {
     let CeremonyRequest { id, group, label, purpose, receivers, .. } = request;
-    let (recovery_key, expires) = (Fingerprint::of(&request.recovery.recipient), format_utc(request.expires));
-    let smks: Vec<_> = request.smks.iter().map(|smk| smk.id().to_string()).collect();
-    let new = new.map(|smk| smk.id().to_string());
+    let json = RequestFields::new(request, new);
+    let RequestFields { recovery_key, expires, smks, new_smk: new, .. } = &json;
     let mut text = format!(
         "ceremony {id} of group {group} '{}'\npurpose: {}\nexpires {expires}\nrecovery key {recovery_key}",
         plain(label),
@@ -31,15 +30,8 @@ pub fn ceremony_request(request: &CeremonyRequest, new: Option<&LockedSmk>) -> C
     text.extend(new.iter().map(|smk| format!("\nnew locked SMK {smk}")));
     text += "\n\nThese transport keys get access to all locked keys:";
     text.extend(receivers.iter().map(|row| format!("\n  {}\n    {}", receiver_name(row), row.fingerprint())));
-    let receivers = receivers.iter().map(|row| {
-        json!({"member": row.member.to_string(), "name": row.name, "fingerprint": row.fingerprint().to_string()})
-    });
-    let json = json!({
-        "ceremony": id.to_string(), "group": group.to_string(), "label": label, "purpose": purpose.to_string(),
-        "expires": expires, "recovery_key": recovery_key.to_string(), "smks": smks, "new_smk": new,
-        "receivers": receivers.collect::<Value>(),
-    });
-    CommandOutput { text, json }
+
+    CommandOutput::new(text, json)
 }
 
 /// A receiver's id and name.
@@ -67,22 +59,9 @@ pub(crate) fn ceremony_line(
     let state = if *is_applied { "rewraps keys" } else { "waits for its answer" };
     format!(
         "ceremony {id} ({purpose}) for {} {state}, and expires at {}",
-        ids(receivers).join(", "),
+        names(receivers).join(", "),
         format_utc(*expires)
     )
-}
-
-pub(crate) fn ceremony_json(
-    CeremonyStatus { id, purpose, expires, receivers, is_applied }: &CeremonyStatus,
-) -> Value {
-    json!({
-        "id": id.to_string(), "purpose": purpose.to_string(), "expires": format_utc(*expires),
-        "receivers": ids(receivers), "applied": is_applied,
-    })
-}
-
-fn ids(members: &[MemberId]) -> Vec<String> {
-    members.iter().map(ToString::to_string).collect()
 }
 
 /// The part of `status` about a locked group. The default is that of an ordinary group.
@@ -116,17 +95,55 @@ impl LockView {
             .accepted_names
             .iter()
             .map(|name| format!("the next token of '{name}' is accepted, even if keys can be taken from it"));
-        let json = json!({
-            "smk": smk, "holds": lock.holds(), "reasons": lock.reasons, "due": lock.due,
-            "rotation_due": lock.rotation_due, "locking": lock.is_locking, "rewrapping": lock.is_rewrapping,
-            "ceremony": lock.ceremony.as_ref().map(ceremony_json), "waiting": ids(&lock.waiting),
-            "accepted_names": lock.accepted_names,
-            "keys": {"locked": locked, "was_unlocked": was_unlocked, "unlocked": unlocked},
-        });
+        let json = to_json(LockFields::new(lock));
         let exposed = (unlocked > 0 && smk.is_some()).then(|| {
             format!("unlocked keys, which a stolen host yields: {unlocked}. See 'keyraft key lock --all --dry-run'")
         });
         let notes = reasons.chain(accepted).chain(exposed).map(|note| printable(&note)).collect();
         Self { problems: lock.due.iter().map(|step| printable(step)).collect(), notes, text, json }
+    }
+}
+
+fields! {
+    struct RequestFields(request: &CeremonyRequest, new: Option<&LockedSmk>) {
+        ceremony: String = request.id.to_string(),
+        group: String = request.group.to_string(),
+        label: String = request.label.clone(),
+        purpose: String = request.purpose.to_string(),
+        expires: String = format_utc(request.expires),
+        recovery_key: String = Fingerprint::of(&request.recovery.recipient).to_string(),
+        smks: Vec<String> = names(request.smks.iter().map(LockedSmk::id)),
+        new_smk: Option<String> = new.map(|smk| smk.id().to_string()),
+        receivers: Vec<ReceiverFields> = request.receivers.iter().map(ReceiverFields::new).collect(),
+    }
+    pub(crate) struct ReceiverFields(row: &Receiver) {
+        member: String = row.member.to_string(),
+        name: String = row.name.clone(),
+        fingerprint: String = row.fingerprint().to_string(),
+    }
+    pub(crate) struct RunningCeremony(it: &CeremonyStatus) {
+        id: String = it.id.to_string(),
+        purpose: String = it.purpose.to_string(),
+        expires: String = format_utc(it.expires),
+        receivers: Vec<String> = names(&it.receivers),
+        applied: bool = it.is_applied,
+    }
+    struct LockFields(lock: &LockStatus) {
+        smk: Option<String> = lock.smk.map(|smk| smk.to_string()),
+        holds: bool = lock.holds(),
+        reasons: Vec<String> = lock.reasons.clone(),
+        due: Vec<String> = lock.due.clone(),
+        rotation_due: bool = lock.rotation_due,
+        locking: bool = lock.is_locking,
+        rewrapping: bool = lock.is_rewrapping,
+        ceremony: Option<RunningCeremony> = lock.ceremony.as_ref().map(RunningCeremony::new),
+        waiting: Vec<String> = names(&lock.waiting),
+        accepted_names: Vec<String> = lock.accepted_names.clone(),
+        keys: LockedKeys = LockedKeys::new(lock.keys),
+    }
+    struct LockedKeys(keys: KeyCounts) {
+        locked: u64 = keys.locked,
+        was_unlocked: u64 = keys.was_unlocked,
+        unlocked: u64 = keys.unlocked,
     }
 }

@@ -4,7 +4,6 @@ use super::{CommandOutput, printable, table};
 use keyraft_core::domain::{AutoRecovery, KeyAlgorithm, LeaveReason};
 use keyraft_engine::admission::DomainTable;
 use keyraft_protocol::{GroupStatus, MemberHealth, MemberStatus};
-use serde_json::{Value, json};
 
 /// Adds the reason of the members that will not catch up because their tokens refuse keys. Only they know it.
 pub fn with_refused_keys(mut status: GroupStatus, reports: &[MemberHealth]) -> GroupStatus {
@@ -59,15 +58,6 @@ pub fn recovery_text(recovery: &AutoRecovery) -> String {
     }
 }
 
-/// The recovery mode as JSON.
-pub fn recovery_json(recovery: &AutoRecovery) -> Value {
-    json!({
-        "mode": if recovery.retries == 0 { "manual" } else { "auto" },
-        "retries": recovery.retries,
-        "interval": recovery.interval_seconds,
-    })
-}
-
 /// `member list`.
 pub fn members(status: &GroupStatus) -> CommandOutput {
     let roles = status.members.iter().map(|m| {
@@ -91,31 +81,10 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
             key_type_names(&cannot),
         ]
     });
-    let json = status.members.iter().map(|m| {
-        json!({
-            "member": m.member.to_string(),
-            "name": m.name,
-            "address": m.address,
-            "voter": m.voter,
-            "priority": m.priority,
-            "weight": m.weight,
-            "version": m.release.to_string(),
-            "primary": status.primary == Some(m.member),
-            "mode": m.serving_role.to_string(),
-            "duty": m.serving_role.to_string(), // its name before 0.1.0
-            "in_sync": m.in_sync,
-            "awaits_operator": m.awaits_operator,
-            "reason": leave_reason(m),
-            "reached": m.reached.map(|i| i.0),
-            "token": m.token,
-            "cannot": m.cannot.iter()
-                .map(|(kind, why)| json!({"kind": kind.to_string(), "why": why.to_string()}))
-                .collect::<Vec<_>>(),
-        })
-    });
+    let json = status.members.iter().map(|m| MemberFields::new(status, m));
     let roles = table(&["MEMBER", "NAME", "ADDRESS", "ROLE", "MODE", "SYNC"], roles);
     let tokens = table(&["MEMBER", "PRIORITY", "WEIGHT", "LOG INDEX", "TOKEN", "UNSUPPORTED KEYS"], tokens);
-    CommandOutput { json: json.collect(), text: format!("{roles}\n\n{tokens}") }
+    CommandOutput::new(format!("{roles}\n\n{tokens}"), Vec::from_iter(json))
 }
 
 /// The names of key types. All parameter sets of a post-quantum type are named as one, such as `ml-dsa`.
@@ -146,6 +115,34 @@ pub(crate) fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str 
 pub fn domain_warnings(status: &GroupStatus) -> Vec<String> {
     let visible = status.members.iter().filter(|row| !row.domains.is_empty());
     DomainTable(visible.map(|row| (row.member, row.domains.clone())).collect()).warnings()
+}
+
+fields! {
+    pub(crate) struct RecoveryFields(recovery: &AutoRecovery) {
+        mode: &'static str = if recovery.retries == 0 { "manual" } else { "auto" },
+        retries: i32 = recovery.retries,
+        interval: u32 = recovery.interval_seconds,
+    }
+    struct MemberFields(status: &GroupStatus, m: &MemberStatus) {
+        member: String = m.member.to_string(),
+        name: String = m.name.clone(),
+        address: String = m.address.clone(),
+        voter: bool = m.voter,
+        priority: u8 = m.priority,
+        weight: u32 = m.weight,
+        version: String = m.release.to_string(),
+        primary: bool = status.primary == Some(m.member),
+        mode: String = m.serving_role.to_string(),
+        duty: String = m.serving_role.to_string(), // its name before 0.1.0
+        in_sync: bool = m.in_sync,
+        awaits_operator: bool = m.awaits_operator,
+        reason: Option<String> = leave_reason(m),
+        reached: Option<u64> = m.reached.map(|i| i.0),
+        token: String = m.token.clone(),
+        cannot: Vec<Unsupported> =
+            m.cannot.iter().map(|(kind, why)| Unsupported { kind: kind.to_string(), why: why.to_string() }).collect(),
+    }
+    struct Unsupported { kind: String, why: String }
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! The values of the options of the group.
 
-use super::member_state::{recovery_json, recovery_text};
+use super::member_state::recovery_text;
 use super::{CommandOutput, name_value_table};
+use super::{RecoveryFields, to_json};
 use keyraft_core::domain::{OPTIONS, OptionValue};
 use keyraft_protocol::GroupStatus;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// `option list`.
 pub fn list_options(status: &GroupStatus) -> CommandOutput {
@@ -12,21 +14,19 @@ pub fn list_options(status: &GroupStatus) -> CommandOutput {
     let rows = values.clone().map(|(option, value)| {
         [option.name.into(), format!("{}\n{}", option_text(value), option.meaning.replace('`', "'"))]
     });
-    CommandOutput {
-        text: name_value_table(std::iter::once(["OPTION".into(), "VALUE AND MEANING".into()]).chain(rows)),
-        json: values
-            .map(|(option, value)| (option.name.to_string(), option_json(value)))
-            .collect::<Map<_, _>>()
-            .into(),
-    }
+    let text = name_value_table(std::iter::once(["OPTION".into(), "VALUE AND MEANING".into()]).chain(rows));
+    CommandOutput::new(
+        text,
+        BTreeMap::from_iter(values.map(|(option, value)| (option.name, option_json(value)))),
+    )
 }
 
 pub(crate) fn option_json(value: OptionValue) -> Value {
     match value {
-        OptionValue::Flag(flag) => json!(flag),
-        OptionValue::Number(number) => json!(number),
-        OptionValue::Recovery(recovery) => recovery_json(&recovery),
-        OptionValue::Word(_) | OptionValue::Interval(_) => json!(value.to_string()),
+        OptionValue::Flag(flag) => flag.into(),
+        OptionValue::Number(number) => number.into(),
+        OptionValue::Recovery(recovery) => to_json(RecoveryFields::new(&recovery)),
+        OptionValue::Word(_) | OptionValue::Interval(_) => value.to_string().into(),
     }
 }
 

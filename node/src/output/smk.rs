@@ -4,7 +4,6 @@ use super::{CommandOutput, table};
 use crate::time_format::format_utc;
 use keyraft_core::domain::Replication;
 use keyraft_protocol::{GenerationStatus, SmkStatus};
-use serde_json::{Value, json};
 
 /// `smk show`.
 pub fn smk(status: &SmkStatus) -> CommandOutput {
@@ -13,20 +12,9 @@ pub fn smk(status: &SmkStatus) -> CommandOutput {
     });
     let text =
         format!("{}\n\n{}", summary(status), table(&["GENERATION", "OBJECTS", "MEMBERS", "STATE"], rows));
-    let generations = status
-        .generations
-        .iter()
-        .map(|row| json!({"generation": row.generation.0, "objects": row.objects, "members": members(row)}));
-    let json = json!({
-        "replication": status.replication.to_string(),
-        "generation": status.current.0,
-        "rotating": status.is_rotating(),
-        "generations": generations.collect::<Value>(),
-        "last_rotation": status.last.map(|(at, _)| format_utc(at)),
-        "reason": status.last.map(|(_, reason)| reason.to_string()),
-        "next_rotation": status.next.map(format_utc),
-    });
-    CommandOutput { text, json }
+
+    let json = SmkFields::new(status);
+    CommandOutput::new(text, json)
 }
 
 /// The current generation, and the dates of the last and the next rotation.
@@ -54,5 +42,22 @@ fn state(status: &SmkStatus, row: &GenerationStatus) -> String {
         false => {
             format!("waits for {} to import {}, or to be removed", members(row).join(", "), status.current)
         }
+    }
+}
+
+fields! {
+    struct SmkFields(status: &SmkStatus) {
+        replication: String = status.replication.to_string(),
+        generation: u32 = status.current.0,
+        rotating: bool = status.is_rotating(),
+        generations: Vec<GenerationFields> = status.generations.iter().map(GenerationFields::new).collect(),
+        last_rotation: Option<String> = status.last.map(|(at, _)| format_utc(at)),
+        reason: Option<String> = status.last.map(|(_, reason)| reason.to_string()),
+        next_rotation: Option<String> = status.next.map(format_utc),
+    }
+    struct GenerationFields(row: &GenerationStatus) {
+        generation: u32 = row.generation.0,
+        objects: u64 = row.objects,
+        members: Vec<String> = members(row),
     }
 }

@@ -15,13 +15,15 @@ pub use can_stop::can_stop;
 pub use places::SingleMember;
 
 use super::addresses::AddressRow;
-use super::dependencies::DependencyView;
+use super::dependencies::{DependencyFields, DependencyView};
 use super::member_state::{awaits_ceremony, recovery_text, role, sync_state};
 use super::vacancies::Vacancy;
-use super::{CommandOutput, LockView, members, printable, smk, table};
+use super::{CommandOutput, LockView, add_fields, members, names, printable, smk, table};
 use crate::exit::Exit;
 use crate::time_format::{format_duration, format_utc};
-use certificates::CertificateView;
+use certificates::{CertificateFields, CertificateView};
+use dependent_applications::DependentFields;
+use fields::GroupFields;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
 use keyraft_core::domain::{IsolatedService, LeaveReason, MemberId, Places, VirtualAddress, conflict_advice};
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
@@ -30,8 +32,10 @@ use keyraft_protocol::{
     Callers, Dependencies, DependencyKind, DependentApplication, GroupStatus, MemberHealth,
     MemberHealthReport, MemberStatus, TokenHealth,
 };
+use places::SingleMemberFields;
 use redundancy::{NextLoss, Quorum, serving};
-use serde_json::{Value, json};
+use scrubs::ScrubFields;
+use serde_json::Value;
 
 /// A member with the available information.
 struct MemberRow<'a> {
@@ -146,25 +150,6 @@ impl MemberRow<'_> {
             Some(health) => health.report.is_none(),
             None => self.member.reason == Some(LeaveReason::Unreachable),
         }
-    }
-
-    fn json(&self) -> Value {
-        let report = self.health_report();
-        json!({
-            "role": self.role,
-            "since": self.health.map(|health| format_utc(health.since)),
-            "answers": self.health.map(|health| health.report.is_some()),
-            "serving": report.map(|report| report.refuses.is_none()),
-            "refuses": report.and_then(|report| report.refuses.clone()),
-            "token_works": report.map(|report| report.token == TokenHealth::Healthy),
-            "operations_per_second": report.map(|report| report.rate),
-            "pending": report.map(|report| report.pending),
-            "reconcile_failures": report.map(|report| report.reconcile_failures),
-            "troubles": report.map(|report| report.reconcile_failures), // its name before 0.1.0
-            "started": report.map(|report| format_utc(report.started)),
-            "last_contact_ms": self.last_contact_ms,
-            "last_heard_ms": self.last_contact_ms, // its name before 0.1.0
-        })
     }
 }
 
@@ -306,25 +291,30 @@ pub fn status_with_risks(
     let text = format!("{summary}{}{details}", list(&problems));
     let mut members = members(status).json;
     for (fields, row) in members.as_array_mut().into_iter().flatten().zip(&rows) {
-        if let (Value::Object(fields), Value::Object(additional_fields)) = (fields, row.json()) {
-            fields.extend(additional_fields);
-            fields.insert("scrub".into(), scrubs::json(&risks.scrubs, row.member.member));
-        }
+        let scrub = scrubs::find(&risks.scrubs, row.member.member).map(ScrubFields::new);
+        add_fields(fields, MemberHealthFields::new(row, scrub));
     }
-    let mut json = fields::json(status, &rows, &summary, &problems, &notes, members);
-    json["can_change"] = (json["can_change"] == true && !is_copy && !is_unconfirmed).into();
-    json["confirmed"] = risks.standing.as_ref().map(|standing| standing.unconfirmed.is_none()).into();
-    json["conflicts"] = conflicts.iter().map(MemberId::to_string).collect();
-    json["dependent_applications"] = dependents.iter().map(dependent_applications::json).collect();
-    json["single_member_host_configs"] = singles.iter().map(SingleMember::json).collect();
-    json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();
-    dependencies.add_fields(&mut json);
-    json["members_to_spare"] = members_to_spare(status, &rows, json["can_change"] == true, &dependencies);
-    json["lock"] = lock.json;
-    json["service"] = service.json;
-    json["certificates"] = certificates.json.into();
-    json["verdict"] = summary.split([':', ',']).next().map(str::to_lowercase).into();
-    CommandOutput { text, json }
+    let can_change = Quorum::of(&rows).missing_reason(status).is_none() && !is_copy && !is_unconfirmed;
+    let fields = StatusFields {
+        // Consistent with the first line of the text: false if the loss of one more member would cause an outage.
+        well: summary.starts_with("OK:"),
+        verdict: summary.split([':', ',']).next().map(str::to_lowercase),
+        summary,
+        findings: problems,
+        notes,
+        members,
+        can_change,
+        confirmed: risks.standing.as_ref().map(|standing| standing.unconfirmed.is_none()),
+        conflicts: names(conflicts),
+        dependent_applications: dependents.iter().map(DependentFields::new).collect(),
+        single_member_host_configs: singles.iter().map(SingleMemberFields::new).collect(),
+        members_to_spare: members_to_spare(status, &rows, can_change, &dependencies),
+        lock: lock.json,
+        service: service.json,
+        certificates: certificates.json,
+    };
+    let view = CommandOutput::new(text, fields).with(GroupFields::new(status, &rows));
+    view.with(Vacancy::fields(&vacancies)).with(DependencyFields::new(&dependencies))
 }
 
 fn member_rows<'a>(
@@ -378,7 +368,7 @@ fn members_to_spare(
     rows: &[MemberRow],
     can_change: bool,
     dependencies: &DependencyView,
-) -> Value {
+) -> MembersToSpare {
     let serving = serving(rows).checked_sub(1);
     let both =
         serving.filter(|_| can_change).map(|serving| serving.min(Quorum::of(rows).expendable_voters()));
@@ -386,10 +376,10 @@ fn members_to_spare(
     let limited = |spare: Option<usize>, kinds: &[DependencyKind]| {
         spare.map(|spare| dependencies.members_to_spare(kinds).map_or(spare, |limit| spare.min(limit)))
     };
-    json!({
-        "changes": limited(both, &[DependencyKind::Creation]),
-        "uses": limited(uses, &[DependencyKind::Keys, DependencyKind::Mechanisms]),
-    })
+    MembersToSpare {
+        changes: limited(both, &[DependencyKind::Creation]),
+        uses: limited(uses, &[DependencyKind::Keys, DependencyKind::Mechanisms]),
+    }
 }
 
 /// The exit code for a result of [`status`], which follows from its first word.
@@ -545,6 +535,43 @@ fn group_summary(status: &GroupStatus) -> String {
 
 fn set_or_not(set: bool) -> &'static str {
     if set { "set" } else { "not set" }
+}
+
+fields! {
+    struct MemberHealthFields(row: &MemberRow, scrub: Option<ScrubFields>) {
+        role: &'static str = row.role,
+        since: Option<String> = row.health.map(|health| format_utc(health.since)),
+        answers: Option<bool> = row.health.map(|health| health.report.is_some()),
+        serving: Option<bool> = row.health_report().map(|report| report.refuses.is_none()),
+        refuses: Option<String> = row.health_report().and_then(|report| report.refuses.clone()),
+        token_works: Option<bool> = row.health_report().map(|report| report.token == TokenHealth::Healthy),
+        operations_per_second: Option<f64> = row.health_report().map(|report| report.rate),
+        pending: Option<u64> = row.health_report().map(|report| report.pending),
+        reconcile_failures: Option<u64> = row.health_report().map(|report| report.reconcile_failures),
+        troubles: Option<u64> = row.health_report().map(|report| report.reconcile_failures), // its name before 0.1.0
+        started: Option<String> = row.health_report().map(|report| format_utc(report.started)),
+        last_contact_ms: Option<u64> = row.last_contact_ms,
+        last_heard_ms: Option<u64> = row.last_contact_ms, // its name before 0.1.0
+        scrub: Option<ScrubFields> = scrub,
+    }
+    struct MembersToSpare { changes: Option<usize>, uses: Option<usize> }
+    struct StatusFields {
+        well: bool,
+        verdict: Option<String>,
+        summary: String,
+        findings: Vec<String>,
+        notes: Vec<String>,
+        members: Value,
+        can_change: bool,
+        confirmed: Option<bool>,
+        conflicts: Vec<String>,
+        dependent_applications: Vec<DependentFields>,
+        single_member_host_configs: Vec<SingleMemberFields>,
+        members_to_spare: MembersToSpare,
+        lock: Value,
+        service: Value,
+        certificates: Vec<CertificateFields>,
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! The vacant places of former members.
 
 use super::{CommandOutput, printable};
-use keyraft_core::domain::{MemberId, Place, Places};
-use serde_json::{Value, json};
+use keyraft_core::domain::{MemberId, Name, Place, Places};
 
 /// A former member with some of its places.
 pub(super) struct Vacancy<'a> {
@@ -26,21 +25,32 @@ impl<'a> Vacancy<'a> {
         format!("vacant for a member named '{}': {}", printable(self.name), Place::list(&self.places))
     }
 
+    /// The field `vacant_places`.
+    pub(super) fn fields(all: &[Self]) -> impl serde::Serialize + use<> {
+        Vacancies::new(all)
+    }
+
     /// The line in `status`.
     pub(super) fn note(&self) -> String {
         format!("{}. If none will join, run 'keyraft member forget {}'", self.sentence(), self.member)
     }
+}
 
-    pub(super) fn json(&self) -> Value {
-        let place = |place: &Place| match place {
-            Place::Server { host_config, cluster, position } => {
-                json!({"host_config": host_config, "cluster": cluster, "position": position})
-            }
-            Place::Order { ip, position } => json!({"address": ip.to_string(), "position": position}),
-            Place::Weight(weight) => json!({"weight": weight}),
-        };
-        let places: Value = self.places.iter().map(place).collect();
-        json!({"member": self.member.to_string(), "name": self.name, "places": places})
+#[derive(serde::Serialize)]
+#[serde(untagged)]
+enum PlaceFields {
+    Server { host_config: Name, cluster: Option<Name>, position: usize },
+    Order { address: String, position: usize },
+    Weight { weight: u32 },
+}
+
+fn place_fields(place: &Place) -> PlaceFields {
+    match place.clone() {
+        Place::Server { host_config, cluster, position } => {
+            PlaceFields::Server { host_config, cluster, position }
+        }
+        Place::Order { ip, position } => PlaceFields::Order { address: ip.to_string(), position },
+        Place::Weight(weight) => PlaceFields::Weight { weight },
     }
 }
 
@@ -51,8 +61,19 @@ impl CommandOutput {
         let vacancies = Vacancy::find(places, is_shown);
         if !vacancies.is_empty() {
             self.text.extend(vacancies.iter().map(|vacancy| format!("\n{}", vacancy.sentence())));
-            self.json["vacant_places"] = vacancies.iter().map(Vacancy::json).collect();
+            return self.with(Vacancies::new(&vacancies));
         }
         self
+    }
+}
+
+fields! {
+    struct VacancyFields(it: &Vacancy<'_>) {
+        member: String = it.member.to_string(),
+        name: String = it.name.into(),
+        places: Vec<PlaceFields> = it.places.iter().map(place_fields).collect(),
+    }
+    struct Vacancies(all: &[Vacancy<'_>]) {
+        vacant_places: Vec<VacancyFields> = all.iter().map(VacancyFields::new).collect(),
     }
 }

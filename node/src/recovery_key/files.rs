@@ -102,21 +102,24 @@ pub(crate) fn check_absent(config: &Path) -> Result<()> {
 fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput> {
     let (key, dir) = (decode(pkcs8)?, &options.out);
     let fingerprint = Fingerprint::of(key.public());
-    let mut json = json!({
-        "fingerprint": fingerprint.to_string(), "public": dir.join(PUBLIC).to_string_lossy(),
-        "private": null, "shares": [], "threshold": options.threshold,
-    });
+    let mut json = Written {
+        fingerprint: fingerprint.to_string(),
+        public: dir.join(PUBLIC).to_string_lossy().into(),
+        private: None,
+        shares: Vec::new(),
+        threshold: options.threshold,
+    };
     let (mut files, advice): (Vec<_>, _) =
         if let Some((count, threshold)) = options.shares.zip(options.threshold) {
             let paths = (1..=count).map(|number| dir.join(format!("share-{number}")));
-            json["shares"] = paths.clone().map(|path| path.display().to_string()).collect();
+            json.shares = paths.clone().map(|path| path.display().to_string()).collect();
             let advice = format!(
                 "give each share to another holder, and delete it here. Any {threshold} of the {count} give \
              all keys of the group."
             );
             (paths.zip(shares::split(pkcs8, fingerprint, count, threshold)?).collect(), advice)
         } else {
-            json["private"] = dir.join(PRIVATE).to_string_lossy().into();
+            json.private = Some(dir.join(PRIVATE).to_string_lossy().into());
             let advice = format!("keep {PRIVATE} offline. It gives all keys of the group.");
             (vec![(dir.join(PRIVATE), to_pem("PRIVATE KEY", pkcs8).into())], advice)
         };
@@ -128,7 +131,7 @@ fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput> 
     create_all(dir, &files)?;
     let mut text = format!("recovery key {fingerprint}\n");
     text.extend(files.iter().map(|(path, _)| format!("wrote {}\n", path.display())));
-    Ok(CommandOutput::line(format!("{text}\nNext, {advice}\n{next}"), json))
+    Ok(CommandOutput::new(format!("{text}\nNext, {advice}\n{next}"), json))
 }
 
 /// Creates all files or none.
@@ -142,4 +145,14 @@ fn create_all(dir: &Path, files: &[(PathBuf, Zeroizing<String>)]) -> Result<()> 
             .inspect_err(|_| files[..done].iter().for_each(|(path, _)| _ = fs::remove_file(path)))?;
     }
     Ok(())
+}
+
+fields! {
+    struct Written {
+        fingerprint: String,
+        public: String,
+        private: Option<String>,
+        shares: Vec<String>,
+        threshold: Option<u8>,
+    }
 }

@@ -35,7 +35,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{GroupStatus, LockStatus};
 use plan::Mode;
 use processes::StartedMember;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -265,18 +265,22 @@ fn summary(
         let command = format!("usermod -aG {} USER", files::APPLICATIONS_GROUP);
         step("Let the user of an application use the group", &command);
     }
-    let json = json!({
-        "group": status.group.to_string(),
-        "member": member.to_string(),
-        "name": config.name,
-        "address": config.advertise,
-        "config": installation.config,
-        "recovery_key": recovery_key,
-        "needs_ceremony": needs_ceremony,
-        "keep_deleted_seconds": (mode == Mode::NewGroup).then_some(KEEP_DELETED_SECONDS),
-        "restored_folders": Some(installation.path(files::RESTORED_FOLDERS)).filter(|path| path.exists()),
-    });
-    CommandOutput::line(text, json)
+    let json = SetupFields::new(installation, config, status, mode);
+    CommandOutput::new(text, json).with(NextSteps { recovery_key, needs_ceremony })
+}
+
+fields! {
+    struct SetupFields(installation: &Installation, config: &Config, status: &GroupStatus, mode: Mode) {
+        group: String = status.group.to_string(),
+        member: String = status.answered_by.to_string(),
+        name: String = config.name.clone(),
+        address: String = config.advertise.clone(),
+        config: PathBuf = installation.config.clone(),
+        keep_deleted_seconds: Option<u64> = (mode == Mode::NewGroup).then_some(KEEP_DELETED_SECONDS),
+        restored_folders: Option<PathBuf> =
+            Some(installation.path(files::RESTORED_FOLDERS)).filter(|path| path.exists()),
+    }
+    struct NextSteps { recovery_key: Option<PathBuf>, needs_ceremony: bool }
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use super::section::{redact, to_text};
 use crate::output::{CommandOutput, printable};
+use keyraft_core::domain::TokenIdentity;
 use keyraft_core::domain::pkcs11_names::{attribute, mechanism, return_value};
 use keyraft_token::rehearsal::{Suitability, TokenRole};
 use keyraft_token::{Finding, Verdict};
-use serde_json::{Value, json};
 
 fn verdict(finding: &Finding) -> &'static str {
     match finding.verdict {
@@ -20,20 +20,6 @@ pub(super) fn line(finding: &Finding) -> String {
         |separator, text: &str| if text.is_empty() { String::new() } else { format!("{separator}{text}") };
     let (detail, remedy) = (part(": ", &finding.detail), part(". ", &finding.remedy));
     printable(&format!("{:8} {}{detail}{remedy}", verdict(finding), finding.step))
-}
-
-fn step_json(finding: &Finding) -> Value {
-    let call = finding.call;
-    json!({
-        "step": finding.step,
-        "verdict": verdict(finding),
-        "detail": finding.detail,
-        "function": call.map(|call| call.function),
-        "mechanism": call.and_then(|call| call.mechanism).map(mechanism),
-        "attribute": call.and_then(|call| call.attribute).map(|refused| attribute(refused.0)),
-        "code": call.map(|call| return_value(call.code)),
-        "remedy": finding.remedy,
-    })
 }
 
 /// The text lacks the steps, which were printed as they ended.
@@ -66,18 +52,34 @@ pub(super) fn result(
         "\nrole: {role}\n{meaning}.{locked}{untested}\n\n{}",
         section.clone().map(to_text).unwrap_or_default()
     );
-    let mut json = unfinished(steps, write).json;
-    json["token"] = json!(found.identity);
-    json["dialect"] = json!(found.dialect);
-    json["role"] = json!(role);
-    json["keeps_locked_keys"] = json!(found.keeps_locked_keys);
-    json["section"] = json!(section.map(redact).map(to_text));
-    CommandOutput { text: text.trim_end().into(), json }
+    let view = CommandOutput { text: text.trim_end().into(), ..unfinished(steps, write) };
+    view.with(Role::new(found, role, section.map(redact).map(to_text)))
 }
 
 /// The steps of a check that has found no role.
 pub(super) fn unfinished(steps: &[Finding], write: bool) -> CommandOutput {
-    let steps: Vec<_> = steps.iter().map(step_json).collect();
-    let json = json!({"version": env!("CARGO_PKG_VERSION"), "write": write, "steps": steps});
-    CommandOutput { text: String::new(), json }
+    let steps = steps.iter().map(Step::new).collect();
+    CommandOutput::new("", Steps { version: env!("CARGO_PKG_VERSION"), write, steps })
+}
+
+fields! {
+    struct Step(finding: &Finding) {
+        step: String = finding.step.clone(),
+        verdict: &'static str = verdict(finding),
+        detail: String = finding.detail.clone(),
+        function: Option<&'static str> = finding.call.map(|call| call.function),
+        mechanism: Option<String> = finding.call.and_then(|call| call.mechanism).map(mechanism),
+        attribute: Option<String> =
+            finding.call.and_then(|call| call.attribute).map(|refused| attribute(refused.0)),
+        code: Option<String> = finding.call.map(|call| return_value(call.code)),
+        remedy: String = finding.remedy.clone(),
+    }
+    struct Steps { version: &'static str, write: bool, steps: Vec<Step> }
+    struct Role(found: &Suitability, role: &'static str, section: Option<String>) {
+        token: TokenIdentity = found.identity.clone(),
+        dialect: Vec<String> = found.dialect.clone(),
+        role: &'static str = role,
+        keeps_locked_keys: bool = found.keeps_locked_keys,
+        section: Option<String> = section,
+    }
 }

@@ -1,16 +1,16 @@
 //! `backup verify` and `backup list`, which need no member.
 
 use super::file::{
-    BackupFile, backup_differences, describe_backup, summary_json, temporary_token, verify_backup,
+    BackupFile, SummaryFields, backup_differences, describe_backup, temporary_token, verify_backup,
     verify_with,
 };
 use crate::command::prelude::*;
 use crate::encoding::hex;
+use crate::output::FingerprintFields;
 use crate::process;
 use keyraft_core::domain::{AttributeType, KeyFingerprint, NoFingerprint, ObjectDifference, ObjectId};
 use keyraft_engine::member::{BackupObject, VerifiedBackup};
 use keyraft_token::fingerprint_without_token;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -23,9 +23,7 @@ pub(crate) async fn inspect(options: &BackupFile, lists: bool) -> Result<Command
     let mut backup = verify_backup(&options.file, &options.recovery_key)?;
     let state = backup.state();
     let deleted = state.contents().count().saturating_sub(state.object_count());
-    let mut json = summary_json(&backup.summary());
-    json["partitions"] = state.partitions().map(|(_, row)| row.name.to_string()).collect();
-    json["deleted"] = deleted.into();
+    let partitions = output::names(state.partitions().map(|(_, row)| &row.name));
     let mut text = format!(
         "the backup is intact: {}\npartitions: {}, deleted objects that are kept: {deleted}",
         describe_backup(&backup.summary()),
@@ -33,22 +31,19 @@ pub(crate) async fn inspect(options: &BackupFile, lists: bool) -> Result<Command
     );
     let locked = state.lock().current().map(|smk| smk.to_string());
     text.extend(locked.iter().map(|smk| format!("\nthe group is locked, with the locked SMK {smk}")));
-    json["locked_smk"] = locked.into();
-    if lists {
-        let rows = list_objects(&mut backup).await?;
-        text = format!("{text}\n\n{}", backup_table(&rows));
-        json["contents"] = rows.into();
-    }
-    Ok(CommandOutput { text, json })
+    let contents = if lists { Some(list_objects(&mut backup).await?) } else { None };
+    text.extend(contents.iter().map(|rows| format!("\n\n{}", backup_table(rows))));
+    let fields = Contents { partitions, deleted, locked_smk: locked, contents };
+    Ok(CommandOutput::new(text, SummaryFields::new(&backup.summary())).with(fields))
 }
 
 /// Opens a temporary token only if a fingerprint needs one.
-async fn list_objects(backup: &mut VerifiedBackup) -> Result<Vec<Value>> {
+async fn list_objects(backup: &mut VerifiedBackup) -> Result<Vec<ListedObject>> {
     let (mut rows, mut wrapped) = (BTreeMap::new(), Vec::new());
     let visit = |object: BackupObject| {
-        let row = rows.entry(object.name.object).or_insert(backup_object(&object));
+        let row = rows.entry(object.name.object).or_insert(ListedObject::new(&object));
         match fingerprint_without_token(&object.content) {
-            Some(known) => drop(output::describe_fingerprint(&known, row)),
+            Some(known) => row.fingerprint = Some(FingerprintFields::new(&known)),
             None => wrapped.push(object),
         }
     };
@@ -60,7 +55,7 @@ async fn list_objects(backup: &mut VerifiedBackup) -> Result<Vec<Value>> {
             wrapped.iter().map(|object| (object.name.object, absent.clone())).collect()
         });
         for (object, fingerprint) in computed {
-            rows.entry(object).and_modify(|row| drop(output::describe_fingerprint(&fingerprint, row)));
+            rows.entry(object).and_modify(|row| row.fingerprint = Some(FingerprintFields::new(&fingerprint)));
         }
     }
     Ok(rows.into_values().collect())
@@ -108,35 +103,46 @@ pub fn compare_backups(options: &BackupFile, other: &Path) -> Result<CommandOutp
         backup.for_each_object(visit).map_err(|error| CommandError::refused(error, ""))?;
     }
     let text = format!("the backup of {} is intact: {}", ours.member, describe_backup(&ours));
-    let mut view = CommandOutput::line(text, summary_json(&ours));
+    let mut view = CommandOutput::new(text, SummaryFields::new(&ours));
     backup_differences(&mut view, &format!("Compared with the backup of {}:", theirs.member), Ok(&report));
     Ok(view)
 }
 
-/// An object in `backup list`, without any value.
-fn backup_object(object: &BackupObject) -> Value {
-    let record = &object.content.record;
-    json!({
-        "object": object.name.object.0,
-        "partition": object.partition.to_string(),
-        "class": record.class.to_string(),
-        "kind": record.algorithm.map(|kind| kind.to_string()),
-        "label": record.label(),
-        "id": hex(record.bytes(AttributeType::ID)),
-        "protected": object.protected,
-        "deleted": object.deleted,
-    })
-}
-
 /// The table of such objects.
-fn backup_table(objects: &[Value]) -> String {
+fn backup_table(objects: &[ListedObject]) -> String {
     let rows = objects.iter().map(|row| {
-        let texts = ["partition", "class", "kind", "label", "id"]
-            .map(|name| printable(row[name].as_str().unwrap_or_default()));
-        let states: Vec<_> = ["protected", "deleted"].into_iter().filter(|name| row[*name] == true).collect();
-        let reason = row["no_fingerprint_because"].as_str().map(|reason| format!("none, because {reason}"));
-        let fingerprint = reason.unwrap_or_else(|| row["fingerprint"].as_str().unwrap_or_default().into());
-        [row["object"].to_string()].into_iter().chain(texts).chain([states.join(", "), fingerprint]).collect()
+        let texts =
+            [&*row.partition, &row.class, row.kind.as_deref().unwrap_or_default(), &row.label, &row.id];
+        let states = [row.protected.then_some("protected"), row.deleted.then_some("deleted")];
+        let states = Vec::from_iter(states.into_iter().flatten()).join(", ");
+        let fingerprint = row.fingerprint.as_ref().and_then(|it| {
+            it.no_fingerprint_because
+                .as_ref()
+                .map(|why| format!("none, because {why}"))
+                .or(it.fingerprint.clone())
+        });
+        [&[row.object.to_string()][..], &texts.map(printable), &[states, fingerprint.unwrap_or_default()]]
+            .concat()
     });
     table(&["OBJECT", "PARTITION", "CLASS", "KIND", "LABEL", "ID", "STATE", "FINGERPRINT"], rows)
+}
+
+fields! {
+    struct ListedObject(object: &BackupObject) {
+        object: u64 = object.name.object.0,
+        partition: String = object.partition.to_string(),
+        class: String = object.content.record.class.to_string(),
+        kind: Option<String> = object.content.record.algorithm.map(|kind| kind.to_string()),
+        label: String = object.content.record.label(),
+        id: String = hex(object.content.record.bytes(AttributeType::ID)),
+        protected: bool = object.protected,
+        deleted: bool = object.deleted,
+        #[serde(flatten)] fingerprint: Option<FingerprintFields> = None,
+    }
+    struct Contents {
+        partitions: Vec<String>,
+        deleted: usize,
+        locked_smk: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")] contents: Option<Vec<ListedObject>>,
+    }
 }

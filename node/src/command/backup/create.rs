@@ -1,10 +1,11 @@
 //! `backup create`.
 
-use super::file::{backup_differences, describe_backup, summary_json};
+use super::file::{SummaryFields, backup_differences, describe_backup};
 use super::stream;
 use crate::command::prelude::*;
 use crate::command::streams;
 use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::ObjectId;
 use keyraft_core::limits;
 use keyraft_protocol::{BackupId, BackupRequest, ClientRequest, FailureKind, OpenedBackup};
 use std::fs::File;
@@ -30,7 +31,7 @@ pub(crate) async fn create_backup(
     };
     let summary = opened.summary;
     let text = format!("wrote {} to {place}", describe_backup(&summary));
-    let mut view = CommandOutput::line(text, summary_json(&summary));
+    let mut view = CommandOutput::new(text, SummaryFields::new(&summary));
     // Below feature level 4, the answer does not say whether there is a quorum.
     let is_in_conflict =
         (!opened.has_quorum || opened.point.is_none()) && add_conflict(client, &mut view).await;
@@ -155,13 +156,14 @@ fn backup_created(
         for row in objects.iter().flatten() {
             let why = if row.is_member_only { "cannot leave the token" } else { "is only in the own slot" };
             warnings.push(format!("left out: '{}' ({}), which {why} of {member}", row.label, row.class));
-            left_out.push(json!({
-                "member": member.to_string(),
-                "object": row.object.0,
-                "class": row.class.to_string(),
-                "label": row.label,
-                "member_only": row.is_member_only,
-            }));
+            let (object, class, label) = (row.object, row.class.to_string(), row.label.clone());
+            left_out.push(LeftOut {
+                member: member.to_string(),
+                object,
+                class,
+                label,
+                member_only: row.is_member_only,
+            });
         }
     }
     if opened.point.is_none() {
@@ -175,13 +177,18 @@ fn backup_created(
             not_asked.join(", ")
         ));
     }
-    view.json["quorum"] = opened.has_quorum.into();
-    view.json["recorded"] = recorded.is_ok().into();
-    view.json["left_out"] = left_out.into();
-    view.json["not_asked"] = not_asked.into();
+    add_fields(
+        &mut view.json,
+        Created { quorum: opened.has_quorum, recorded: recorded.is_ok(), left_out, not_asked },
+    );
     warnings.extend(recorded.err().map(|why| format!("'keyraft status' does not count this backup: {why}")));
     if !warnings.is_empty() {
-        view.json["warnings"] = json!(warnings);
+        add_fields(&mut view.json, output::Warnings { warnings: warnings.clone() });
     }
     warnings
+}
+
+fields! {
+    struct LeftOut { member: String, object: ObjectId, class: String, label: String, member_only: bool }
+    struct Created { quorum: bool, recorded: bool, left_out: Vec<LeftOut>, not_asked: Vec<String> }
 }

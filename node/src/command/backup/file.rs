@@ -13,7 +13,6 @@ use keyraft_core::events::Event;
 use keyraft_engine::member::VerifiedBackup;
 use keyraft_protocol::BackupSummary;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
-use serde_json::Value;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -69,16 +68,6 @@ pub(crate) fn describe_backup(backup: &BackupSummary) -> String {
     format!("{} objects of group {} as of {}", backup.objects, backup.group, format_utc(backup.created))
 }
 
-pub(crate) fn summary_json(backup: &BackupSummary) -> Value {
-    json!({
-        "group": backup.group.to_string(),
-        "member": backup.member.to_string(),
-        "created": format_utc(backup.created),
-        "index": backup.index.0,
-        "objects": backup.objects,
-    })
-}
-
 /// An embedded token that has only session objects, so no key reaches its directory.
 pub(crate) fn temporary_token(dir: &Path) -> Result<Token> {
     let mut random = [0; 16];
@@ -107,18 +96,26 @@ pub(crate) fn backup_differences(
     view.text.extend(lines.iter().map(|line| format!("\n  - {}", printable(line))));
     view.text += "\nRestore the missing keys with 'keyraft backup restore FILE --key id:N' at another member, and repeat \
                   the deletions and revocations there.";
-    let object = |row: &ConflictingObject| {
-        json!({
-            "difference": row.difference.to_string(),
-            "object": row.object.0,
-            "class": row.class.to_string(),
-            "partition": row.partition,
-            "label": row.label,
-        })
-    };
-    view.json["conflict"] = json!({
-        "objects": report.ok().map(|report| Vec::from_iter(report.objects.iter().map(object))),
-        "complete": report.is_ok_and(|report| report.is_exact && report.left_out == 0),
-        "findings": lines,
-    });
+    let objects = report.ok().map(|report| report.objects.iter().map(Difference::new).collect());
+    let complete = report.is_ok_and(|report| report.is_exact && report.left_out == 0);
+    add_fields(&mut view.json, InConflict { conflict: Conflict { objects, complete, findings: lines } });
+}
+
+fields! {
+    pub(crate) struct SummaryFields(backup: &BackupSummary) {
+        group: String = backup.group.to_string(),
+        member: String = backup.member.to_string(),
+        created: String = format_utc(backup.created),
+        index: u64 = backup.index.0,
+        objects: u64 = backup.objects,
+    }
+    struct Difference(row: &ConflictingObject) {
+        difference: String = row.difference.to_string(),
+        object: u64 = row.object.0,
+        class: String = row.class.to_string(),
+        partition: Name = row.partition.clone(),
+        label: Option<String> = row.label.clone(),
+    }
+    struct InConflict { conflict: Conflict }
+    struct Conflict { objects: Option<Vec<Difference>>, complete: bool, findings: Vec<String> }
 }

@@ -14,7 +14,6 @@ use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
 use keyraft_protocol::{FailureKind, GrantedPartition, ObjectRow, RestoreTarget};
 use keyraft_token::Token;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -71,7 +70,7 @@ pub(crate) async fn restore_keys(
     if result.is_err() && !text.is_empty() {
         eprintln!("{text}");
     }
-    result.map(|()| CommandOutput { text, json: json!({"objects": restore.rows}) })
+    result.map(|()| CommandOutput::new(text, Restored { objects: restore.rows }))
 }
 
 struct KeyRestore<'a> {
@@ -86,7 +85,7 @@ struct KeyRestore<'a> {
     /// The fingerprint of the group's locked SMK, from the operator.
     confirmed: Option<String>,
     lines: Vec<String>,
-    rows: Vec<Value>,
+    rows: Vec<RestoredObject>,
 }
 
 impl<'a> KeyRestore<'a> {
@@ -232,7 +231,7 @@ impl<'a> KeyRestore<'a> {
         }
         let (partition, namesakes) = self.find_namesakes(object, name).await?;
         let mut others = ids_of(&namesakes);
-        others.retain(|id| !self.rows.iter().any(|done| done["object"] == id.0));
+        others.retain(|id| !self.rows.iter().any(|done| done.object == *id));
         // Objects that existed side by side may do so again.
         let mut beside = BTreeMap::new();
         if !object.deleted && !others.is_empty() {
@@ -272,14 +271,7 @@ impl<'a> KeyRestore<'a> {
         let record = &object.content.record;
         let note = if is_new && record.flag(A::TRUSTED) { ", without CKA_TRUSTED" } else { "" };
         self.lines.push(format!("{} {verb} as object {id} in partition '{name}'{note}", named(object)));
-        self.rows.push(json!({
-            "object": id.0,
-            "from": object.name.object.0,
-            "class": record.class.to_string(),
-            "label": record.label(),
-            "partition": name,
-            "restored": is_new,
-        }));
+        self.rows.push(RestoredObject::new(id, object, name, is_new));
     }
 }
 
@@ -393,6 +385,18 @@ fn is_visibly_same(record: &AttributeRecord, row: &ObjectRow) -> bool {
     (record.class, record.algorithm) == (row.class, row.algorithm)
         && !record.bytes(content).is_empty()
         && row.bytes(content) == Some(record.bytes(content))
+}
+
+fields! {
+    struct RestoredObject(id: ObjectId, object: &BackupObject, name: String, is_new: bool) {
+        object: ObjectId = id,
+        from: u64 = object.name.object.0,
+        class: String = object.content.record.class.to_string(),
+        label: String = object.content.record.label(),
+        partition: String = name,
+        restored: bool = is_new,
+    }
+    struct Restored { objects: Vec<RestoredObject> }
 }
 
 #[cfg(test)]

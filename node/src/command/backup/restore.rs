@@ -1,10 +1,11 @@
 //! `backup restore` of a whole group.
 
-use super::file::{describe_backup, summary_json};
+use super::file::{SummaryFields, describe_backup};
 use crate::command::prelude::*;
 use crate::config::Config;
 use crate::engine::{self, NewMember};
 use crate::inputs::Inputs;
+use keyraft_core::domain::{ClusterEpoch, ObjectId};
 use keyraft_engine::member::VerifiedBackup;
 
 /// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.
@@ -40,8 +41,10 @@ pub(crate) async fn restore_group(
         report.backup.member,
         report.epoch
     );
-    let mut json = summary_json(&report.backup);
-    json["epoch"] = report.epoch.0.into();
-    json["unsupported"] = report.unsupported.keys().map(|object| object.0).collect();
-    Ok(CommandOutput::line(text, json))
+    let (epoch, unsupported) = (report.epoch, report.unsupported.into_keys().collect());
+    Ok(CommandOutput::new(text, SummaryFields::new(&report.backup)).with(Restored { epoch, unsupported }))
+}
+
+fields! {
+    struct Restored { epoch: ClusterEpoch, unsupported: Vec<ObjectId> }
 }

@@ -1,6 +1,7 @@
 //! `ceremony answer` and `ceremony show FILE`, which need no member.
 
 use super::fingerprints;
+use super::request::Written;
 use crate::ceremony_file;
 use crate::command::backup::file::temporary_token;
 use crate::command::key::copy::describe_copy;
@@ -67,12 +68,12 @@ pub async fn answer_ceremony(options: &AnswerOptions, is_json: bool) -> Result<C
         answer.map_err(|error| CommandError::refused(error, "").about(options.request.display()))?;
     ceremony_file::write(&options.out, &answer)?;
 
-    let (mut json, file) = (describe_answer(&answer).json, shell_quote(&options.out));
-    json["file"] = options.out.to_string_lossy().into();
+    let (json, file) = (describe_answer(&answer).json, shell_quote(&options.out));
+
     let mut text = format!("wrote the answer to {file}");
     text.extend(json["new_smk"].as_str().map(|smk| format!("\nnew locked SMK {smk}")));
-    if let Some(fingerprint) = fingerprint {
-        json["key_fingerprint"] = fingerprint.to_string().into();
+    let key_fingerprint = fingerprint.map(|fingerprint| fingerprint.to_string());
+    if let Some(fingerprint) = &key_fingerprint {
         text += &format!(
             "\nIt contains the key with the fingerprint {fingerprint}. Unless that is the one that you have noted for this \
              key, destroy the answer"
@@ -82,7 +83,8 @@ pub async fn answer_ceremony(options: &AnswerOptions, is_json: bool) -> Result<C
     // The clock of a machine without a network is often wrong, so only the group refuses an expired ceremony.
     let is_expired = matches!(&request, RequestFile::Smk(request) if request.expires < Clock.unix());
     let warning = is_expired.then(|| "by this machine's clock the ceremony has expired".to_string());
-    Ok(CommandOutput { text, json }.with_warnings(warning.as_slice()))
+    let view = CommandOutput::new(text, json).with(Written::new(&options.out));
+    Ok(view.with(CopiedKey { key_fingerprint }).with_warnings(warning.as_slice()))
 }
 
 /// `ceremony show FILE`.
@@ -91,7 +93,7 @@ pub(crate) fn show_file(path: &Path) -> Result<CommandOutput> {
     let (kind, view, next) = match FileKind::of(&bytes) {
         Some(FileKind::Share) => (
             "share",
-            decode(&bytes).map(|share| describe_share(&share)),
+            decode(&bytes).map(|share| CommandOutput::new(Share::describe(&share), ShareFields::new(&share))),
             format!("ceremony answer REQUEST --out ANSWER --recovery-key {file} --recovery-key ..."),
         ),
         Some(FileKind::Answer) => (
@@ -106,9 +108,9 @@ pub(crate) fn show_file(path: &Path) -> Result<CommandOutput> {
         ),
     };
     let mut view = view.map_err(|problem| CommandError::from(problem).about(path.display()))?;
-    view.json["kind"] = kind.into();
+
     view.text += &format!("\n\nNext, this {kind} is for:\n    keyraft {next}");
-    Ok(view)
+    Ok(view.with(Shown { kind }))
 }
 
 fn describe_request(request: &RequestFile) -> CommandOutput {
@@ -125,10 +127,14 @@ fn describe_answer(answer: &AnswerFile) -> CommandOutput {
     }
 }
 
-fn describe_share(share: &Share) -> CommandOutput {
-    let json = json!({
-        "recovery_key": share.key.to_string(), "split": share.split(), "number": share.number(),
-        "shares": share.count(), "threshold": share.threshold,
-    });
-    CommandOutput::line(share.describe(), json)
+fields! {
+    struct ShareFields(share: &Share) {
+        recovery_key: String = share.key.to_string(),
+        split: String = share.split(),
+        number: u8 = share.number(),
+        shares: usize = share.count(),
+        threshold: u8 = share.threshold,
+    }
+    struct CopiedKey { #[serde(skip_serializing_if = "Option::is_none")] key_fingerprint: Option<String> }
+    struct Shown { kind: &'static str }
 }

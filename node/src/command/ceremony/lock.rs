@@ -54,8 +54,7 @@ impl Action for Lock {
         }
         let mut view = begin_ceremony(client, plan, &self.request.out).await?;
         view.text = format!("{keys}\n\n{}", view.text);
-        view.json["unlockable_keys"] = unlockable.into();
-        Ok(view)
+        Ok(view.with(Unlockable { unlockable_keys: unlockable }))
     }
 }
 
@@ -80,4 +79,8 @@ async fn count_unlockable(client: Requests<'_>) -> Result<usize> {
         }
     }
     Ok(keys.len())
+}
+
+fields! {
+    struct Unlockable { unlockable_keys: usize }
 }

@@ -9,7 +9,7 @@ pub use answer::answer_ceremony;
 
 use super::key::copy::apply_copy;
 use super::prelude::*;
-use crate::output::{LockView, ceremony_json, ceremony_line};
+use crate::output::{LockView, RunningCeremony, ceremony_line};
 use crate::{ceremony_file, process};
 use answer::{AnswerOptions, show_file};
 use keyraft_core::clock::Clock;
@@ -98,7 +98,7 @@ impl Action for CeremonyCommand {
                     .as_ref()
                     .map_or("no ceremony was running".into(), |id| format!("ceremony {id} is cancelled"));
                 let text = format!("{text}\n\nNext, 'keyraft status' says whether another one is due");
-                Ok(CommandOutput::line(text, json!({"done": true, "ceremony": id})))
+                Ok(CommandOutput::done(text).with(Cancelled { ceremony: id }))
             }
             Self::Answer(_) => Err(needs_no_member()),
         }
@@ -118,7 +118,7 @@ async fn show(client: Requests<'_>, only_fingerprint: bool, global: &Global) -> 
     let view = running_ceremony(&group, lock.as_ref(), is_one_member);
     match view.json["fingerprint"].as_str() {
         _ if !only_fingerprint => Ok(view),
-        Some(fingerprint) => Ok(CommandOutput::line(fingerprint, view.json.clone())),
+        Some(fingerprint) => Ok(CommandOutput::new(fingerprint, view.json.clone())),
         None => Err(CommandError::new(
             Exit::NotFound,
             format!(
@@ -191,8 +191,8 @@ fn running_ceremony(group: &GroupStatus, lock: Option<&LockStatus>, is_one_membe
         (Some(lock), _) => next_step(lock),
     };
     let json =
-        json!({"ceremony": ceremony.map(ceremony_json), "member": member.to_string(), "fingerprint": own});
-    CommandOutput { text, json }
+        Shown { ceremony: ceremony.map(RunningCeremony::new), member: member.to_string(), fingerprint: own };
+    CommandOutput::new(text, json)
 }
 
 /// `ceremony apply`.
@@ -203,17 +203,19 @@ fn applied_answer(
     lock: &LockStatus,
 ) -> CommandOutput {
     let view = LockView::new(lock);
-    let json = json!({
-        "done": true, "ceremony": id.to_string(), "repeated": is_repeated, "finished": work.is_none(),
-        "lock": view.json,
-    });
+    let json = Applied {
+        ceremony: id.to_string(),
+        repeated: is_repeated,
+        finished: work.is_none(),
+        lock: view.json,
+    };
     let notes: String = view.notes.iter().flat_map(|note| ["\nnote: ", note.as_str()]).collect();
     let verb = if is_repeated { "was applied before" } else { "is applied" };
     let rest = match work {
         Some(work) => format!(", but {work}\n\nNext, follow its progress with 'keyraft status'"),
         None => format!("{}{notes}{}", view.text, next_step(lock)),
     };
-    CommandOutput::line(format!("the answer of ceremony {id} {verb}{rest}"), json)
+    CommandOutput::done(format!("the answer of ceremony {id} {verb}{rest}")).with(json)
 }
 
 fn next_step(lock: &LockStatus) -> String {
@@ -224,4 +226,10 @@ fn next_step(lock: &LockStatus) -> String {
             due.iter().map(|step| format!("\n  - {}", printable(step))).collect::<String>()
         ),
     }
+}
+
+fields! {
+    struct Applied { ceremony: String, repeated: bool, finished: bool, lock: serde_json::Value }
+    struct Cancelled { ceremony: Option<String> }
+    struct Shown { ceremony: Option<RunningCeremony>, member: String, fingerprint: Option<String> }
 }

@@ -55,11 +55,15 @@ pub(crate) async fn begin_ceremony(
             .into(),
         ..problem
     })?;
-    view.json["file"] = out.to_string_lossy().into();
+    view = view.with(Written::new(out));
     view.text += &format!(
         "\n\nNext, note the fingerprint on each receiver's own machine:\n    keyraft ceremony show\n\
          Then take the request to the machine with the recovery key:\n    \
          keyraft ceremony answer {file} --recovery-key KEY --out ANSWER"
     );
     Ok(view)
+}
+
+fields! {
+    pub(crate) struct Written(path: &Path) { file: String = path.to_string_lossy().into() }
 }

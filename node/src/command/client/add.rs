@@ -117,8 +117,7 @@ pub(crate) async fn certify_client(
     let certify = async |request: Vec<u8>| objects.certify(name, &request, purpose).await;
     let mut output = write_folder(client, name, out, &done, &tokens, certify).await?;
     output.text.extend(tokens.iter().map(|uri| format!("\nIt finds a key as {uri};object=LABEL")));
-    output.json["uris"] = json!(tokens);
-    Ok(output)
+    Ok(output.with(Tokens { uris: tokens }))
 }
 
 async fn write_folder(
@@ -143,5 +142,13 @@ async fn write_folder(
          KEYRAFT_CONFIG to the path of {CONFIG} there",
         out.display()
     );
-    Ok(CommandOutput::line(text, json!({"client": name.to_string(), "folder": out, "members": addresses})))
+    Ok(CommandOutput::new(
+        text,
+        Added { client: name.clone(), folder: out.display().to_string(), members: addresses },
+    ))
+}
+
+fields! {
+    struct Added { client: Name, folder: String, members: Vec<String> }
+    struct Tokens { uris: Vec<String> }
 }

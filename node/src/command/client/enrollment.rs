@@ -17,7 +17,7 @@ use keyraft_core::domain::{
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
 use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose};
-use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -270,24 +270,18 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
     let EnrolledClient {
         enrollment: Enrollment { name, purpose, used_by, .. },
         details,
-        folder,
         files,
-        members,
         kmip_servers,
+        ..
     } = client;
     let mut lines: Vec<_> =
         files.iter().map(|(meaning, path)| (*meaning, path.display().to_string())).collect();
-    let paths: Value =
-        lines.iter().map(|(meaning, path)| (meaning.to_lowercase().replace(' ', "_"), &**path)).collect();
-    let json =
-        json!({"client": name, "folder": folder.display().to_string(), "members": members, "files": paths});
-    let mut json = with_details(json, Some(details));
-    json["kmip_servers"] = json!(kmip_servers);
+    let mut json = Enrolled::new(client, &lines);
     let now = Clock.unix();
     let mut text = match (purpose, details.end_of_key_in_use().or(details.overlap_end(now))) {
         (EnrollmentPurpose::Add(new), _) => {
             let partition = new.partition.as_ref().unwrap_or(name);
-            json["partition"] = json!(partition);
+            json.partition = Some(partition.clone());
             let login = match new.login {
                 LoginMethod::Certificate => "none is needed, and any is accepted",
                 LoginMethod::Pin => "any user, and the partition's user PIN",
@@ -317,15 +311,26 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
         let warning = "no member that has answered has a KMIP port: add kmip = \"0.0.0.0:5696\" to [member] in each \
                        keyraft.toml, and restart the members one by one";
         text.push_str(&format!("\nwarning: {warning}"));
-        json["warning"] = warning.into();
+        json.warning = Some(warning);
     }
-    CommandOutput { text, json }
+    CommandOutput::new(text, json)
 }
 
-/// Adds a client's record to its JSON object.
-pub(crate) fn with_details(mut json: Value, details: Option<&ClientDetails>) -> Value {
-    json["keys"] = json!(details.and_then(|it| it.keys).map(|keys| keys.to_string()));
-    json["expires"] = json!(details.and_then(ClientDetails::expires).map(format_utc));
-    json["overlap_ends"] = json!(details.and_then(|it| it.overlap_end(Clock.unix())).map(format_utc));
-    json
+fields! {
+    struct Enrolled(it: &EnrolledClient<'_>, files: &[(&str, String)]) {
+        client: Name = it.enrollment.name.clone(),
+        folder: String = it.folder.display().to_string(),
+        members: Vec<String> = it.members.clone(),
+        files: BTreeMap<String, String> =
+            files.iter().map(|(what, path)| (what.to_lowercase().replace(' ', "_"), path.clone())).collect(),
+        kmip_servers: Vec<String> = it.kmip_servers.clone(),
+        #[serde(flatten)] details: DetailFields = DetailFields::new(Some(&it.details)),
+        #[serde(skip_serializing_if = "Option::is_none")] partition: Option<Name> = None,
+        #[serde(skip_serializing_if = "Option::is_none")] warning: Option<&'static str> = None,
+    }
+    pub(crate) struct DetailFields(details: Option<&ClientDetails>) {
+        keys: Option<String> = details.and_then(|it| it.keys).map(|keys| keys.to_string()),
+        expires: Option<String> = details.and_then(ClientDetails::expires).map(format_utc),
+        overlap_ends: Option<String> = details.and_then(|it| it.overlap_end(Clock.unix())).map(format_utc),
+    }
 }

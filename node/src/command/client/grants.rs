@@ -1,7 +1,7 @@
 //! `client list`, `client show`, `client grant` and `client revoke`: the roles of clients in partitions.
 
-use super::enrollment::with_details;
-use super::quota::{quota_cell, quota_json};
+use super::enrollment::DetailFields;
+use super::quota::{QuotaFields, quota_cell};
 use crate::command::own_lists::{self, Listed};
 use crate::command::partition::{Roles, roles_json, roles_text};
 use crate::command::prelude::*;
@@ -84,10 +84,7 @@ fn changed_grants(
              connect with the library and name no partition"
         ));
     }
-    CommandOutput {
-        text,
-        json: json!({"client": client.to_string(), "grants": roles_json(&roles), "oldest_grant": oldest}),
-    }
+    CommandOutput::new(text, Grants::new(client, &roles)).with(Oldest { oldest_grant: oldest.cloned() })
 }
 
 /// `client list`. A group below feature level 4 has no `partitions`.
@@ -104,24 +101,17 @@ fn list_clients(
             None => vec![initial_role()],
         };
         let (login, key) = (row.login.to_string(), hex(&row.tls.0));
-        let fields = json!({
-            "client": row.name,
-            "host_config": row.host_config,
-            "login": login,
-            "key": key,
-            "grants": roles_json(&roles),
-        });
-        let fields = with_details(fields, details.get(&row.name));
-        let keys = fields["keys"].as_str().unwrap_or("-").into();
+        let fields = Client::new(row.name.to_string(), Some(row), details.get(&row.name), Some(&roles));
+        let keys = fields.details.keys.as_deref().unwrap_or("-").into();
         let expires =
-            fields["expires"].as_str().and_then(|time| time.split('T').next()).unwrap_or("-").into();
+            fields.details.expires.as_ref().and_then(|time| time.split('T').next()).unwrap_or("-").into();
         json.push(fields);
         let host_config = row.host_config.clone().map_or("-".into(), String::from);
         rows.push(vec![row.name.to_string(), host_config, login, key, roles_text(&roles), keys, expires]);
     }
     let mut users = Vec::new();
     for (user, roles) in grants.iter().filter(|(client, _)| client.application_name().is_none()) {
-        users.push(json!({"client": user.to_string(), "grants": roles_json(roles)}));
+        users.push(Grants::new(user, roles));
         rows.push(vec![
             user.to_string(),
             "-".into(),
@@ -137,7 +127,7 @@ fn list_clients(
     } else {
         table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY SHA-256", "PARTITIONS", "KEYS", "EXPIRES"], rows)
     };
-    CommandOutput { text, json: json!({"clients": json, "socket_users": users}) }
+    CommandOutput::new(text, Clients { clients: json, socket_users: users })
 }
 
 /// `client show`. A user of sockets has no `row`.
@@ -152,15 +142,9 @@ fn show_client(
     // No answer tells a user of sockets who has lost all grants from one whose grants were never changed.
     let roles = roles.or(row.map(|_| Vec::new()));
     let oldest = partitions.into_iter().flatten().find(|partition| partition.oldest_grant_of.contains(who));
-    let json = json!({
-        "client": row.map_or(who.to_string(), |row| row.name.to_string()),
-        "key": row.map(|row| hex(&row.tls.0)),
-        "login": row.map_or("pin".into(), |row| row.login.to_string()),
-        "host_config": row.and_then(|row| row.host_config.as_ref()),
-        "oldest_grant": oldest.map(|partition| &partition.name),
-        "grants": roles.as_ref().map(roles_json),
-    });
-    let mut json = with_details(json, details);
+    let name = row.map_or(who.to_string(), |row| row.name.to_string());
+    let mut json = output::to_json(Client::new(name, row, details, roles.as_ref()));
+    add_fields(&mut json, Oldest { oldest_grant: oldest.map(|partition| partition.name.clone()) });
     let line = |name: &str| [name.replace('_', " "), json[name].as_str().unwrap_or("-").into()];
     let mut lines = Vec::from(
         ["client", "key", "expires", "overlap_ends", "login", "keys", "host_config", "oldest_grant"]
@@ -172,9 +156,9 @@ fn show_client(
         |wanted| all_quotas.iter().find(|row| row.client.as_ref().map(|(client, _)| client) == wanted);
     if let Some(own) = quotas_of(Some(who)).or_else(|| quotas_of(None)) {
         lines.extend(Resource::ALL.map(|resource| [resource.to_string(), quota_cell(own, resource)]));
-        json["quotas"] = quota_json(own);
+        add_fields(&mut json, OwnQuotas { quotas: QuotaFields::new(own) });
     }
-    CommandOutput { text: name_value_table(lines), json }
+    CommandOutput::new(name_value_table(lines), json)
 }
 
 fn initial_role() -> (String, ClientRole) {
@@ -189,4 +173,22 @@ fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Roles> {
         }
     }
     all
+}
+
+fields! {
+    struct Grants(client: &Principal, roles: &Roles) {
+        client: String = client.to_string(),
+        grants: BTreeMap<String, String> = roles_json(roles),
+    }
+    struct Oldest { oldest_grant: Option<Name> }
+    struct OwnQuotas { quotas: QuotaFields }
+    struct Clients { clients: Vec<Client>, socket_users: Vec<Grants> }
+    struct Client(name: String, row: Option<&ClientRow>, details: Option<&ClientDetails>, roles: Option<&Roles>) {
+        client: String = name,
+        key: Option<String> = row.map(|row| hex(&row.tls.0)),
+        login: String = row.map_or("pin".into(), |row| row.login.to_string()),
+        host_config: Option<Name> = row.and_then(|row| row.host_config.clone()),
+        grants: Option<BTreeMap<String, String>> = roles.map(roles_json),
+        #[serde(flatten)] details: DetailFields = DetailFields::new(details),
+    }
 }

@@ -236,12 +236,18 @@ async fn authority(client: Requests<'_>, only_kmip: bool) -> Result<CommandOutpu
         true => certificates_pem(&kmip),
         false => authority_pem_with(&topology, &kmip),
     };
-    Ok(CommandOutput::line(pem.trim_end(), json!({"authority": pem})))
+    Ok(CommandOutput::new(pem.trim_end(), Authority { authority: pem.clone() }))
 }
 
 /// `client config`: a client.toml with one group.
 pub(crate) fn client_config(sockets: &[PathBuf]) -> CommandOutput {
     let text = ClientFile::of_sockets(sockets).to_toml().trim_end().to_string();
-    let names: Vec<String> = sockets.iter().map(|path| path.display().to_string()).collect();
-    CommandOutput { text, json: json!({"group": [{"sockets": names}]}) }
+    let sockets = output::names(sockets.iter().map(|path| path.display()));
+    CommandOutput::new(text, ClientConfig { group: [Sockets { sockets }] })
+}
+
+fields! {
+    struct Authority { authority: String }
+    struct ClientConfig { group: [Sockets; 1] }
+    struct Sockets { sockets: Vec<String> }
 }

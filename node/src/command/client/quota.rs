@@ -2,9 +2,10 @@
 
 use crate::cli::{names, values};
 use crate::command::prelude::*;
+use keyraft_core::domain::QuotaUsage;
 use keyraft_core::domain::{ManagementChange, Principal, Resource, UNLIMITED};
 use keyraft_protocol::QuotaRow;
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 
 /// Commands for quotas.
 #[derive(Debug, Subcommand)]
@@ -78,9 +79,9 @@ fn list_quotas(rows: &[QuotaRow]) -> CommandOutput {
     let lines = rows.iter().map(|row| {
         std::iter::once(name(row)).chain(Resource::ALL.map(|resource| quota_cell(row, resource))).collect()
     });
-    let json: Map<String, Value> = rows.iter().map(|row| (name(row), quota_json(row))).collect();
+    let quotas = rows.iter().map(|row| (name(row), QuotaFields::new(row))).collect();
     let text = table(&["CLIENT", "OBJECTS", "BYTES", "CONNECTIONS", "CALLS/S"], lines);
-    CommandOutput { text, json: json!({"quotas": json}) }
+    CommandOutput::new(text, Quotas { quotas })
 }
 
 fn name(row: &QuotaRow) -> String {
@@ -96,12 +97,17 @@ pub(crate) fn quota_cell(row: &QuotaRow, resource: Resource) -> String {
     }
 }
 
-pub(crate) fn quota_json(row: &QuotaRow) -> Value {
-    let quotas = Resource::ALL.map(|resource| (resource.to_string(), json!(quota(row, resource))));
-    let used = row.client.as_ref().map(|(_, used)| ("used".to_string(), json!(used)));
-    Value::Object(quotas.into_iter().chain(used).collect())
-}
-
 fn quota(row: &QuotaRow, resource: Resource) -> Option<u64> {
     row.quotas.get(&resource).copied().filter(|quota| *quota != UNLIMITED)
+}
+
+fields! {
+    struct Quotas { quotas: BTreeMap<String, QuotaFields> }
+    pub(crate) struct QuotaFields(row: &QuotaRow) {
+        #[serde(flatten)]
+        limits: BTreeMap<String, Option<u64>> =
+            Resource::ALL.map(|resource| (resource.to_string(), quota(row, resource))).into(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        used: Option<QuotaUsage> = row.client.as_ref().map(|(_, used)| *used),
+    }
 }

@@ -14,7 +14,7 @@ use keyraft_core::limits;
 use keyraft_engine::audit::{self, AuditFile, Outcome, Record, Verification};
 use keyraft_engine::member::data_dir;
 use keyraft_protocol::{ApiError, HeldAuditHeads};
-use serde_json::Map;
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
@@ -237,11 +237,9 @@ fn audit_verification(result: &Verification, held_by: &[(MemberId, u64)]) -> Com
         );
     }
     lines.extend(notes.iter().map(|note| format!("note: {}", printable(note))));
-    let held_by: Map<_, _> = held_by.iter().map(|(member, seq)| (member.to_string(), json!(seq))).collect();
-    let json = json!({
-        "first": first, "last": last, "head": hex(hash), "held_by": held_by, "errors": problems, "notes": notes,
-    });
-    CommandOutput { text: lines.join("\n"), json }
+
+    let json = Verified::new(result, held_by);
+    CommandOutput::new(lines.join("\n"), json)
 }
 
 /// A record in the Common Event Format, with a line break.
@@ -252,7 +250,7 @@ fn cef_line(record: &Record) -> String {
         ("rt", Some(record.time_ms.to_string())),
         ("deviceExternalId", Some(record.member.clone())),
         ("suser", Some(record.who.clone())),
-        ("outcome", json!(record.outcome).as_str().map(String::from)),
+        ("outcome", output::to_json(record.outcome).as_str().map(String::from)),
         ("reason", record.error.clone()),
         ("msg", record.detail.clone()),
     ];
@@ -288,4 +286,16 @@ fn is_warning(record: &Record) -> bool {
 /// A label must not be able to add a field or a line.
 fn escape(text: &str, separator: char) -> String {
     printable(text).replace('\\', "\\\\").replace(separator, &format!("\\{separator}"))
+}
+
+fields! {
+    struct Verified(result: &Verification, held_by: &[(MemberId, u64)]) {
+        first: Option<u64> = result.first,
+        last: u64 = result.last,
+        head: String = hex(&result.hash),
+        held_by: BTreeMap<String, u64> =
+            held_by.iter().map(|(member, seq)| (member.to_string(), *seq)).collect(),
+        errors: Vec<String> = result.problems.clone(),
+        notes: Vec<String> = result.notes.clone(),
+    }
 }

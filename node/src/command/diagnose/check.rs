@@ -7,9 +7,9 @@ use crate::config::Config;
 use crate::engine;
 use crate::output::DependencyView;
 use crate::secret::SecretSource;
+use keyraft_core::domain::ObjectId;
 use keyraft_core::limits;
 use keyraft_protocol::{Damage, DamagedPart, ScrubReport};
-use serde_json::Value;
 
 /// Test the capabilities of the token with temporary keys, and look for problems
 #[derive(Debug, Args)]
@@ -43,9 +43,8 @@ impl Action for Check {
         findings.errors.extend(self.deep.then(|| not_deep.into()));
         let notes = findings.notes.iter().map(|n| format!("note: {n}"));
         let lines: Vec<String> = findings.errors.iter().map(|e| format!("error: {e}")).chain(notes).collect();
-        let mut output = show_findings(&lines);
-        output.json = json!({"errors": findings.errors, "notes": findings.notes});
-        with_findings(&findings.errors, output, global.json)
+        let fields = StoppedMember { errors: findings.errors.clone(), notes: findings.notes };
+        with_findings(&findings.errors, CommandOutput::new(show_findings(&lines).text, fields), global.json)
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
@@ -71,9 +70,9 @@ impl Action for Check {
             let is_in_sync = |id| members.iter().any(|row| row.member == id && row.in_sync);
             view = DependencyView::new(&dependencies, is_in_sync).append_to(view);
         }
-        if let Some(deep) = report.as_ref().map(scrub_report) {
-            view.text = format!("{}\n{}", deep.text, view.text);
-            view.json["deep"] = deep.json;
+        if let Some(report) = &report {
+            view.text = format!("{}\n{}", scrub_report(report), view.text);
+            view = view.with(Deep { deep: Scrub::new(report) });
         }
         with_findings(&lines, view, global.json)
     }
@@ -117,11 +116,11 @@ pub(crate) fn show_findings(lines: &[String]) -> CommandOutput {
     let healthy = "this member, its token and its place in the group are healthy; 'keyraft status' shows \
                    the others";
     let text = if lines.is_empty() { healthy.to_string() } else { lines.join("\n") };
-    CommandOutput { text, json: json!({"findings": lines}) }
+    CommandOutput::new(text, Findings { findings: lines.into() })
 }
 
 /// What a scrub has verified and repaired. The findings of `check` have what it has not.
-fn scrub_report(report: &ScrubReport) -> CommandOutput {
+fn scrub_report(report: &ScrubReport) -> String {
     let mut summary = format!(
         "envelopes read: {}; keys compared with the token by use: {}",
         report.envelopes, report.compared
@@ -138,27 +137,38 @@ fn scrub_report(report: &ScrubReport) -> CommandOutput {
     lines.extend(report.repaired.iter().map(|damage| format!("repaired: {damage}")));
     let more = report.repaired_count.saturating_sub(report.repaired.len() as u64);
     lines.extend((more > 0).then(|| format!("repaired: {more} more, which the member's log names")));
-    let json = json!({
-        "complete": report.interrupted.is_none(),
-        "envelopes": report.envelopes,
-        "keys_compared": report.compared,
-        "keys_reimported": report.reimported,
-        "keys_not_in_token": report.not_in_token,
-        "repaired_count": report.repaired_count,
-        "repaired": report.repaired.iter().map(damage_json).collect::<Value>(),
-        "unrepaired_count": report.unrepaired_count,
-        "unrepaired": report.unrepaired.iter().map(damage_json).collect::<Value>(),
-    });
-    CommandOutput { text: lines.join("\n"), json }
+    lines.join("\n")
 }
 
-fn damage_json(damage: &Damage) -> Value {
-    let (part, object) = match damage.part {
-        DamagedPart::Envelope(object) => ("envelope", Some(object.0)),
-        DamagedPart::TokenCopy(object) => ("token", Some(object.0)),
-        DamagedPart::File => ("file", None),
-    };
-    json!({"part": part, "object": object, "label": damage.label, "problem": damage.problem, "outcome": damage.outcome})
+fields! {
+    struct Scrub(report: &ScrubReport) {
+        complete: bool = report.interrupted.is_none(),
+        envelopes: u64 = report.envelopes,
+        keys_compared: u64 = report.compared,
+        keys_reimported: u64 = report.reimported,
+        keys_not_in_token: u64 = report.not_in_token,
+        repaired_count: u64 = report.repaired_count,
+        repaired: Vec<DamageFields> = report.repaired.iter().map(DamageFields::new).collect(),
+        unrepaired_count: u64 = report.unrepaired_count,
+        unrepaired: Vec<DamageFields> = report.unrepaired.iter().map(DamageFields::new).collect(),
+    }
+    struct DamageFields(damage: &Damage) {
+        part: &'static str = match damage.part {
+            DamagedPart::Envelope(_) => "envelope",
+            DamagedPart::TokenCopy(_) => "token",
+            DamagedPart::File => "file",
+        },
+        object: Option<ObjectId> = match damage.part {
+            DamagedPart::Envelope(object) | DamagedPart::TokenCopy(object) => Some(object),
+            DamagedPart::File => None,
+        },
+        label: Option<String> = damage.label.clone(),
+        problem: String = damage.problem.clone(),
+        outcome: String = damage.outcome.clone(),
+    }
+    struct Findings { findings: Vec<String> }
+    struct StoppedMember { errors: Vec<String>, notes: Vec<String> }
+    struct Deep { deep: Scrub }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use crate::command::prelude::*;
 use crate::command::report::spinner;
 use keyraft_core::domain::ObjectId;
 use keyraft_protocol::{CoverageRow, CoverageState};
-use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// Show which members have which objects
 #[derive(Debug, Args)]
@@ -47,13 +47,23 @@ fn cell_text(state: &CoverageState) -> String {
     }
 }
 
-fn cell_json(state: &CoverageState) -> Value {
-    match state {
-        CoverageState::Present => json!({"state": "present"}),
-        CoverageState::Pending => json!({"state": "pending"}),
-        CoverageState::Excluded { why } => json!({"state": "excluded", "why": why}),
-        CoverageState::Failed { why, tries } => json!({"state": "failed", "why": why, "tries": tries}),
-        CoverageState::Unknown => json!({"state": "unknown"}),
+#[derive(serde::Serialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+enum Cell {
+    Present,
+    Pending,
+    Excluded { why: String },
+    Failed { why: String, tries: u32 },
+    Unknown,
+}
+
+fn cell(state: &CoverageState) -> Cell {
+    match state.clone() {
+        CoverageState::Present => Cell::Present,
+        CoverageState::Pending => Cell::Pending,
+        CoverageState::Excluded { why } => Cell::Excluded { why },
+        CoverageState::Failed { why, tries } => Cell::Failed { why, tries },
+        CoverageState::Unknown => Cell::Unknown,
     }
 }
 
@@ -91,17 +101,20 @@ fn coverage_table(rows: &[CoverageRow]) -> String {
 
 /// `coverage`.
 fn show_coverage(rows: &[CoverageRow]) -> CommandOutput {
-    let json = rows.iter().map(|row| {
-        let cells: serde_json::Map<String, Value> =
-            row.members.iter().map(|c| (c.member.to_string(), cell_json(&c.state))).collect();
-        json!({"object": row.object.0, "class": row.class.to_string(), "label": row.label, "members": cells})
-    });
     let complete =
         rows.iter().filter(|r| r.members.iter().all(|c| c.state == CoverageState::Present)).count();
     let text = coverage_table(rows);
-    CommandOutput {
-        text: format!("{text}\n\n{complete} of {} objects are on every member", rows.len()),
-        json: json.collect(),
+    let text = format!("{text}\n\n{complete} of {} objects are on every member", rows.len());
+    CommandOutput::new(text, Vec::from_iter(rows.iter().map(ObjectCoverage::new)))
+}
+
+fields! {
+    struct ObjectCoverage(row: &CoverageRow) {
+        object: u64 = row.object.0,
+        class: String = row.class.to_string(),
+        label: String = row.label.clone(),
+        members: BTreeMap<String, Cell> =
+            row.members.iter().map(|it| (it.member.to_string(), cell(&it.state))).collect(),
     }
 }
 

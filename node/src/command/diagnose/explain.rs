@@ -6,7 +6,6 @@ use crate::time_format::format_utc;
 use keyraft_core::domain::{MemberId, pkcs11_names};
 use keyraft_core::limits;
 use keyraft_protocol::Operation;
-use serde_json::Value;
 
 /// Show the latest operations of clients and their results
 #[derive(Debug, Args)]
@@ -66,35 +65,35 @@ fn list_operations(rows: &[Operation], silent: &[MemberId]) -> CommandOutput {
     let mut text =
         if rows.is_empty() { "no matching operations were found".into() } else { table(&header, cells) };
     text.extend(date.map(|date| format!("\ntimes are in UTC, on {date}")));
+    let silent = output::names(silent);
     if !silent.is_empty() {
-        let names: Vec<String> = silent.iter().map(ToString::to_string).collect();
-        text.push_str(&format!("\nno answer from {}: this list may be incomplete", names.join(", ")));
+        text.push_str(&format!("\nno answer from {}: this list may be incomplete", silent.join(", ")));
     }
-    let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-    CommandOutput {
+    CommandOutput::new(
         text,
-        json: json!({"operations": rows.iter().map(json_of).collect::<Vec<_>>(), "silent": silent}),
-    }
+        Operations { operations: rows.iter().map(OperationFields::new).collect(), silent },
+    )
 }
 
 fn millis(row: &Operation) -> String {
     format!("{}.{}", row.micros / 1000, row.micros % 1000 / 100)
 }
 
-fn json_of(row: &Operation) -> Value {
-    json!({
-        "time": format_utc(row.at),
-        "client": row.client,
-        "what": row.kind,
-        "mechanism": row.mechanism.map(pkcs11_names::mechanism),
-        "object": row.object.map(|object| object.0),
-        "asked": row.received_by.to_string(),
-        "by": row.by.to_string(),
-        "try": row.tries,
-        "micros": row.micros,
-        "result": pkcs11_names::return_value(row.code),
-        "reason": if row.reason.is_empty() { None } else { Some(&row.reason) },
-    })
+fields! {
+    struct OperationFields(row: &Operation) {
+        time: String = format_utc(row.at),
+        client: String = row.client.clone(),
+        what: String = row.kind.clone(),
+        mechanism: Option<String> = row.mechanism.map(pkcs11_names::mechanism),
+        object: Option<u64> = row.object.map(|object| object.0),
+        asked: String = row.received_by.to_string(),
+        by: String = row.by.to_string(),
+        r#try: u8 = row.tries,
+        micros: u64 = row.micros,
+        result: String = pkcs11_names::return_value(row.code),
+        reason: Option<String> = Some(row.reason.clone()).filter(|reason| !reason.is_empty()),
+    }
+    struct Operations { operations: Vec<OperationFields>, silent: Vec<String> }
 }
 
 #[cfg(test)]
@@ -102,6 +101,7 @@ mod tests {
     use super::*;
     use keyraft_core::clock::UnixMillis;
     use keyraft_core::domain::ObjectId;
+    use serde_json::json;
 
     #[test]
     fn operations_golden() {

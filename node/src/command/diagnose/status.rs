@@ -94,10 +94,10 @@ async fn watch(global: &Global, interval: Duration) -> Result<()> {
             Err(error) if matches!(error.exit, Exit::Usage | Exit::Config | Exit::Refused) => {
                 return Err(error);
             }
-            Err(error) => CommandOutput::line(format!("error: {error}"), error.to_json()),
+            Err(error) => CommandOutput::new(format!("error: {error}"), error.to_json()),
         };
         let time = format_utc(Clock.unix());
-        view.json["time"] = time.as_str().into();
+        view = view.with(Watched { time: time.clone() });
         let text = match (global.json, out.is_terminal()) {
             (true, _) => format!("{}\n", escape::line(&view.json.to_string())),
             (false, true) => format!("{CLEAR_SCREEN}{time}\n{}\n", escape::lines(&view.text)),
@@ -127,7 +127,7 @@ pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
         output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix());
     if let Some(backup) = risks.backup.map(|backup| output::backup_status(backup, Clock.unix())) {
         view.text = format!("{}\n{}", view.text, backup.text);
-        view.json["backup"] = backup.json;
+        view = view.with(LastBackup { backup: backup.json });
     }
     Ok(view)
 }
@@ -188,6 +188,11 @@ async fn failed_lookups(client: Requests<'_>) -> Vec<keyraft_protocol::FailedLoo
     let typed = typed::failed_lookups();
     let answer = client.member.call(typed.request, client.limit.min(limits::ATTEMPT)).await;
     answer.and_then(typed.read).unwrap_or_default()
+}
+
+fields! {
+    struct LastBackup { backup: serde_json::Value }
+    struct Watched { time: String }
 }
 
 #[cfg(test)]

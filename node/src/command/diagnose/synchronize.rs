@@ -74,33 +74,29 @@ fn synchronized(
         std::iter::once(member.to_string()).chain(cells).collect()
     });
     parts.push(table(&["MEMBER", "IMPORTED", "DROPPED", "KEPT", "FAILED"], counts));
-    let row_json = |row: &ComparisonRow| {
-        let (name, why) = action(&row.action);
-        json!({
-            "member": row.member.to_string(),
-            "object": row.object.map(|object| object.0),
-            "label": row.label,
-            "action": name,
-            "why": why,
-        })
-    };
-    let totals_json = totals.iter().map(|(member, n)| {
-        json!({
-            "member": member.to_string(),
-            "imported": n.imported,
-            "dropped": n.dropped,
-            "kept": n.kept,
-            "cannot": n.cannot,
-        })
-    });
-    CommandOutput {
-        text: parts.join("\n\n"),
-        json: json!({
-            "rows": rows.iter().map(row_json).collect::<Vec<_>>(),
-            "members": totals_json.collect::<Vec<_>>(),
-            "more": more,
-        }),
+    let members = totals.iter().map(|(member, n)| Totals::new(*member, n)).collect();
+    CommandOutput::new(
+        parts.join("\n\n"),
+        Synchronized { rows: rows.iter().map(Row::new).collect(), members, more },
+    )
+}
+
+fields! {
+    struct Row(row: &ComparisonRow) {
+        member: String = row.member.to_string(),
+        object: Option<u64> = row.object.map(|object| object.0),
+        label: String = row.label.clone(),
+        action: &'static str = action(&row.action).0,
+        why: Option<String> = action(&row.action).1.map(String::from),
     }
+    struct Totals(member: MemberId, n: &ComparisonTotals) {
+        member: String = member.to_string(),
+        imported: u64 = n.imported,
+        dropped: u64 = n.dropped,
+        kept: u64 = n.kept,
+        cannot: u64 = n.cannot,
+    }
+    struct Synchronized { rows: Vec<Row>, members: Vec<Totals>, more: bool }
 }
 
 #[cfg(test)]

@@ -16,6 +16,10 @@ impl Action for ConfigCommand {
 
     fn start(&self, _: &Global) -> Result<CommandOutput> {
         let example = config::example();
-        Ok(CommandOutput::line(example.trim_end(), json!({"example": example})))
+        Ok(CommandOutput::new(example.trim_end(), Example { example: example.clone() }))
     }
+}
+
+fields! {
+    struct Example { example: String }
 }

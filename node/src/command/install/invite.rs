@@ -78,5 +78,9 @@ pub(crate) fn invite_request(life: u64, is_standby: bool) -> typed::TypedRequest
 
 /// The output of an invitation.
 pub(crate) fn invitation(text: &str) -> CommandOutput {
-    CommandOutput::line(text, json!({"invitation": text}))
+    CommandOutput::new(text, Invitation { invitation: text.into() })
+}
+
+fields! {
+    struct Invitation { invitation: String }
 }

@@ -1,7 +1,7 @@
 //! The options for a new token, which `init`, `join` and the recoveries share, and the member that they create.
 
 use crate::command::prelude::*;
-use crate::engine::{self, CreatedMember};
+use crate::engine::CreatedMember;
 use crate::secret::{self, SecretPurpose, SecretSource};
 use std::path::PathBuf;
 use zeroize::Zeroizing;
@@ -47,16 +47,18 @@ pub(crate) fn created_member_output(mut text: String, created: &CreatedMember) -
     if created.needs_ceremony {
         text += &format!("\n{}:\n    {}", output::CEREMONY_IS_NEXT, output::REQUEST_COMMAND);
     }
-    let output = CommandOutput::line(text, created_member_json(created));
+    let output = CommandOutput::new(text, MemberFields::new(created));
     match &created.dependencies {
         Some(dependencies) => output::DependencyView::new(dependencies, |_| true).append_to(output),
         None => output,
     }
 }
 
-fn created_member_json(created: &engine::CreatedMember) -> serde_json::Value {
-    json!({
-        "group": created.group.to_string(), "member": created.member.to_string(),
-        "recoverable": created.recoverable, "needs_ceremony": created.needs_ceremony,
-    })
+fields! {
+    struct MemberFields(created: &CreatedMember) {
+        group: String = created.group.to_string(),
+        member: String = created.member.to_string(),
+        recoverable: bool = created.recoverable,
+        needs_ceremony: bool = created.needs_ceremony,
+    }
 }

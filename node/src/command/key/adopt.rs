@@ -3,7 +3,6 @@
 use crate::command::prelude::*;
 use crate::encoding::hex;
 use keyraft_protocol::{AdoptionOutcome, AdoptionRow};
-use serde_json::Value;
 
 /// Take the keys and certificates that this member's token already holds into the group. The originals are
 /// not changed. Keys that cannot leave the token become usable in the member's own slot
@@ -47,9 +46,9 @@ impl Action for KeyAdopt {
 
 /// What became of each object of the token.
 fn adopted(rows: &[AdoptionRow]) -> CommandOutput {
-    let json = json!({"objects": rows.iter().map(row_json).collect::<Vec<_>>()});
+    let json = Adopted { objects: rows.iter().map(AdoptedObject::new).collect() };
     if rows.is_empty() {
-        return CommandOutput::line("the member's token has no keys or certificates of its own", json);
+        return CommandOutput::new("the member's token has no keys or certificates of its own", json);
     }
     let cells = rows.iter().map(|row| {
         let (result, reason) = describe(&row.outcome);
@@ -63,19 +62,7 @@ fn adopted(rows: &[AdoptionRow]) -> CommandOutput {
              own slot (ha_only = false)",
         );
     }
-    CommandOutput { text, json }
-}
-
-fn row_json(row: &AdoptionRow) -> Value {
-    let (result, reason) = describe(&row.outcome);
-    json!({
-        "label": row.label,
-        "id": hex(&row.id),
-        "class": row.class.to_string(),
-        "type": row.algorithm.map(|algorithm| algorithm.to_string()),
-        "result": result,
-        "reason": reason,
-    })
+    CommandOutput::new(text, json)
 }
 
 fn describe(outcome: &AdoptionOutcome) -> (&'static str, String) {
@@ -85,4 +72,16 @@ fn describe(outcome: &AdoptionOutcome) -> (&'static str, String) {
         AdoptionOutcome::MemberOnly(reason) => ("member-only", reason.clone()),
         AdoptionOutcome::Skipped(reason) => ("skipped", reason.clone()),
     }
+}
+
+fields! {
+    struct AdoptedObject(row: &AdoptionRow) {
+        label: String = row.label.clone(),
+        id: String = hex(&row.id),
+        class: String = row.class.to_string(),
+        r#type: Option<String> = row.algorithm.map(|algorithm| algorithm.to_string()),
+        result: &'static str = describe(&row.outcome).0,
+        reason: String = describe(&row.outcome).1,
+    }
+    struct Adopted { objects: Vec<AdoptedObject> }
 }

@@ -3,6 +3,7 @@
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::ceremony_file;
+use crate::command::ceremony::request::Written;
 use crate::command::prelude::*;
 use crate::operator_client::connect_as_operator;
 use crate::output::receiver_name;
@@ -13,7 +14,6 @@ use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Name, Object
 use keyraft_core::limits;
 use keyraft_custody::ceremony_file::RequestFile;
 use keyraft_protocol::{ApiError, CopyAnswer, CopySummary, FailureKind, ObjectRow};
-use serde_json::Value;
 use std::path::{Path, PathBuf};
 
 /// Copy a key to another group that has a cloning domain in common with this one
@@ -130,7 +130,7 @@ async fn request(
         let _ = target.request(typed::cancel_ceremony()).await;
     }
     let mut view = written?;
-    view.json["file"] = out.to_string_lossy().into();
+    view = view.with(Written::new(out));
     view.text += &format!(
         "\n\nNext, note the fingerprint on the receiver's own machine:\n    keyraft ceremony show\n\
          Then take the request to the machine with this group's recovery key:\n    \
@@ -169,14 +169,14 @@ pub(crate) fn describe_copy(summary: &CopySummary) -> CommandOutput {
         "ceremony {} of group {}\npurpose: copy a locked key of group {source} into the partition '{partition}'",
         target.id, target.group
     );
-    let mut objects = Vec::<Value>::new();
+    let mut objects = Vec::new();
     for object in &summary.objects {
         let (label, kind) =
             (String::from_utf8_lossy(&object.label), object.algorithm.map(|kind| kind.to_string()));
         // Enough spaces would make the rest of a label look like a line of its own.
         let shown = Vec::from_iter(printable(&label).split_whitespace()).join(" ");
         text += format!("\n  '{shown}': {} {}", object.class, kind.as_deref().unwrap_or_default()).trim_end();
-        objects.push(json!({"class": object.class.to_string(), "label": label, "type": kind}));
+        objects.push(CopiedObject { class: object.class.to_string(), label: label.into(), r#type: kind });
     }
     let lock = if target.is_locked {
         "locked"
@@ -188,13 +188,8 @@ pub(crate) fn describe_copy(summary: &CopySummary) -> CommandOutput {
         "\nthe target group is {lock}\nexpires {expires}\n\nThis transport key gets the key, and no other:\n  {}\n    {fingerprint}",
         receiver_name(receiver)
     );
-    let json = json!({
-        "ceremony": target.id.to_string(), "group": target.group.to_string(), "purpose": "copy", "expires": expires,
-        "source": source.to_string(), "target_locked": target.is_locked, "partition": partition.to_string(),
-        "objects": objects,
-        "receivers": [{"member": receiver.member.to_string(), "name": receiver.name, "fingerprint": fingerprint}],
-    });
-    CommandOutput { text, json }
+    let json = CopyFields::new(summary, objects);
+    CommandOutput::new(text, json)
 }
 
 fn with_copied(mut failure: ApiError, rows: &[ObjectRow]) -> ApiError {
@@ -220,4 +215,19 @@ async fn check_label_is_free(
         format!("the target group already has object {existing} with this label. Nothing was copied"),
         format!("'keyraft --operator FOLDER key show {existing} --partition {partition}' shows it"),
     ))
+}
+
+fields! {
+    struct CopyFields(it: &CopySummary, objects: Vec<CopiedObject>) {
+        ceremony: String = it.target.id.to_string(),
+        group: String = it.target.group.to_string(),
+        purpose: &'static str = "copy",
+        expires: String = format_utc(it.target.expires),
+        source: String = it.source.to_string(),
+        target_locked: bool = it.target.is_locked,
+        partition: String = it.partition.to_string(),
+        objects: Vec<CopiedObject> = objects,
+        receivers: Vec<output::ReceiverFields> = vec![output::ReceiverFields::new(&it.receiver)],
+    }
+    struct CopiedObject { class: String, label: String, r#type: Option<String> }
 }

@@ -66,13 +66,13 @@ impl Action for KeyCsr {
         let (signed, _) = signature(client, &self.with, &row, method, &info).await?;
         let pem = to_pem("CERTIFICATE REQUEST", &request(info, algorithm, &signed).map_err(failed)?);
 
-        let json = json!({"csr": pem, "mechanism": named.name()});
+        let json = Request { csr: pem.clone(), mechanism: named.name() };
         match streams::file(self.out.as_deref()) {
             Some(path) => {
                 streams::write(Some(path), pem.as_bytes(), false)?;
-                Ok(CommandOutput::line(format!("wrote the request to {}", path.display()), json))
+                Ok(CommandOutput::new(format!("wrote the request to {}", path.display()), json))
             }
-            None => Ok(CommandOutput::line(pem.trim_end(), json)),
+            None => Ok(CommandOutput::new(pem.trim_end(), json)),
         }
     }
 }
@@ -203,6 +203,10 @@ fn alternative_name(text: &str) -> Result<SanType, String> {
          URI:https://example.com"
             .into()
     })
+}
+
+fields! {
+    struct Request { csr: String, mechanism: &'static str }
 }
 
 #[cfg(test)]

@@ -46,12 +46,14 @@ impl Action for KeyDelete {
             ));
         }
         let mut view = output::objects_with_protection(&rows, false, |object| protected.contains(&object));
-        view.json["dry_run"] = json!(self.dry_run);
+        view = view.with(Deleted {
+            dry_run: self.dry_run,
+            deleted: if self.dry_run { Vec::new() } else { ids.clone() },
+        });
         if self.dry_run || should_ask(self.yes, global.json) {
             let plan = describe_deletion(objects, partition, &rows).await?;
             if self.dry_run {
-                view.json["deleted"] = json!([]);
-                return Ok(CommandOutput::line(format!("would delete {plan}"), view.json));
+                return Ok(CommandOutput::new(format!("would delete {plan}"), view.json));
             }
             confirm(&format!("This deletes {plan}"))?;
         }
@@ -66,16 +68,15 @@ impl Action for KeyDelete {
                 Err(_) => "may be kept: see 'keyraft key list --deleted'".into(),
             };
             if let Ok(until) = until {
-                view.json["objects"][index]["kept_until"] = json!(until);
+                add_fields(&mut view.json["objects"][index], Kept { kept_until: until });
             }
             // Scripts compare the line on standard output.
             if !global.json {
                 eprintln!("{} {outcome}", describe_object(row));
             }
         }
-        view.json["deleted"] = json!(ids);
-        let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-        Ok(CommandOutput::line(format!("deleted {}", ids.join(" and ")), view.json))
+
+        Ok(CommandOutput::new(format!("deleted {}", output::names(ids).join(" and ")), view.json))
     }
 }
 
@@ -142,9 +143,9 @@ impl Action for KeyPurge {
             false => find_deleted_keys(objects, &self.keys).await?.concat(),
         };
         let (ids, list) = (ids_of(&rows), describe_objects(&rows));
-        let json = json!({"purged": ids});
+        let json = Purged { purged: ids.clone() };
         if ids.is_empty() {
-            return Ok(CommandOutput::line(format!("the partition '{partition}' has no deleted keys"), json));
+            return Ok(CommandOutput::new(format!("the partition '{partition}' has no deleted keys"), json));
         }
         if should_ask(self.yes, global.json) {
             confirm(&format!(
@@ -154,7 +155,7 @@ impl Action for KeyPurge {
         for part in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
             objects.change_partition(partition, PartitionChange::Purge(part.to_vec())).await?;
         }
-        Ok(CommandOutput::line(format!("purged:{list}"), json))
+        Ok(CommandOutput::new(format!("purged:{list}"), json))
     }
 }
 
@@ -201,4 +202,10 @@ async fn find_deleted_keys(objects: &Objects<'_>, names: &[String]) -> Result<Ve
         keys.push(key);
     }
     Ok(keys)
+}
+
+fields! {
+    struct Deleted { dry_run: bool, deleted: Vec<ObjectId> }
+    struct Kept { kept_until: Option<String> }
+    struct Purged { purged: Vec<ObjectId> }
 }

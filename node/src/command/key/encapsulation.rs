@@ -7,7 +7,6 @@ use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
 use keyraft_client::objects::SharedSecret;
-use serde_json::Value;
 use std::path::PathBuf;
 
 /// The key and the secret of `key encapsulate` and `key decapsulate`.
@@ -57,10 +56,8 @@ impl Action for KeyEncapsulate {
         // The secret is first: if two paths name one file, the file that is sent to the other side does not contain it.
         let mut fields = write_secret(with, &shared, global.json)?;
         let encoding = with.encoding.unwrap_or_else(|| streams::default_encoding(out));
-        if let Some(text) = streams::write_result(out, &shared.ciphertext, encoding, global.json)? {
-            fields["ciphertext"] = text.into();
-        }
-        Ok(if global.json { CommandOutput::line("", fields) } else { CommandOutput::default() })
+        fields.ciphertext = streams::write_result(out, &shared.ciphertext, encoding, global.json)?;
+        Ok(if global.json { CommandOutput::new("", fields) } else { CommandOutput::default() })
     }
 }
 
@@ -89,20 +86,25 @@ impl Action for KeyDecapsulate {
         let at = find_optional_member(client, with.at.as_ref()).await?;
         let shared = objects.at(at).decapsulate(row.object, row.algorithm, &ciphertext).await?;
         let fields = write_secret(with, &shared, global.json)?;
-        Ok(if global.json { CommandOutput::line("", fields) } else { CommandOutput::default() })
+        Ok(if global.json { CommandOutput::new("", fields) } else { CommandOutput::default() })
     }
 }
 
 /// Writes the secret to `--secret` or to standard output. Returns the fields for `--json`.
-fn write_secret(with: &KeyKem, shared: &SharedSecret, json: bool) -> Result<Value> {
+fn write_secret(with: &KeyKem, shared: &SharedSecret, json: bool) -> Result<Shared> {
     let file = streams::file(with.secret.as_deref());
     if let Some(path) = file {
         streams::make_private(path)?;
     }
     let encoding = with.encoding.unwrap_or_else(|| streams::default_encoding(file));
-    let mut fields = json!({"by": shared.by.map(|by| by.to_string())});
-    if let Some(text) = streams::write_result(file, &shared.secret.0, encoding, json)? {
-        fields["secret"] = text.into();
+    let secret = streams::write_result(file, &shared.secret.0, encoding, json)?;
+    Ok(Shared { by: shared.by.map(|by| by.to_string()), secret, ciphertext: None })
+}
+
+fields! {
+    struct Shared {
+        by: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")] secret: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")] ciphertext: Option<String>,
     }
-    Ok(fields)
 }

@@ -12,8 +12,8 @@ pub(crate) async fn add_to_object(
 ) -> Result<()> {
     for fingerprint in fetch(objects, &[object]).await? {
         // A row of the table would break it into two lines.
-        view.text +=
-            &format!("\n\nfingerprint: {}", output::describe_fingerprint(&fingerprint, &mut view.json));
+        view.text += &format!("\n\nfingerprint: {}", output::describe_fingerprint(&fingerprint));
+        add_fields(&mut view.json, output::FingerprintFields::new(&fingerprint));
     }
     Ok(())
 }
@@ -23,7 +23,7 @@ pub(crate) async fn add_to_list(objects: &Objects<'_>, view: &mut CommandOutput)
     let Some(rows) = view.json["objects"].as_array_mut() else { return Ok(()) };
     let ids = Vec::from_iter(rows.iter().map(|row| ObjectId(row["object"].as_u64().unwrap_or_default())));
     for (row, fingerprint) in rows.iter_mut().zip(fetch(objects, &ids).await?) {
-        output::describe_fingerprint(&fingerprint, row);
+        add_fields(row, output::FingerprintFields::new(&fingerprint));
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ impl Action for KeyList {
             add_to_list(&objects, &mut view).await?;
         }
         // A label that exists is listed without a quorum, for which the note would wait.
-        let has_found_label = label.is_some() && view.json["objects"] != json!([]);
+        let has_found_label = label.is_some() && view.json["objects"].get(0).is_some();
         if global.partition.is_none()
             && !has_found_label
             && view.json["quorum"] != false

@@ -103,8 +103,7 @@ impl Action for KeysToLock {
             output::objects_with_locks(rows, false, |id| protected.binary_search(&id).is_ok(), &locks);
         let verb = if self.dry_run { "would be" } else { "were" };
         view.text += &format!("\nkeys that {verb} changed: {}", chosen.len());
-        view.json["dry_run"] = self.dry_run.into();
-        Ok(view.with_warnings(&skipped))
+        Ok(view.with(Locked { dry_run: self.dry_run }).with_warnings(&skipped))
     }
 }
 
@@ -201,4 +200,8 @@ async fn lock_keys(objects: &Objects<'_>, rows: &[ObjectRow]) -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+fields! {
+    struct Locked { dry_run: bool }
 }

@@ -3,6 +3,7 @@
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
+use keyraft_core::domain::ObjectId;
 use keyraft_core::domain::{Name, PartitionChange};
 
 /// Move a key to another partition. It keeps its object id and its protection
@@ -38,7 +39,11 @@ impl Action for KeyMove {
         let warning = (kept(to) < kept(from)).then(|| {
         format!("'{to}' keeps deleted keys for less time than '{from}', or not at all: see 'keyraft partition list'")
     });
-        Ok(CommandOutput::line(text, json!({"moved": ids_of(&rows), "partition": to}))
+        Ok(CommandOutput::new(text, Moved { moved: ids_of(&rows), partition: to.clone() })
             .with_warnings(warning.as_slice()))
     }
+}
+
+fields! {
+    struct Moved { moved: Vec<ObjectId>, partition: Name }
 }

@@ -10,6 +10,7 @@ use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::input_lengths::can_stream;
 use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_protocol::{ObjectRow, SecretBytes};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -125,15 +126,22 @@ pub(crate) struct OperationResult<'a> {
 impl OperationResult<'_> {
     /// Writes it to `--out` or to standard output. With `--json`, the JSON takes the place of standard output.
     pub fn write(&self, to: &Streams, json: bool) -> Result<CommandOutput> {
-        let mut fields = json!({"by": self.by.to_string(), "mechanism": self.named.name()});
-        if let Some(text) = streams::write_result(to.out.as_deref(), self.bytes, self.encoding, json)? {
-            fields[self.name] = text.into();
-        }
-        Ok(if json { CommandOutput::line("", fields) } else { CommandOutput::default() })
+        let text = streams::write_result(to.out.as_deref(), self.bytes, self.encoding, json)?;
+        let result = text.into_iter().map(|text| (self.name, text)).collect();
+        let fields = Executed { by: self.by.to_string(), mechanism: self.named.name(), result };
+        Ok(if json { CommandOutput::new("", fields) } else { CommandOutput::default() })
     }
 }
 
 /// The public key among these objects.
 pub(crate) fn public_key_object(rows: &[ObjectRow]) -> Option<&ObjectRow> {
     rows.iter().find(|row| row.class == ObjectClass::PublicKey)
+}
+
+fields! {
+    struct Executed {
+        by: String,
+        mechanism: &'static str,
+        #[serde(flatten)] result: BTreeMap<&'static str, String>,
+    }
 }

@@ -4,6 +4,7 @@ use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
 use keyraft_core::domain::{Name, PartitionChange};
+use std::collections::BTreeMap;
 
 /// Refuse all changes and deletions of a key
 #[derive(Debug, Args)]
@@ -49,8 +50,8 @@ async fn set_protection(
         false => (PartitionChange::Unprotect(ids_of(&rows)), "unprotected"),
     };
     objects.change_partition(partition, change).await?;
-    Ok(CommandOutput::line(
+    Ok(CommandOutput::new(
         format!("{done}:{}", output::describe_objects(&rows)),
-        json!({done: ids_of(&rows)}),
+        BTreeMap::from([(done, ids_of(&rows))]),
     ))
 }

@@ -3,6 +3,7 @@
 use super::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
 use keyraft_core::domain::ApplicationName;
+use keyraft_core::domain::ObjectId;
 
 /// Let one client, and no other, fetch a key that was registered by KMIP
 #[derive(Debug, Args)]
@@ -27,6 +28,10 @@ impl Action for KeyRelease {
         let object = KeyLookup::new(&objects).find(key, KeyRole::Private).await?.object;
         objects.release_key(object, to).await?;
         let text = format!("key {object} was released to the client {to}: no other client can fetch it");
-        Ok(CommandOutput::line(text, json!({"released": object.0, "client": to.to_string()})))
+        Ok(CommandOutput::new(text, Released { released: object, client: to.clone() }))
     }
+}
+
+fields! {
+    struct Released { released: ObjectId, client: ApplicationName }
 }

@@ -4,7 +4,7 @@ use super::fingerprint::add_to_object;
 use super::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
 use crate::encoding::{self, hex};
-use crate::output::{name_value_table, object_json};
+use crate::output::name_value_table;
 use keyraft_core::domain::{AttributeType, AttributeValue, KeyAlgorithm, ObjectClass};
 use keyraft_protocol::ObjectRow;
 use serde_json::Value;
@@ -28,14 +28,16 @@ impl Action for KeyShow {
         let row = &find(objects, &self.key, self.pem).await?;
         if self.pem {
             let pem = pem_of(row)?;
-            return Ok(CommandOutput::line(pem.trim_end(), json!({"pem": pem})));
+            return Ok(CommandOutput::new(pem.trim_end(), Pem { pem: pem.clone() }));
         }
-        let mut view = show_object(row, objects.protected().await?.contains(&row.object));
+        let is_protected = objects.protected().await?.contains(&row.object);
+        let mut view = show_object(row, is_protected);
         add_to_object(objects, row.object, &mut view).await?;
         if let Some(lock) =
             objects.locks(&[row.object]).await?.and_then(|mut locks| locks.keys.remove(&row.object))
         {
-            view.text += &format!("\n\nthe key is {}", output::describe_lock(lock, &mut view.json));
+            view.text += &format!("\n\nthe key is {}", output::describe_lock(lock));
+            view = view.with(output::KeyFields::new(row, is_protected, Some(lock)));
         }
         Ok(view)
     }
@@ -72,16 +74,16 @@ fn pem_of(row: &ObjectRow) -> Result<String> {
 fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
     let is_key = matches!(row.class, ObjectClass::SecretKey | ObjectClass::PrivateKey);
     let value = |attribute: AttributeType, value: &AttributeValue| match value {
-        AttributeValue::Bool(flag) => json!(flag),
-        AttributeValue::Number(number) => json!(number),
+        AttributeValue::Bool(flag) => Value::from(*flag),
+        AttributeValue::Number(number) => Value::from(*number),
         AttributeValue::Bytes(bytes) if is_key && attribute.is_secret_part() => {
-            json!(format!("<{} bytes>", bytes.len()))
+            Value::from(format!("<{} bytes>", bytes.len()))
         }
         AttributeValue::Bytes(bytes) if matches!(attribute, AttributeType::LABEL | AttributeType::OWNER) => {
-            json!(String::from_utf8_lossy(bytes))
+            Value::from(String::from_utf8_lossy(bytes))
         }
-        AttributeValue::Bytes(bytes) => json!(hex(bytes)),
-        AttributeValue::Template(map) => json!(format!("<{} attributes>", map.len())),
+        AttributeValue::Bytes(bytes) => Value::from(hex(bytes)),
+        AttributeValue::Template(map) => Value::from(format!("<{} attributes>", map.len())),
     };
     let attributes: serde_json::Map<String, Value> =
         row.attributes.iter().map(|(attribute, v)| (attribute.to_string(), value(*attribute, v))).collect();
@@ -103,10 +105,12 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
     });
     let protection = is_protected.then(|| ["protected".into(), "yes".into()]);
     let text = name_value_table(first_rows.into_iter().chain(protection).chain(shown));
-    let mut json = object_json(row);
-    json["protected"] = json!(is_protected);
-    json["attributes"] = Value::Object(attributes);
-    CommandOutput { text, json }
+    CommandOutput::new(text, output::KeyFields::new(row, is_protected, None)).with(Readable { attributes })
+}
+
+fields! {
+    struct Pem { pem: String }
+    struct Readable { attributes: serde_json::Map<String, Value> }
 }
 
 #[cfg(test)]

@@ -103,8 +103,8 @@ impl Action for KeyVerify {
         let operation = KeyOperation { kind: UseKind::Verify(signature), ..signing };
         match operation.run_on_input(client, named, self.input.as_deref()).await {
             Ok((_, by)) => {
-                let json = json!({"good": true, "by": by.to_string(), "mechanism": named.name()});
-                Ok(CommandOutput::line(format!("the signature is valid ({}, {by})", named.name()), json))
+                let json = Verified { good: true, by: by.to_string(), mechanism: named.name() };
+                Ok(CommandOutput::new(format!("the signature is valid ({}, {by})", named.name()), json))
             }
             Err(problem) if problem.exit == Exit::BadSignature => Err(CommandError::new(
                 Exit::BadSignature,
@@ -152,4 +152,8 @@ pub(crate) async fn signature(
     let operation = KeyOperation { data, ..method.operation(client, with, key).await? };
     let (raw, by) = operation.run(client).await?;
     Ok((method.formatted(&raw), by))
+}
+
+fields! {
+    struct Verified { good: bool, by: String, mechanism: &'static str }
 }

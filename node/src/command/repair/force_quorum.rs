@@ -4,7 +4,6 @@
 use crate::command::prelude::*;
 use crate::config::Config;
 use crate::engine::{self, RecoveryCheck};
-use serde_json::Value;
 use std::io::BufRead;
 
 /// Continue with this member alone, after a majority of the members is permanently lost. The
@@ -46,28 +45,14 @@ async fn force(config: &Config, is_confirmed: bool) -> Result<CommandOutput> {
          machines again, empty their data directories and let them join with new invitations",
         result.member, result.group, result.next
     );
-    let lost: Vec<_> = result
-        .lost
-        .iter()
-        .map(|(id, name, address, answers)| {
-            json!({"member": id.to_string(), "name": name, "address": address, "answers": answers})
-        })
-        .collect();
-    Ok(new_epoch_output(&result, text, &json!(lost)))
-}
-
-/// The output of a command that has started a new cluster epoch. `lost` are the members that it has removed.
-pub(crate) fn new_epoch_output(result: &RecoveryCheck, text: String, lost: &Value) -> CommandOutput {
-    let json = json!({
-        "group": result.group.to_string(),
-        "member": result.member.to_string(),
-        "epoch": result.next.0,
-        "lineage": result.next.0, // its name before 0.1.0
-        "objects": result.objects,
-        "lost": lost,
-        "warnings": result.warnings,
+    let lost = result.lost.iter().cloned();
+    let lost = lost.map(|(id, name, address, answers)| LostMember {
+        member: id.to_string(),
+        name,
+        address,
+        answers,
     });
-    CommandOutput::line(text, json)
+    Ok(CommandOutput::new(text, NewEpoch::new(&result)).with(Lost { lost: lost.collect() }))
 }
 
 /// Asks the operator to type the group's id.
@@ -82,6 +67,19 @@ pub(crate) fn confirm_group(group: &str, mut input: impl BufRead) -> Result<()> 
         "wrong group id. Nothing was changed",
         "run the command again and type the id exactly",
     ))
+}
+
+fields! {
+    pub(crate) struct NewEpoch(result: &RecoveryCheck) {
+        group: String = result.group.to_string(),
+        member: String = result.member.to_string(),
+        epoch: u32 = result.next.0,
+        lineage: u32 = result.next.0, // its name before 0.1.0
+        objects: usize = result.objects,
+        warnings: Vec<String> = result.warnings.clone(),
+    }
+    struct Lost { lost: Vec<LostMember> }
+    struct LostMember { member: String, name: String, address: String, answers: bool }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use crate::command::prelude::*;
 use crate::config::Config;
 use crate::engine::{member_config, migrate_error};
 use keyraft_migrate::{Migration, OtherMember, Summary};
-use serde_json::Value;
 
 /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
 #[derive(Debug, Args)]
@@ -35,14 +34,14 @@ impl Action for Migrate {
         let Some(migration) = examine_migration(config)? else {
             let text =
                 format!("{} has the current format: there is nothing to migrate", config.data.display());
-            return Ok(CommandOutput::line(text, json!({"migrated": false, "needs_migration": false})));
+            return Ok(CommandOutput::new(text, Current { migrated: false, needs_migration: false }));
         };
         let summary = migration.summary();
         let contents = describe(&summary);
         if self.dry_run {
-            return Ok(CommandOutput::line(
+            return Ok(CommandOutput::new(
                 format!("{contents}\nNothing was changed"),
-                to_json(&summary, false),
+                Migrated::new(&summary, false),
             ));
         }
         if !summary.others.is_empty() && !self.discard_other_members {
@@ -56,7 +55,7 @@ impl Action for Migrate {
         }
         runtime(true)?.block_on(migration.run(&member_config(config)?)).map_err(migrate_error)?;
         let text = format!("{contents}\n{} was migrated: start it with 'keyraft serve'", summary.member);
-        Ok(CommandOutput::line(text, to_json(&summary, true)))
+        Ok(CommandOutput::new(text, Migrated::new(&summary, true)))
     }
 }
 
@@ -79,24 +78,24 @@ fn describe(summary: &Summary) -> String {
     lines.join("\n")
 }
 
-fn to_json(summary: &Summary, is_migrated: bool) -> Value {
-    let other = |other: &OtherMember| {
-        json!({
-            "member": other.member.to_string(),
-            "name": other.name,
-            "address": other.address,
-            "mode": other.serving_role.to_string(),
-            "priority": other.priority,
-        })
-    };
-    json!({
-        "migrated": is_migrated,
-        "needs_migration": !is_migrated,
-        "group": summary.group.to_string(),
-        "member": summary.member.to_string(),
-        "log": {"epoch": summary.epoch.0, "term": summary.term, "index": summary.index},
-        "objects": summary.objects,
-        "own_slot_changes": summary.own_slot_changes,
-        "other_members": summary.others.iter().map(other).collect::<Vec<_>>(),
-    })
+fields! {
+    struct OtherFields(other: &OtherMember) {
+        member: String = other.member.to_string(),
+        name: String = other.name.clone(),
+        address: String = other.address.clone(),
+        mode: String = other.serving_role.to_string(),
+        priority: u8 = other.priority,
+    }
+    struct Migrated(summary: &Summary, is_migrated: bool) {
+        migrated: bool = is_migrated,
+        needs_migration: bool = !is_migrated,
+        group: String = summary.group.to_string(),
+        member: String = summary.member.to_string(),
+        log: LogEnd = LogEnd { epoch: summary.epoch.0, term: summary.term, index: summary.index },
+        objects: usize = summary.objects,
+        own_slot_changes: usize = summary.own_slot_changes,
+        other_members: Vec<OtherFields> = summary.others.iter().map(OtherFields::new).collect(),
+    }
+    struct Current { migrated: bool, needs_migration: bool }
+    struct LogEnd { epoch: u32, term: u64, index: u64 }
 }

@@ -1,7 +1,7 @@
 //! `recover`, and `force-restore`, which restores the keys of a group that has lost all of its tokens from a
 //! member's data directory.
 
-use super::force_quorum::new_epoch_output;
+use super::force_quorum::NewEpoch;
 use super::migrate::examine_migration;
 use crate::command::diagnose::check::show_findings;
 use crate::command::install::new_token::{
@@ -94,7 +94,7 @@ impl Action for Recover {
         {
             prepare_token(&config, &self.token, &runtime)?;
             let text = "the token accepts its PIN: continue with 'keyraft migrate'";
-            return Ok(CommandOutput::line(text.to_string(), json!({"needs_migration": true})));
+            return Ok(CommandOutput::new(text.to_string(), Unlocked { needs_migration: true }));
         }
         // If the member is starting, or its supervisor is waiting, no other process may use its token.
         let storage = runtime.block_on(engine::open_member_storage(&config))?;
@@ -181,6 +181,11 @@ pub(crate) async fn finish(config: &Config, restore: GroupRestore) -> Result<Com
          join with new invitations ('keyraft invite')",
         result.member, result.group, result.next, result.objects
     );
-    let lost: Vec<String> = result.lost.iter().map(|(id, ..)| id.to_string()).collect();
-    Ok(new_epoch_output(&result, text, &json!(lost)))
+    let lost = output::names(result.lost.iter().map(|(id, ..)| id));
+    Ok(CommandOutput::new(text, NewEpoch::new(&result)).with(Lost { lost }))
+}
+
+fields! {
+    struct Unlocked { needs_migration: bool }
+    struct Lost { lost: Vec<String> }
 }

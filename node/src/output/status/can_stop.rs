@@ -7,7 +7,6 @@ use super::{MemberRow, Risks, SingleMember, dependent_applications, member_rows,
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_protocol::{GroupStatus, MemberHealth};
-use serde_json::json;
 
 /// The verdict and its reasons. Only members that the primary has just confirmed as in sync count.
 pub fn can_stop(
@@ -63,6 +62,10 @@ fn verdict(member: MemberId, named: &str, remaining: usize, reasons: &[String]) 
         true => format!("{named} can stop: {remaining} other members are in sync, and keep the quorum"),
         false => format!("{named} cannot stop now:\n  - {}", reasons.join("\n  - ")),
     };
-    let json = json!({"member": member.to_string(), "can_stop": reasons.is_empty(), "reasons": reasons});
-    CommandOutput { text, json }
+    let (member, can_stop) = (member.to_string(), reasons.is_empty());
+    CommandOutput::new(text, CanStop { member, can_stop, reasons: reasons.into() })
+}
+
+fields! {
+    struct CanStop { member: String, can_stop: bool, reasons: Vec<String> }
 }

@@ -5,7 +5,6 @@ use crate::time_format::format_utc;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::limits::EXPIRY_WARNING;
 use keyraft_protocol::{CertificateReport, Expiry, ExpiryKind};
-use serde_json::{Value, json};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -17,7 +16,7 @@ pub(super) struct CertificateView {
     pub notes: Vec<String>,
     /// A paragraph with the table. Empty for a group that does not use KMIP.
     pub text: String,
-    pub json: Vec<Value>,
+    pub json: Vec<CertificateFields>,
 }
 
 impl CertificateView {
@@ -27,10 +26,7 @@ impl CertificateView {
             let (warning, member) =
                 (warning(expiry, report.now), kind.member().map(|member| member.to_string()));
             let days_left = (i128::from(at.0) - i128::from(report.now.0)).div_euclid(DAY_MS.into());
-            view.json.push(json!({
-                "kind": kind.label(), "name": name, "member": member, "expires": format_utc(*at),
-                "days_left": i64::try_from(days_left).ok(), "warning": warning,
-            }));
+            view.json.push(CertificateFields::new(expiry, days_left, warning.clone()));
             let stops_port = days_left < 0 && (member.is_some() || *kind == ExpiryKind::KmipAuthority);
             let list = if stops_port { &mut view.problems } else { &mut view.notes };
             list.extend(warning);
@@ -85,4 +81,15 @@ fn warning(Expiry { kind, name, at }: &Expiry, now: UnixMillis) -> Option<String
         ),
         ExpiryKind::Overlap => return None,
     })
+}
+
+fields! {
+    pub(crate) struct CertificateFields(expiry: &Expiry, days_left: i128, warning: Option<String>) {
+        kind: &'static str = expiry.kind.label(),
+        name: String = expiry.name.clone(),
+        member: Option<String> = expiry.kind.member().map(|member| member.to_string()),
+        expires: String = format_utc(expiry.at),
+        days_left: Option<i64> = i64::try_from(days_left).ok(),
+        warning: Option<String> = warning,
+    }
 }

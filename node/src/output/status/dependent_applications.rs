@@ -2,7 +2,6 @@
 
 use super::super::printable;
 use keyraft_protocol::{Dependence, DependentApplication};
-use serde_json::{Value, json};
 
 /// The end of the first line of `status`. The single address of an older module may be that of a load balancer.
 pub(super) fn effect(applications: &[DependentApplication]) -> Option<String> {
@@ -33,16 +32,15 @@ pub(super) fn warning(application: &DependentApplication) -> String {
     format!("the application {} fails if {} does{why}", printable(name(application)), application.member)
 }
 
-pub(super) fn json(application: &DependentApplication) -> Value {
-    let reason = match application.why {
-        Dependence::OneSocket => "one-socket",
-        Dependence::FixedList => "fixed-list",
-        Dependence::OlderRelease => "older-release",
-    };
-    json!({
-        "client": name(application),
-        "member": application.member.to_string(),
-        "reason": reason,
-        "sentence": warning(application),
-    })
+fields! {
+    pub(crate) struct DependentFields(application: &DependentApplication) {
+        client: String = name(application).to_string(),
+        member: String = application.member.to_string(),
+        reason: &'static str = match application.why {
+            Dependence::OneSocket => "one-socket",
+            Dependence::FixedList => "fixed-list",
+            Dependence::OlderRelease => "older-release",
+        },
+        sentence: String = warning(application),
+    }
 }

@@ -6,59 +6,38 @@ use super::redundancy::{Quorum, serving};
 use data_encoding::BASE64;
 use keyraft_core::domain::{Generation, RecoveryCopy};
 use keyraft_protocol::GroupStatus;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-pub(super) fn json(
-    status: &GroupStatus,
-    rows: &[MemberRow],
-    summary: &str,
-    findings: &[String],
-    notes: &[String],
-    members: Value,
-) -> Value {
-    let quorum = Quorum::of(rows);
-    json!({
-        // Consistent with the first line of the text: false if the loss of one more member would cause an
-        // outage.
-        "well": summary.starts_with("OK:"),
-        "summary": summary,
-        "findings": findings,
-        "notes": notes,
-        "can_change": quorum.missing_reason(status).is_none(),
-        "voters_to_spare": quorum.expendable_voters(),
-        "members_serving": serving(rows),
-        "leader_changes": status.leader_changes,
-        "answered_by": status.answered_by.to_string(),
-        "group": status.group.to_string(),
-        "epoch": status.epoch.0,
-        "lineage": status.epoch.0, // its name before 0.1.0
-        "feature_level": status.feature_level.0,
-        "label": status.label,
-        "primary": status.primary.map(|m| m.to_string()),
-        "term": status.term,
-        "applied": status.applied.0,
-        "objects": status.objects,
-        "pending_changes": status.pending,
-        "unsettled": status.pending, // its name before 0.1.0
-        "user_pin": status.user_pin,
-        "so_pin": status.so_pin,
-        "options": list_options(status).json,
-        "members": members,
-        "recovery": recovery_copies(status),
-        "smk": smk(&status.smk).json,
-    })
-}
-
-/// The keys that the offline recovery key can decrypt, in base64: RSA-OAEP with SHA-1 for hash and MGF,
-/// without a label.
-fn recovery_copies(status: &GroupStatus) -> Vec<Value> {
-    let row = |(generation, copy): &(Generation, RecoveryCopy)| {
-        json!({
-            "generation": generation.0,
-            "recipient": BASE64.encode(&copy.recipient),
-            "smk": BASE64.encode(&copy.smk),
-            "envelope_key": BASE64.encode(&copy.envelope_key),
-        })
-    };
-    status.recovery.iter().map(row).collect()
+fields! {
+    /// The keys that the offline recovery key can decrypt, in base64: RSA-OAEP with SHA-1 for hash and MGF,
+    /// without a label.
+    pub(super) struct RecoveryCopyFields(generation: &Generation, copy: &RecoveryCopy) {
+        generation: u32 = generation.0,
+        recipient: String = BASE64.encode(&copy.recipient),
+        smk: String = BASE64.encode(&copy.smk),
+        envelope_key: String = BASE64.encode(&copy.envelope_key),
+    }
+    pub(super) struct GroupFields(status: &GroupStatus, rows: &[MemberRow]) {
+        voters_to_spare: usize = Quorum::of(rows).expendable_voters(),
+        members_serving: usize = serving(rows),
+        leader_changes: u32 = status.leader_changes,
+        answered_by: String = status.answered_by.to_string(),
+        group: String = status.group.to_string(),
+        epoch: u32 = status.epoch.0,
+        lineage: u32 = status.epoch.0, // its name before 0.1.0
+        feature_level: u16 = status.feature_level.0,
+        label: String = status.label.clone(),
+        primary: Option<String> = status.primary.map(|m| m.to_string()),
+        term: u64 = status.term,
+        applied: u64 = status.applied.0,
+        objects: u64 = status.objects,
+        pending_changes: u64 = status.pending,
+        unsettled: u64 = status.pending, // its name before 0.1.0
+        user_pin: bool = status.user_pin,
+        so_pin: bool = status.so_pin,
+        options: Value = list_options(status).json,
+        recovery: Vec<RecoveryCopyFields> =
+            status.recovery.iter().map(|(at, copy)| RecoveryCopyFields::new(at, copy)).collect(),
+        smk: Value = smk(&status.smk).json,
+    }
 }

@@ -3,7 +3,6 @@
 use super::super::printable;
 use keyraft_core::domain::{HostConfig, MemberId, Name, Places, Server, VirtualAddress};
 use keyraft_protocol::{GroupStatus, MemberStatus};
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// A host configuration whose applications fail with one member.
@@ -54,10 +53,6 @@ impl<'a> SingleMember<'a> {
         let (member, host_config) = (self.member.member, self.host_config);
         format!("if {member} fails, the applications of host configuration '{host_config}' cannot use keys")
     }
-
-    pub(super) fn json(&self) -> Value {
-        json!({"host_config": self.host_config, "member": self.member.member.to_string()})
-    }
 }
 
 /// The members that can answer as this server. None for an unknown address, which may be a load balancer.
@@ -79,6 +74,13 @@ fn members_behind(
     status.members.iter().find(|row| row.address.eq_ignore_ascii_case(&own)).map(|row| vec![row.member])
 }
 
+fields! {
+    pub(crate) struct SingleMemberFields(single: &SingleMember<'_>) {
+        host_config: Name = single.host_config.clone(),
+        member: String = single.member.member.to_string(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::group_of;
@@ -88,6 +90,7 @@ mod tests {
     use keyraft_core::clock::UnixMillis;
     use keyraft_core::domain::{Cluster, WithoutQuorum};
     use keyraft_protocol::Callers;
+    use serde_json::json;
 
     /// The configuration "site". A server is a member's number or an address. m9 is a former member.
     fn site(plain: &str, clusters: &[&str]) -> Places {

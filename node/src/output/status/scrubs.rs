@@ -5,7 +5,6 @@ use crate::time_format::{format_duration, format_utc};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{GroupStatus, ScrubStatus};
-use serde_json::{Value, json};
 
 /// The parts of `status` about scrubs.
 #[derive(Default)]
@@ -60,19 +59,17 @@ impl ScrubView {
     }
 }
 
-fn find(scrubs: &[(MemberId, Option<ScrubStatus>)], member: MemberId) -> Option<&ScrubStatus> {
+pub(super) fn find(scrubs: &[(MemberId, Option<ScrubStatus>)], member: MemberId) -> Option<&ScrubStatus> {
     scrubs.iter().find(|(id, _)| *id == member)?.1.as_ref()
 }
 
-/// The field `scrub` of a member. Null if it is not known.
-pub(super) fn json(scrubs: &[(MemberId, Option<ScrubStatus>)], member: MemberId) -> Value {
-    find(scrubs, member).map_or(Value::Null, |scrub| {
-        json!({
-            "finished": scrub.finished.map(format_utc),
-            "running": scrub.running.map(|at| json!({"done": at.done, "total": at.total})),
-            "interrupted": scrub.interrupted,
-            "repaired": scrub.repaired,
-            "unrepaired": scrub.unrepaired,
-        })
-    })
+fields! {
+    pub(crate) struct ScrubFields(scrub: &ScrubStatus) {
+        finished: Option<String> = scrub.finished.map(format_utc),
+        running: Option<Progress> = scrub.running.map(|at| Progress { done: at.done, total: at.total }),
+        interrupted: Option<String> = scrub.interrupted.clone(),
+        repaired: u64 = scrub.repaired,
+        unrepaired: u64 = scrub.unrepaired,
+    }
+    pub(crate) struct Progress { done: u64, total: u64 }
 }

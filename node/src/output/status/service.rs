@@ -1,11 +1,11 @@
 //! Says which mode, members, addresses and sites serve now, and why.
 
-use super::super::addresses::AddressRow;
-use super::super::{CommandOutput, printable};
+use super::super::addresses::{AddressFields, AddressRow};
+use super::super::{CommandOutput, names, printable};
 use keyraft_client::balance::required_members;
 use keyraft_core::domain::{Cluster, Distribution, HostConfig, MemberId, Server, ServiceMode, ServingRole};
 use keyraft_protocol::{Callers, ClientProcesses, GroupStatus, MemberHealth, MemberStatus};
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 /// One sentence for the group, and one for each client that uses keys.
 pub(super) fn describe(
@@ -29,17 +29,18 @@ pub(super) fn describe(
         let config = callers.host_configs.iter().find(|(name, _)| Some(name) == client.host_config.as_ref());
         client_sites(client, config.map(|(_, config)| config), addresses, &serving)
     };
-    let clients: Vec<CommandOutput> = callers.clients.iter().map(describe_client).collect();
-    CommandOutput {
-        text: clients.iter().fold(sentence.clone(), |text, client| text + "\n" + &client.text),
-        json: json!({
-            "mode": status.options.service_mode.name(),
-            "sentence": sentence,
-            "serving": serving.iter().map(|row| row.member.to_string()).collect::<Value>(),
-            "addresses": addresses.iter().map(AddressRow::json).collect::<Value>(),
-            "clients": clients.into_iter().map(|client| client.json).collect::<Value>(),
-        }),
-    }
+    let clients: Vec<ClientSites> = callers.clients.iter().map(describe_client).collect();
+    let text = clients.iter().fold(sentence.clone(), |text, client| text + "\n" + &client.sentence);
+    CommandOutput::new(
+        text,
+        ServiceFields {
+            mode: status.options.service_mode.name(),
+            sentence,
+            serving: names(serving.iter().map(|row| row.member)),
+            addresses: addresses.iter().map(AddressFields::new).collect(),
+            clients,
+        },
+    )
 }
 
 fn mode(status: &GroupStatus) -> String {
@@ -84,7 +85,7 @@ fn client_sites(
     config: Option<&HostConfig>,
     addresses: &[AddressRow<'_>],
     serving: &[&MemberStatus],
-) -> CommandOutput {
+) -> ClientSites {
     let clusters = config.map_or(&[][..], |config| &config.clusters);
     let cluster_of = |member| {
         let is_member =
@@ -120,17 +121,16 @@ fn client_sites(
     if !reasons.is_empty() {
         text += &format!(" ({})", reasons.join("; "));
     }
-    let sites: Map<String, Value> = sites.into_iter().map(|(site, count)| (site, count.into())).collect();
-    let members: Map<String, Value> =
-        client.processes.iter().map(|(member, count)| (member.to_string(), (*count).into())).collect();
-    let json = json!({
-        "client": name,
-        "sentence": text,
-        "processes": places.iter().map(|(_, count)| count).sum::<u64>(),
-        "sites": sites,
-        "members": members,
-    });
-    CommandOutput { text, json }
+    let members =
+        client.processes.iter().map(|(member, count)| (member.to_string(), u64::from(*count))).collect();
+    let processes = places.iter().map(|(_, count)| count).sum();
+    ClientSites {
+        client: name.to_string(),
+        sentence: text,
+        processes,
+        sites: sites.into_iter().collect(),
+        members,
+    }
 }
 
 /// The members that answer as this server. None for an address that the group does not manage.
@@ -166,12 +166,30 @@ fn why_skipped(
     }
 }
 
+fields! {
+    struct ServiceFields {
+        mode: &'static str,
+        sentence: String,
+        serving: Vec<String>,
+        addresses: Vec<AddressFields>,
+        clients: Vec<ClientSites>,
+    }
+    struct ClientSites {
+        client: String,
+        sentence: String,
+        processes: u64,
+        sites: BTreeMap<String, u64>,
+        members: BTreeMap<String, u64>,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::{group_of, health, report};
     use super::*;
     use keyraft_core::domain::{Name, Ports, Principal, VirtualAddress, WithoutQuorum};
     use keyraft_protocol::{AddressState, TokenHealth};
+    use serde_json::json;
 
     fn reports(serving: &[u64]) -> Vec<MemberHealth> {
         serving.iter().map(|member| health(*member, Some(report(TokenHealth::Healthy, &[])))).collect()

@@ -2,6 +2,7 @@ use super::super::tests::group as sample;
 use super::*;
 use keyraft_core::domain::{LogIndex, ServingRole};
 use keyraft_protocol::RemovedMember;
+use serde_json::json;
 
 const NOW: UnixMillis = UnixMillis(1_709_251_199_000);
 

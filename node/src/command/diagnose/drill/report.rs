@@ -2,8 +2,8 @@
 
 use super::load::LoadStats;
 use crate::command::prelude::*;
+use crate::time_format::millis;
 use keyraft_core::domain::MemberId;
-use serde_json::Value;
 use std::time::Duration;
 
 /// The result of a drill.
@@ -35,20 +35,6 @@ fn line(what: &str, stats: &LoadStats) -> String {
     )
 }
 
-fn stats_json(stats: &LoadStats) -> Value {
-    json!({
-        "done": stats.done,
-        "late": stats.late,
-        "lost": stats.lost,
-        "longest_pause_ms": millis(stats.longest_pause),
-        "first_loss": stats.first_error,
-    })
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
 impl DrillReport {
     fn lost(&self) -> u64 {
         self.signatures.lost + self.changes.lost
@@ -77,22 +63,7 @@ impl DrillReport {
             line("keys created, deleted", &self.changes),
             transfer,
         ];
-        CommandOutput {
-            text: lines.join("\n"),
-            json: json!({
-                "seconds": self.seconds,
-                "primary_before": self.before.map(|m| m.to_string()),
-                "primary": self.after.map(|m| m.to_string()),
-                "moved": self.without_primary.is_some(),
-                "lost": self.lost(),
-                "late": self.signatures.late + self.changes.late,
-                "signatures": stats_json(&self.signatures),
-                "changes": stats_json(&self.changes),
-                "handed_over_ms": millis(self.transfer_time),
-                "without_primary_ms": self.without_primary.map(millis),
-                "left_over": self.leftover_keys,
-            }),
-        }
+        CommandOutput::new(lines.join("\n"), DrillFields::new(self))
     }
 
     /// Why the drill failed. None if it passed.
@@ -123,6 +94,29 @@ impl DrillReport {
             ));
         }
         None
+    }
+}
+
+fields! {
+    struct LoadFields(stats: &LoadStats) {
+        done: u64 = stats.done,
+        late: u64 = stats.late,
+        lost: u64 = stats.lost,
+        longest_pause_ms: u64 = millis(stats.longest_pause),
+        first_loss: Option<String> = stats.first_error.clone(),
+    }
+    struct DrillFields(it: &DrillReport) {
+        seconds: u64 = it.seconds,
+        primary_before: Option<String> = it.before.map(|m| m.to_string()),
+        primary: Option<String> = it.after.map(|m| m.to_string()),
+        moved: bool = it.without_primary.is_some(),
+        lost: u64 = it.lost(),
+        late: u64 = it.signatures.late + it.changes.late,
+        signatures: LoadFields = LoadFields::new(&it.signatures),
+        changes: LoadFields = LoadFields::new(&it.changes),
+        handed_over_ms: u64 = millis(it.transfer_time),
+        without_primary_ms: Option<u64> = it.without_primary.map(millis),
+        left_over: usize = it.leftover_keys,
     }
 }
 

@@ -272,12 +272,10 @@ impl Creation<'_> {
                 format!("{conflict}, so applications may get either. --if-absent and --unique prevent this");
             eprintln!("warning: {}", printable(&warning));
             self.warnings.push(warning);
-            view.json["warnings"] = json!(self.warnings);
+            view = view.with(output::Warnings { warnings: self.warnings.clone() });
         }
         plan.notes.iter().for_each(|note| eprintln!("note: {}", printable(note)));
-        view.json["notes"] = json!(plan.notes);
-        view.json["created"] = json!(new);
-        view
+        view.with(Created { notes: plan.notes.clone(), created: new })
     }
 }
 
@@ -294,4 +292,8 @@ fn encrypt_zeros(key: &[u8]) -> Option<[u8; 16]> {
         .encrypt(&mut block)
         .ok()?;
     Some(block)
+}
+
+fields! {
+    struct Created { notes: Vec<String>, created: Vec<ObjectId> }
 }
