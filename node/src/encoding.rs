@@ -39,10 +39,8 @@ impl Encoding {
             Self::Base64 => BASE64.decode(compact().as_bytes()),
         };
         decoded.map_err(|e| {
-            CommandError::usage(
-                format!("{name} is not {self:?} text: {e}").to_lowercase(),
-                "use --encoding with the right encoding, or raw bytes",
-            )
+            let what = format!("{name} is not {self:?} text: {e}").to_lowercase();
+            CommandError::usage(what, "use --encoding with the right encoding, or raw bytes")
         })
     }
 

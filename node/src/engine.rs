@@ -131,10 +131,8 @@ pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>> {
     };
     // Mail programs break the long line.
     result.map(|_| text::without_blanks(&text::decode(&bytes))).map_err(|e| {
-        CommandError::usage(
-            format!("cannot read the invitation {}: {e}", path.display()),
-            "create one with 'keyraft invite'",
-        )
+        let what = format!("cannot read the invitation {}: {e}", path.display());
+        CommandError::usage(what, "create one with 'keyraft invite'")
     })
 }
 

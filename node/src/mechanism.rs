@@ -23,10 +23,8 @@ pub fn check_purpose(named: NamedMechanism, purpose: Purpose) -> Result<NamedMec
         return Ok(named);
     }
     let alternatives = NamedMechanism::ALL.iter().filter(|m| m.purpose() == purpose).map(|m| m.name());
-    Err(CommandError::usage(
-        format!("{} cannot be used with this command", named.name()),
-        format!("use one of {}", alternatives.collect::<Vec<_>>().join(", ")),
-    ))
+    let what = format!("{} cannot be used with this command", named.name());
+    Err(CommandError::usage(what, format!("use one of {}", alternatives.collect::<Vec<_>>().join(", "))))
 }
 
 /// Converts an ECDSA signature from DER to the format of PKCS#11.

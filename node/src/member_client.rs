@@ -8,7 +8,9 @@ use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{CeremonyPurpose, FeatureLevel, Name, ObjectId, PartitionId, Places};
+use keyraft_core::domain::{
+    CeremonyPurpose, FeatureLevel, ManagementChange, Name, ObjectId, PartitionId, Places,
+};
 use keyraft_core::limits;
 use keyraft_protocol::typed::{self, TypedRequest};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow};
@@ -115,6 +117,11 @@ impl<'a> Requests<'a> {
     /// Executes a change without a result.
     pub async fn change(self, change: ClientRequest) -> Result<()> {
         Ok(self.request(typed::change(change)).await?)
+    }
+
+    /// Changes a setting of the group.
+    pub async fn manage(self, change: ManagementChange) -> Result<()> {
+        Ok(self.objects()?.manage(change).await?)
     }
 
     /// See [`request`].

@@ -32,7 +32,7 @@ pub use member_state::{domain_warnings, leave_reason, members, recovery_text, wi
 pub use options::list_options;
 pub(crate) use options::{option_json, option_text};
 pub use smk::smk;
-pub use status::{Risks, SingleMember, can_stop, status, status_exit, status_with_risks};
+pub use status::{Risks, SingleMember, can_stop, status_exit, status_with_risks};
 pub(crate) use table::{name_value_table, table};
 
 use serde::Serialize;

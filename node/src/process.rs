@@ -100,11 +100,8 @@ pub fn exit_with_parent(parent: u32) -> Result<()> {
     if current == Some(parent) {
         return Ok(());
     }
-    Err(CommandError::new(
-        Exit::Unexpected,
-        "the parent of the member's process has exited",
-        "start 'keyraft serve' again",
-    ))
+    let what = "the parent of the member's process has exited";
+    Err(CommandError::new(Exit::Unexpected, what, "start 'keyraft serve' again"))
 }
 
 /// Ends this process with SIGKILL after this time, because a hanging library may prevent a normal exit.

@@ -71,11 +71,8 @@ impl SocketClient {
                     None => "start the member with 'keyraft serve', or specify another socket with --socket"
                         .into(),
                 };
-                CommandError::new(
-                    Exit::Unreachable,
-                    format!("no member answers at {}", failure.message),
-                    remedy,
-                )
+                let what = format!("no member answers at {}", failure.message);
+                CommandError::new(Exit::Unreachable, what, remedy)
             }
         })?;
         self.connections.idle.lock().push(connection);

@@ -2,13 +2,8 @@
 
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
-use crate::cli::names::MemberName;
 use crate::output::AddressRow;
-use clap::ValueEnum;
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AddressChange, MemberId, Place, VirtualAddress, WithoutQuorum};
-use keyraft_core::limits;
-use keyraft_protocol::ClientRequest;
+use keyraft_core::domain::{AddressChange, Place, VirtualAddress, WithoutQuorum};
 use std::net::IpAddr;
 
 /// Manage virtual addresses, which move to another member when their holder fails

@@ -2,8 +2,7 @@
 
 use super::prelude::*;
 use crate::output::DependencyView;
-use keyraft_core::domain::MemberId;
-use keyraft_protocol::{Dependencies, GroupStatus};
+use keyraft_protocol::Dependencies;
 
 /// Empty if this caller has no permission, or the member runs an older release.
 pub(crate) async fn dependencies(client: Requests<'_>, group: &GroupStatus) -> Result<Dependencies> {

@@ -1,12 +1,10 @@
 //! `domain`: cloning domains.
 
 use super::prelude::*;
-use crate::encoding::hex;
 use crate::output::domain_warnings;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_core::domain::DomainId;
-use keyraft_protocol::{DomainChange, GroupStatus, MemberStatus, SecretBytes};
-use std::path::PathBuf;
+use keyraft_protocol::{DomainChange, MemberStatus, SecretBytes};
 
 /// Manage cloning domains, the secrets that a member must know to receive the keys
 #[derive(Debug, Subcommand)]

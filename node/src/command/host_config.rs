@@ -2,17 +2,14 @@
 
 use super::member_lookup::vacant_places;
 use super::prelude::*;
-use crate::cli::values;
 use crate::time_format::millis;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use humantime::format_duration;
-use keyraft_core::domain::{Cluster, Ports};
 use keyraft_core::domain::{
-    HostConfig, HostConfigEdit, HostSettings, HostSettingsUpdate, ManagementChange, Name, Place, PoolSize,
-    Server,
+    Cluster, HostConfig, HostConfigEdit, HostSettings, HostSettingsUpdate, ManagementChange, Place, PoolSize,
+    Ports, Server,
 };
 use keyraft_protocol::GroupSettings;
-use std::time::Duration;
 
 /// Manage host configurations, which say which members and sites applications use
 #[derive(Debug, Subcommand)]
@@ -196,10 +193,8 @@ impl Action for HostConfigCommand {
                 return Ok(CommandOutput::done(format!("the host configuration {name} was deleted")));
             }
             Self::Set(options) if options.update() == HostSettingsUpdate::default() => {
-                return Err(CommandError::usage(
-                    "no setting was specified",
-                    "see 'keyraft host-config set --help'",
-                ));
+                let what = "no setting was specified";
+                return Err(CommandError::usage(what, "see 'keyraft host-config set --help'"));
             }
             Self::Set(options) => (&options.name, HostConfigEdit::Set(options.update())),
             Self::AddCluster { name, cluster } => (name, HostConfigEdit::AddCluster(cluster.clone())),

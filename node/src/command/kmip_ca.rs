@@ -1,8 +1,7 @@
 //! `kmip-ca`: replaces the CA of the KMIP ports in two steps.
 
 use super::prelude::*;
-use crate::encoding::{hex, to_pem};
-use crate::time_format::format_utc;
+use crate::encoding::to_pem;
 use aws_lc_rs::digest::{SHA256, digest};
 use keyraft_core::domain::FeatureLevel;
 use keyraft_engine::transport::pki;

@@ -6,13 +6,9 @@ use super::install::invite::{InviteLife, invitation, invite_request};
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
 use super::repair::force_quorum::confirm_group;
-use super::report::with_problem;
-use crate::cli::names::MemberName;
-use crate::confirmation::confirm;
 use crate::output::SingleMember;
-use keyraft_core::domain::{FeatureLevel, ManagementChange, MemberId, Place, ServingRole};
-use keyraft_core::limits;
-use keyraft_protocol::{ClientRequest, ExpiryKind, GroupStatus};
+use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, ServingRole};
+use keyraft_protocol::ExpiryKind;
 use std::io::stdin;
 
 /// Manage members: list, roles, recovery, removal
@@ -133,21 +129,14 @@ impl Action for Member {
             Self::AddStandby(options) => {
                 Ok(invitation(&client.request(invite_request(options.life, true)).await?))
             }
-            Self::Activate(one) => {
+            Self::Activate(one) | Self::Standby(one) => {
+                let (serving_role, meaning) = match self {
+                    Self::Activate(_) => (ServingRole::Active, "active: it serves while it is in sync"),
+                    _ => (ServingRole::Standby, "a standby: it serves only while no active member does"),
+                };
                 let member = find_member(client, &one.member).await?;
-                client
-                    .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Active })
-                    .await?;
-                Ok(CommandOutput::done(format!("{member} is active: it serves while it is in sync")))
-            }
-            Self::Standby(one) => {
-                let member = find_member(client, &one.member).await?;
-                client
-                    .change(ClientRequest::SetServingRole { member, serving_role: ServingRole::Standby })
-                    .await?;
-                Ok(CommandOutput::done(format!(
-                    "{member} is a standby: it serves only while no active member does"
-                )))
+                client.change(ClientRequest::SetServingRole { member, serving_role }).await?;
+                Ok(CommandOutput::done(format!("{member} is {meaning}")))
             }
             Self::Readmit(one) => {
                 let member = find_member(client, &one.member).await?;
@@ -252,7 +241,7 @@ async fn forget_member(client: Requests<'_>, member: &MemberName) -> Result<Comm
         let what = format!("there is no former member {text} with a vacant place");
         CommandError::new(Exit::NotFound, what, "'keyraft status' shows the vacant places")
     })?;
-    client.objects()?.manage(ManagementChange::ForgetMember(former)).await?;
+    client.manage(ManagementChange::ForgetMember(former)).await?;
     Ok(CommandOutput::done(format!(
         "the vacant places of {text} were dropped: {}",
         Place::list(&places.of(former))

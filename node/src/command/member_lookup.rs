@@ -1,8 +1,7 @@
 //! Finds a member by its id or by its name, and the places of former members.
 
 use super::prelude::*;
-use crate::cli::names::MemberName;
-use keyraft_core::domain::{FeatureLevel, MemberId, Places};
+use keyraft_core::domain::{FeatureLevel, Places};
 
 /// The id of a member. It needs no quorum. An id is not checked, because it may belong to a removed member.
 pub(crate) async fn find_member(client: Requests<'_>, member: &MemberName) -> Result<MemberId> {

@@ -2,11 +2,9 @@
 
 use super::credentials::NewCredentials;
 use super::prelude::*;
-use crate::encoding::hex;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
-use keyraft_core::domain::{Certification, Fingerprint, ManagementChange, Name};
-use std::path::{Path, PathBuf};
+use keyraft_core::domain::{Certification, Fingerprint, ManagementChange};
 
 /// Manage the certificates of operators on other machines
 #[derive(Debug, Subcommand)]
@@ -85,7 +83,7 @@ impl Action for OperatorCommand {
                 Ok(list_operators(&all, &read_only.unwrap_or_default()))
             }
             Self::Remove { name } => {
-                client.objects()?.manage(ManagementChange::RemoveOperator(name.clone())).await?;
+                client.manage(ManagementChange::RemoveOperator(name.clone())).await?;
                 Ok(CommandOutput::done(format!(
                     "the operator {name} was removed, and open invitations were revoked"
                 )))

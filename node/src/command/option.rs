@@ -1,17 +1,11 @@
 //! `option`, and `recovery-mode`, which sets one option.
 
 use super::prelude::*;
-use crate::cli::values;
-use crate::confirmation::confirm;
 use crate::option_warning::option_warning;
 use crate::output::{list_options, option_json};
-use clap::ValueEnum;
 use keyraft_core::domain::{
     AutoRecovery, DirectChanges, GroupOption, OPTIONS, OptionInfo, PartialKeys, ServiceMode, WeakKeys,
 };
-use keyraft_core::limits;
-use keyraft_protocol::{ClientRequest, GroupStatus};
-use std::collections::BTreeMap;
 
 /// Show or set the options of the group
 #[derive(Debug, Subcommand)]
@@ -157,10 +151,8 @@ fn option_note(option: GroupOption) -> &'static str {
 fn find_option(name: &str) -> Result<&'static OptionInfo> {
     OPTIONS.iter().find(|option| option.name == name).ok_or_else(|| {
         let names: Vec<&str> = OPTIONS.iter().map(|option| option.name).collect();
-        CommandError::usage(
-            format!("there is no option '{name}'"),
-            format!("the options are {}", names.join(", ")),
-        )
+        let what = format!("there is no option '{name}'");
+        CommandError::usage(what, format!("the options are {}", names.join(", ")))
     })
 }
 

@@ -2,9 +2,7 @@
 
 use super::key::lookup::with_label;
 use super::prelude::*;
-use keyraft_core::domain::{MemberId, ObjectId};
-use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, ObjectRow, OwnList, OwnListRequest};
+use keyraft_protocol::{OwnList, OwnListRequest};
 
 /// Who vouches for a list.
 #[derive(Clone, Copy)]

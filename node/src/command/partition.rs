@@ -1,17 +1,13 @@
 //! `partition`: separates the keys of applications.
 
 use super::prelude::*;
-use crate::cli::values;
 use crate::encoding::percent_encode;
 use crate::engine::group_pin;
 use crate::output::name_value_table;
 use crate::secret::{SecretPurpose, SecretSource};
-use keyraft_core::domain::QuotaUsage;
-use keyraft_core::domain::{ClientRole, Name, PartitionChange, PartitionSettings, Resource, Role};
+use keyraft_core::domain::{ClientRole, PartitionChange, PartitionSettings, QuotaUsage, Resource, Role};
 use keyraft_core::limits::{KEEP_DELETED_MAX_SECONDS, PARTITION_NAME_MAX_BYTES};
-use keyraft_protocol::{ClientRequest, PartitionRow, SecretBytes};
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use keyraft_protocol::{PartitionRow, SecretBytes};
 
 /// Manage partitions, which separate the keys of applications
 #[derive(Debug, Subcommand)]
@@ -149,11 +145,8 @@ impl Action for PartitionCommand {
 pub(crate) async fn find_partition(client: Requests<'_>, name: &Name) -> Result<PartitionRow> {
     let rows = client.request(typed::partitions()).await?;
     rows.into_iter().find(|row| row.name == *name).ok_or_else(|| {
-        CommandError::new(
-            Exit::NotFound,
-            format!("there is no partition '{name}'"),
-            "see 'keyraft partition list'",
-        )
+        let what = format!("there is no partition '{name}'");
+        CommandError::new(Exit::NotFound, what, "see 'keyraft partition list'")
     })
 }
 

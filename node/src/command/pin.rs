@@ -3,13 +3,8 @@
 use super::prelude::*;
 use crate::cli::global::default_partition;
 use crate::secret;
-use crate::time_format::format_utc;
-use clap::ValueEnum;
-use keyraft_core::clock::{Clock, UnixMillis};
-use keyraft_core::domain::{Name, Role};
-use keyraft_protocol::ClientRequest;
-use std::path::PathBuf;
-use std::time::Duration;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Role;
 
 /// Set the PINs that applications use to log in to the group
 #[derive(Debug, Subcommand)]

@@ -6,8 +6,7 @@ use crate::operator_client::connect_as_operator;
 use crate::output::option_text;
 use crate::settings_plan::{Plan, Step, plan};
 use keyraft_core::domain::ManagementChange;
-use keyraft_protocol::{ClientRequest, GroupSettings};
-use std::path::PathBuf;
+use keyraft_protocol::GroupSettings;
 
 /// Copy options and host configurations to another group
 #[derive(Debug, Subcommand)]

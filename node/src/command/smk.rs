@@ -3,11 +3,7 @@
 use super::ceremony::request::begin_ceremony;
 use super::prelude::*;
 use crate::output::{LockView, ROTATE_COMMAND};
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::CeremonyPurpose;
-use keyraft_core::limits;
-use keyraft_protocol::{ClientRequest, GroupStatus};
-use std::path::PathBuf;
 
 /// Rotate the storage master key (SMK), which protects all keys of the group
 #[derive(Debug, Subcommand)]

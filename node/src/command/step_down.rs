@@ -2,8 +2,6 @@
 
 use super::member_lookup::find_optional_member;
 use super::prelude::*;
-use crate::cli::names::MemberName;
-use keyraft_protocol::ClientRequest;
 
 /// Transfer the role of the primary to another member
 #[derive(Debug, Args)]

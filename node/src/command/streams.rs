@@ -101,10 +101,8 @@ pub(crate) fn make_private(path: &Path) -> Result<()> {
         return Ok(());
     }
     fs::set_permissions(path, Permissions::from_mode(0o600)).map_err(|e| {
-        CommandError::usage(
-            format!("cannot set the mode of {} to 600: {e}", path.display()),
-            "use a new file",
-        )
+        let what = format!("cannot set the mode of {} to 600: {e}", path.display());
+        CommandError::usage(what, "use a new file")
     })
 }
 
@@ -124,10 +122,8 @@ pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<()>
                 options.open(path)?.write_all(&bytes)
             };
             write().map_err(|e| {
-                CommandError::usage(
-                    format!("cannot write {}: {e}", path.display()),
-                    "use a file that you can write to",
-                )
+                let what = format!("cannot write {}: {e}", path.display());
+                CommandError::usage(what, "use a file that you can write to")
             })
         }
         None => {

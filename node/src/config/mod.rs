@@ -135,11 +135,9 @@ impl Config {
     pub fn parse(path: &Path, text: &str) -> Result<Self> {
         let syntax = |e: toml::de::Error| {
             let line = e.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-            CommandError::new(
-                Exit::Config,
-                format!("{}: line {line} is not TOML: {}", path.display(), e.message()),
-                "correct the line. 'keyraft config example' shows the format",
-            )
+            let what = format!("{}: line {line} is not TOML: {}", path.display(), e.message());
+            let help = "correct the line. 'keyraft config example' shows the format";
+            CommandError::new(Exit::Config, what, help)
         };
         let table: toml::Table = text.parse().map_err(syntax)?;
         keys::check(path, &table)?;

@@ -10,11 +10,9 @@ mod snapshot; // asks the member
 mod view; // what the page shows (pure)
 
 use crate::command::prelude::*;
-use crate::command::report::print;
 use crate::member_client::MemberClient;
 use crate::{http, process};
 use access::Access;
-use keyraft_core::limits;
 use server::Server;
 use snapshot::Snapshot;
 use std::net::Ipv4Addr;
@@ -82,12 +80,9 @@ async fn unused_link(access: &Access) -> CommandError {
     CommandError::new(Exit::TryAgain, "the link was not opened in time", "run 'keyraft dashboard' again")
 }
 
-fn random() -> Result<[u8; 16], CommandError> {
+fn random() -> Result<[u8; 16]> {
     let mut bytes = [0; 16];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| {
-        CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
-    })?;
-    Ok(bytes)
+    crate::secret::fill_random(&mut bytes).map(|()| bytes)
 }
 
 fields! {

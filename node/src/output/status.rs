@@ -215,17 +215,6 @@ pub struct Risks {
     pub scrubs: Vec<(MemberId, Option<keyraft_protocol::ScrubStatus>)>,
 }
 
-/// `status` of a group without [`Risks`].
-pub fn status(
-    status: &GroupStatus,
-    reports: Option<&[MemberHealth]>,
-    addresses: &[VirtualAddress],
-    callers: &Callers,
-    now: UnixMillis,
-) -> CommandOutput {
-    status_with_risks(status, reports, addresses, callers, &Risks::default(), now)
-}
-
 /// `status`. `reports` is None if they were not requested, or the caller may not.
 pub fn status_with_risks(
     status: &GroupStatus,
@@ -330,35 +319,14 @@ fn member_rows<'a>(
             .flat_map(|report| &report.last_contacts);
         contacts.filter(|(id, _)| *id == member).map(|(_, millis)| *millis).min()
     };
-    let row = |member| {
-        let health =
-            reports.and_then(|all| all.iter().find(|health: &&MemberHealth| health.member == member));
-        (
-            health,
-            if health.is_some_and(|health| health.report.is_some()) {
-                Some(0)
-            } else {
-                last_contact_of_primary(member)
-            },
-        )
+    let row = |member: &'a MemberStatus| {
+        let health = reports.and_then(|all| all.iter().find(|health| health.member == member.member));
+        let has_answered = health.is_some_and(|health| health.report.is_some());
+        let last_contact_ms = if has_answered { Some(0) } else { last_contact_of_primary(member.member) };
+        let (role, has_recovery_key) = (role(status, member), !status.recovery.is_empty());
+        MemberRow { member, role, health, last_contact_ms, now, keys, has_recovery_key }
     };
-    status
-        .members
-        .iter()
-        .map(|member| {
-            let (health, last_contact_ms) = row(member.member);
-            let has_recovery_key = !status.recovery.is_empty();
-            MemberRow {
-                member,
-                role: role(status, member),
-                health,
-                last_contact_ms,
-                now,
-                keys,
-                has_recovery_key,
-            }
-        })
-        .collect()
+    status.members.iter().map(row).collect()
 }
 
 /// How many more members may fail before some change, and before some use of a key, becomes impossible. Null if none
@@ -382,7 +350,7 @@ fn members_to_spare(
     }
 }
 
-/// The exit code for a result of [`status`], which follows from its first word.
+/// The exit code for a result of [`status_with_risks`], which follows from its first word.
 pub fn status_exit(view: &CommandOutput) -> Exit {
     match view.json["verdict"].as_str() {
         Some("ok") => Exit::Done,

@@ -9,7 +9,6 @@ use crate::text_file::{check_creatable, create_file};
 use keyraft_core::domain::Fingerprint;
 use keyraft_custody::{recovery_key, shares};
 use std::fs;
-use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The name of the file with the private key.

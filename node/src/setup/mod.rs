@@ -24,19 +24,13 @@ pub use restore::SetupRestore;
 
 use crate::command::client::add::add_client;
 use crate::command::prelude::*;
-use crate::command::report::print;
-use crate::config::Config;
 use crate::engine::SocketClient;
 use crate::{client_folder, member_client, process};
 use files::{Installation, Progress};
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::{ApplicationName, MemberId, PartitionChange, PartitionId, PartitionSettings};
-use keyraft_core::limits;
-use keyraft_protocol::{GroupStatus, LockStatus};
+use keyraft_core::domain::{ApplicationName, PartitionChange, PartitionId, PartitionSettings};
+use keyraft_protocol::LockStatus;
 use plan::Mode;
 use processes::StartedMember;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// How long a new member may take to get in sync.

@@ -75,10 +75,8 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
         return Err(CommandError::usage(what, "omit --label, --recovery-key and --no-recovery-key"));
     }
     let domain_secret = domain_secret.or(invitation.domain_secret).ok_or_else(|| {
-        CommandError::usage(
-            "the invitation does not contain the secret of the cloning domain",
-            "create it with 'keyraft invite --with-secrets', or add --domain-secret-file",
-        )
+        let help = "create it with 'keyraft invite --with-secrets', or add --domain-secret-file";
+        CommandError::usage("the invitation does not contain the secret of the cloning domain", help)
     })?;
     let user_pin = user_pin.or(invitation.user_pin);
     let group = Group::Existing(invitation.invitation);

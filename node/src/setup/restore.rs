@@ -14,19 +14,15 @@ use crate::command::client::add::certify_client;
 use crate::command::client::enrollment::is_kmip_client;
 use crate::command::operator::replace_operator;
 use crate::command::prelude::*;
-use crate::encoding::{Encoding, hex};
+use crate::encoding::Encoding;
 use crate::recovery_key::{KeyInToken, PIN_VARIABLE, PrivateKeySource};
 use crate::secret::{SecretPurpose, SecretSource, shell_quote};
 use crate::text_file::Access;
 use keyraft_client::operator_folder::KEY;
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::{ApplicationName, Certification, FeatureLevel, Name};
-use keyraft_core::limits;
+use keyraft_core::domain::{ApplicationName, Certification, FeatureLevel};
 use keyraft_engine::member::VerifiedBackup;
 use std::os::fd::AsFd;
-use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// How long setup waits for the restored group to raise its feature level and to replace its CA.
@@ -39,10 +35,8 @@ pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group> {
         return Err(CommandError::usage(what, "omit --label and --no-recovery-key"));
     }
     if options.recovery_key.is_empty() {
-        return Err(CommandError::usage(
-            "only the private recovery key decrypts a backup",
-            "add --recovery-key FILE",
-        ));
+        let what = "only the private recovery key decrypts a backup";
+        return Err(CommandError::usage(what, "add --recovery-key FILE"));
     }
     let recovery_key = PrivateKeySource::read(&options.recovery_key)?;
     let verified = verify_with(file, recovery_key.open()?)?;

@@ -5,14 +5,11 @@ use super::file::{
     verify_with,
 };
 use crate::command::prelude::*;
-use crate::encoding::hex;
 use crate::output::FingerprintFields;
 use crate::process;
-use keyraft_core::domain::{AttributeType, KeyFingerprint, NoFingerprint, ObjectDifference, ObjectId};
+use keyraft_core::domain::{AttributeType, KeyFingerprint, NoFingerprint, ObjectDifference};
 use keyraft_engine::member::{BackupObject, VerifiedBackup};
 use keyraft_token::fingerprint_without_token;
-use std::collections::BTreeMap;
-use std::path::Path;
 
 /// Verifies a backup, and lists its objects if that is wanted.
 pub(crate) async fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput> {
@@ -65,9 +62,7 @@ async fn compute_fingerprints(
     backup: &VerifiedBackup,
     objects: &[BackupObject],
 ) -> Result<BTreeMap<ObjectId, KeyFingerprint>> {
-    let dir =
-        tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
-    let token = temporary_token(dir.path())?;
+    let (_dir, token) = temporary_token()?;
     let computed = backup.fingerprints(&token, objects).await;
     token.close().await;
     Ok(computed)
@@ -83,10 +78,8 @@ pub fn compare_backups(options: &BackupFile, other: &Path) -> Result<CommandOutp
     let mut group = verify_with(other, own.recovery_key())?;
     let (ours, theirs) = (own.summary(), group.summary());
     if ours.group != theirs.group {
-        return Err(CommandError::refused(
-            format!("the backups are of different groups, {} and {}", ours.group, theirs.group),
-            "",
-        ));
+        let what = format!("the backups are of different groups, {} and {}", ours.group, theirs.group);
+        return Err(CommandError::refused(what, ""));
     }
     let mut report = own.state().conflict_with(group.state());
     for (backup, is_groups) in [(&mut own, false), (&mut group, true)] {

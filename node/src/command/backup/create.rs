@@ -5,12 +5,9 @@ use super::stream;
 use crate::command::prelude::*;
 use crate::command::streams;
 use keyraft_core::domain::FeatureLevel;
-use keyraft_core::domain::ObjectId;
-use keyraft_core::limits;
-use keyraft_protocol::{BackupId, BackupRequest, ClientRequest, FailureKind, OpenedBackup};
+use keyraft_protocol::{BackupId, BackupRequest, OpenedBackup};
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
 
 /// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error.
 pub(crate) async fn create_backup(

@@ -4,17 +4,14 @@ use super::stream;
 use crate::command::install::new_token::CreateToken;
 use crate::command::prelude::*;
 use crate::command::streams;
-use crate::encoding::hex;
 use crate::engine::RecoveryKey;
 use crate::secret::fill_random;
-use crate::time_format::format_utc;
 use keyraft_core::domain::{ConflictReport, ConflictingObject, unlisted_differences};
 use keyraft_core::events::Event;
 use keyraft_engine::member::VerifiedBackup;
 use keyraft_protocol::BackupSummary;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
 use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Options of `backup verify` and `backup list`.
@@ -68,11 +65,12 @@ pub(crate) fn describe_backup(backup: &BackupSummary) -> String {
     format!("{} objects of group {} as of {}", backup.objects, backup.group, format_utc(backup.created))
 }
 
-/// An embedded token that has only session objects, so no key reaches its directory.
-pub(crate) fn temporary_token(dir: &Path) -> Result<Token> {
+/// An embedded token that has only session objects, so no key reaches its directory, which is returned too.
+pub(crate) fn temporary_token() -> Result<(tempfile::TempDir, Token)> {
+    let dir = tempfile::tempdir().map_err(|e| CommandError::io("creating a temporary directory", &e))?;
     let mut random = [0; 16];
     fill_random(&mut random)?;
-    let (source, pin) = (ModuleSource::temporary(dir.join("token")), Pin::new(hex(&random)));
+    let (source, pin) = (ModuleSource::temporary(dir.path().join("token")), Pin::new(hex(&random)));
     let opened = keyraft_token::initialize(&source, "restore", &pin, &pin).and_then(|()| {
         let (slot, settings) = (SlotChoice::Only, TokenSettings::default());
         Token::open_throwaway(
@@ -80,7 +78,7 @@ pub(crate) fn temporary_token(dir: &Path) -> Result<Token> {
             false,
         )
     });
-    opened.map_err(|error| {
+    opened.map(|token| (dir, token)).map_err(|error| {
         CommandError::refused(format!("a temporary embedded token cannot be created: {error}"), "")
     })
 }

@@ -7,14 +7,13 @@ use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, FeatureLevel, Generation, Name, ObjectClass,
-    ObjectId, PartitionId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, FeatureLevel, Generation, ObjectClass,
+    PartitionId,
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
-use keyraft_protocol::{FailureKind, GrantedPartition, ObjectRow, RestoreTarget};
+use keyraft_protocol::{GrantedPartition, RestoreTarget};
 use keyraft_token::Token;
-use std::collections::BTreeMap;
 use std::fmt::Display;
 
 /// The objects that the error about an ambiguous label names.
@@ -46,9 +45,7 @@ pub(crate) async fn restore_keys(
     }
     let keys = find_keys(&mut backup, names)?;
     let partitions = client.objects()?.partitions().await?;
-    let dir =
-        tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
-    let token = temporary_token(dir.path())?;
+    let (_dir, token) = temporary_token()?;
     let mut restore = KeyRestore {
         client,
         backup,
@@ -354,10 +351,8 @@ fn check_unique(name: &str, found: &[BackupObject]) -> Result<()> {
                 )
             });
             let remedy = format!("choose among {}", shown.collect::<Vec<_>>().join(", "));
-            Err(CommandError::usage(
-                format!("{} objects in the backup have the label '{}'", found.len(), printable(name)),
-                remedy,
-            ))
+            let what = format!("{} objects in the backup have the label '{}'", found.len(), printable(name));
+            Err(CommandError::usage(what, remedy))
         }
     }
 }

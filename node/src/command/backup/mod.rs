@@ -14,10 +14,8 @@ use super::prelude::*;
 use contents::inspect;
 use create::create_backup;
 use file::{BackupFile, BackupRestore, verify_backup};
-use keyraft_core::domain::Name;
 use keys::restore_keys;
 use restore::restore_group;
-use std::path::PathBuf;
 
 /// Write, verify and list backups, and restore keys or the whole group
 #[derive(Debug, Subcommand)]
@@ -79,11 +77,8 @@ impl Action for BackupCommand {
                 let so_pin = new_token_so_pin(&options.token)?;
                 let accepted = options.accept_token.as_slice();
                 let verify = || Ok(verify_backup(&options.file, &options.recovery_key)?.accepting(accepted));
-                runtime(true)?.block_on(restore_group(
-                    &config,
-                    verify,
-                    so_pin.as_ref().map(|pin| pin.as_str()),
-                ))
+                let so_pin = so_pin.as_ref().map(|pin| pin.as_str());
+                runtime(true)?.block_on(restore_group(&config, verify, so_pin))
             }
             Self::Create { .. } | Self::Restore { .. } => self.at_member(global),
         }

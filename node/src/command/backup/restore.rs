@@ -2,10 +2,9 @@
 
 use super::file::{SummaryFields, describe_backup};
 use crate::command::prelude::*;
-use crate::config::Config;
 use crate::engine::{self, NewMember};
 use crate::inputs::Inputs;
-use keyraft_core::domain::{ClusterEpoch, ObjectId};
+use keyraft_core::domain::ClusterEpoch;
 use keyraft_engine::member::VerifiedBackup;
 
 /// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.

@@ -9,12 +9,10 @@ use crate::command::prelude::*;
 use crate::recovery_key::PrivateKeySource;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
-use keyraft_core::clock::Clock;
 use keyraft_custody::ceremony_file::{AnswerFile, FileKind, RequestFile, decode};
 use keyraft_custody::shares::Share;
 use keyraft_engine::ceremony_answer;
 use std::io::{self, IsTerminal};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Options of `ceremony answer`.
@@ -52,9 +50,7 @@ pub async fn answer_ceremony(options: &AnswerOptions, is_json: bool) -> Result<C
     }
     fingerprints::confirm(request.receivers(), &options.confirm)?;
     let key = Arc::new(source.open()?);
-    let dir =
-        tempfile::tempdir().map_err(|error| CommandError::io("creating a temporary directory", &error))?;
-    let token = temporary_token(dir.path())?;
+    let (_dir, token) = temporary_token()?;
     let answer = match &request {
         RequestFile::Smk(request) => ceremony_answer::answer(request, key, &token)
             .await

@@ -12,13 +12,10 @@ use super::prelude::*;
 use crate::output::{LockView, RunningCeremony, ceremony_line};
 use crate::{ceremony_file, process};
 use answer::{AnswerOptions, show_file};
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{CeremonyId, CeremonyPurpose};
-use keyraft_core::limits;
 use keyraft_custody::ceremony_file::AnswerFile;
-use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, GroupStatus, LockStatus};
+use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, LockStatus};
 use request::{RequestOptions, begin_ceremony, plan_ceremony};
-use std::path::PathBuf;
 
 /// Hand on or replace the SMK of a locked group, with the offline recovery key
 #[derive(Debug, Subcommand)]

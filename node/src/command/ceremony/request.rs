@@ -1,17 +1,13 @@
 //! Begins a ceremony, and writes its request.
 
 use crate::ceremony_file;
-use crate::cli::names::MemberName;
-use crate::cli::values;
 use crate::command::member_lookup::find_member;
 use crate::command::prelude::*;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
 use keyraft_core::domain::CeremonyPurpose;
-use keyraft_core::limits;
 use keyraft_custody::ceremony_file::RequestFile;
 use keyraft_protocol::BeginCeremony;
-use std::path::{Path, PathBuf};
 
 /// Options of the commands that begin a ceremony.
 #[derive(Debug, Args)]

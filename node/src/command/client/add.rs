@@ -2,7 +2,6 @@
 
 use super::enrollment::{CertificateOptions, Folder, is_kmip_client};
 use crate::cli::global::default_partition;
-use crate::cli::values;
 use crate::client_folder::{CONFIG, kmip_authorities};
 use crate::command::credentials::NewCredentials;
 use crate::command::partition::{find_partition, token_uri};
@@ -10,10 +9,9 @@ use crate::command::prelude::*;
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::KEY;
 use keyraft_core::domain::{
-    ApplicationName, Certification, ClientRole, KeyDefaults, LoginMethod, Name, NewClient, Principal,
+    ApplicationName, Certification, ClientRole, KeyDefaults, LoginMethod, NewClient, Principal,
 };
-use keyraft_protocol::{ApiError, EnrollmentPurpose};
-use std::path::{Path, PathBuf};
+use keyraft_protocol::EnrollmentPurpose;
 
 /// Options of `client add`.
 #[derive(Debug, Args)]

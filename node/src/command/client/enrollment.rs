@@ -4,21 +4,17 @@ use super::files;
 use crate::client_folder::{CONFIG, kmip_authorities};
 use crate::command::credentials::{self, NewCredentials, NewFile};
 use crate::command::prelude::*;
-use crate::encoding::{hex, to_pem};
+use crate::encoding::to_pem;
 use crate::output::name_value_table;
 use crate::secret;
-use crate::time_format::format_utc;
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
-    CertificateUse, ClientCertificate, ClientDetails, Curve, FeatureLevel, KeyAlgorithm, LoginMethod, Name,
+    CertificateUse, ClientCertificate, ClientDetails, Curve, FeatureLevel, KeyAlgorithm, LoginMethod,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
 use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose};
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// Where the key and the certificate of a client come from.
@@ -100,14 +96,9 @@ impl Folder<'_> {
             if used_by == CertificateUse::Kmip && !out.join(CONFIG).exists() {
                 files.push(NewFile::public(AUTHORITY, certificates_pem(&authorities)));
             } else {
-                files.push(NewFile::public(
-                    AUTHORITY,
-                    crate::encoding::authority_pem_with(&topology, &authorities),
-                ));
-                files.push(NewFile::public(
-                    CONFIG,
-                    ClientFile::of_folder(Path::new(""), &members, None).to_toml(),
-                ));
+                let config = ClientFile::of_folder(Path::new(""), &members, None).to_toml();
+                let authority = crate::encoding::authority_pem_with(&topology, &authorities);
+                files.extend([NewFile::public(AUTHORITY, authority), NewFile::public(CONFIG, config)]);
             }
             if let (Some(password), Some(key)) = (password, &key) {
                 let issuer = authorities.first().unwrap_or(&topology.authority);
@@ -156,10 +147,8 @@ impl Folder<'_> {
         if let Some(path) = &self.options.certificate {
             let certificate = files::read_certificate(path, password)?;
             let described = describe(&certificate, CertificateUse::Kmip).map_err(|why| {
-                CommandError::usage(
-                    format!("--certificate {}: {why}", path.display()),
-                    "use another certificate",
-                )
+                let what = format!("--certificate {}: {why}", path.display());
+                CommandError::usage(what, "use another certificate")
             })?;
             self.prepare_for_own_key(described.tls.0)?;
             return Ok((CertificateSource::Existing(certificate), None));
@@ -249,31 +238,22 @@ fn meaning(file: &str) -> &'static str {
     }
 }
 
-/// A client that has got a certificate.
-pub struct EnrolledClient<'a> {
-    /// What the group was asked for.
-    pub enrollment: Enrollment,
-    /// The client's record afterwards.
-    pub details: ClientDetails,
-    /// Its folder.
-    pub folder: &'a Path,
+/// A client that has got a certificate, with its record afterwards.
+struct EnrolledClient<'a> {
+    enrollment: Enrollment,
+    details: ClientDetails,
+    folder: &'a Path,
     /// The files there, each with its meaning.
-    pub files: Vec<(&'static str, PathBuf)>,
-    /// The addresses of the members.
-    pub members: Vec<String>,
-    /// Those of their KMIP ports.
-    pub kmip_servers: Vec<String>,
+    files: Vec<(&'static str, PathBuf)>,
+    /// The addresses of the members, and those of their KMIP ports.
+    members: Vec<String>,
+    kmip_servers: Vec<String>,
 }
 
 /// `client add` and `client renew`.
 fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
-    let EnrolledClient {
-        enrollment: Enrollment { name, purpose, used_by, .. },
-        details,
-        files,
-        kmip_servers,
-        ..
-    } = client;
+    let EnrolledClient { details, files, kmip_servers, .. } = client;
+    let Enrollment { name, purpose, used_by, .. } = &client.enrollment;
     let mut lines: Vec<_> =
         files.iter().map(|(meaning, path)| (*meaning, path.display().to_string())).collect();
     let mut json = Enrolled::new(client, &lines);

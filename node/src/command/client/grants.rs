@@ -5,13 +5,9 @@ use super::quota::{QuotaFields, quota_cell};
 use crate::command::own_lists::{self, Listed};
 use crate::command::partition::{Roles, roles_json, roles_text};
 use crate::command::prelude::*;
-use crate::encoding::hex;
 use crate::output::name_value_table;
-use keyraft_core::domain::{
-    ClientDetails, ClientRole, Name, PartitionChange, PartitionId, Principal, Resource,
-};
-use keyraft_protocol::{ApiError, ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
-use std::collections::BTreeMap;
+use keyraft_core::domain::{ClientDetails, ClientRole, PartitionChange, PartitionId, Principal, Resource};
+use keyraft_protocol::{ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 
 pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
     let status = client.status().await?;
@@ -112,15 +108,7 @@ fn list_clients(
     let mut users = Vec::new();
     for (user, roles) in grants.iter().filter(|(client, _)| client.application_name().is_none()) {
         users.push(Grants::new(user, roles));
-        rows.push(vec![
-            user.to_string(),
-            "-".into(),
-            "pin".into(),
-            String::new(),
-            roles_text(roles),
-            "-".into(),
-            "-".into(),
-        ]);
+        rows.push([&user.to_string(), "-", "pin", "", &roles_text(roles), "-", "-"].map(String::from).into());
     }
     let text = if rows.is_empty() {
         "no client has a certificate: 'keyraft client add' creates one".into()

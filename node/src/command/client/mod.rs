@@ -7,7 +7,7 @@ mod grants; // the roles of clients in partitions
 mod quota; // `client quota`
 
 use super::prelude::*;
-use crate::cli::{names, values};
+use crate::cli::names;
 use crate::client_folder::{committed_topology, kmip_authorities};
 use crate::encoding::authority_pem_with;
 use add::{ClientAdd, add_or_replace};
@@ -15,11 +15,10 @@ use enrollment::{CertificateOptions, Folder, certificates_pem};
 use grants::{list_all, set_role, show_one};
 use keyraft_client::config::ClientFile;
 use keyraft_core::domain::{
-    ApplicationName, ClientChange, ClientRole, KeyDefaults, LoginMethod, ManagementChange, Name, Principal,
+    ApplicationName, ClientChange, ClientRole, KeyDefaults, LoginMethod, ManagementChange, Principal,
 };
-use keyraft_protocol::{ClientRequest, EnrollmentPurpose};
+use keyraft_protocol::EnrollmentPurpose;
 use quota::QuotaCommand;
-use std::path::PathBuf;
 
 /// Manage applications
 #[derive(Debug, Subcommand)]
@@ -187,19 +186,16 @@ impl Action for ClientCommand {
             }
             Self::Revoke { client: who, partition } => set_role(client, who, partition, None).await,
             Self::Set { name, revoke_old_keys: true, .. } => {
-                client.objects()?.manage(ManagementChange::RevokeOldKeys(name.clone())).await?;
+                client.manage(ManagementChange::RevokeOldKeys(name.clone())).await?;
                 Ok(CommandOutput::done(format!("members accept only the newest folder of the client {name}")))
             }
             Self::Set { name, login: Some(method), .. } => {
                 let change = ManagementChange::SetLogin { client: name.clone(), method: *method };
-                client.objects()?.manage(change).await?;
+                client.manage(change).await?;
                 Ok(CommandOutput::done(format!("the client {name} has login = {method}")))
             }
             Self::Set { name, keys: Some(keys), .. } => {
-                client
-                    .objects()?
-                    .manage(ManagementChange::Client(name.clone(), ClientChange::SetKeys(*keys)))
-                    .await?;
+                client.manage(ManagementChange::Client(name.clone(), ClientChange::SetKeys(*keys))).await?;
                 Ok(CommandOutput::done(format!(
                     "new KMIP keys of the client {name} are {keys}. Existing keys do not change"
                 )))
@@ -207,7 +203,7 @@ impl Action for ClientCommand {
             Self::Set { name, host_config, .. } => {
                 let change =
                     ManagementChange::BindClient { client: name.clone(), host_config: host_config.clone() };
-                client.objects()?.manage(change).await?;
+                client.manage(change).await?;
                 Ok(CommandOutput::done(match host_config {
                     Some(host_config) => {
                         format!("the client {name} uses the host configuration {host_config}")

@@ -1,11 +1,9 @@
 //! `client quota`.
 
-use crate::cli::{names, values};
+use crate::cli::names;
 use crate::command::prelude::*;
-use keyraft_core::domain::QuotaUsage;
-use keyraft_core::domain::{ManagementChange, Principal, Resource, UNLIMITED};
+use keyraft_core::domain::{ManagementChange, Principal, QuotaUsage, Resource, UNLIMITED};
 use keyraft_protocol::QuotaRow;
-use std::collections::BTreeMap;
 
 /// Commands for quotas.
 #[derive(Debug, Subcommand)]
@@ -59,11 +57,11 @@ impl Action for QuotaCommand {
                 let given = Resource::ALL.into_iter().zip([*count, *bytes, *connections, *calls]);
                 let quotas = given.filter_map(|(resource, quota)| Some((resource, quota?))).collect();
                 let change = ManagementChange::SetQuotas { client: target.client.clone(), quotas };
-                client.objects()?.manage(change).await?;
+                client.manage(change).await?;
                 Ok(CommandOutput::done(format!("{} were set", describe(target))))
             }
             Self::Reset(target) => {
-                client.objects()?.manage(ManagementChange::ResetQuotas(target.client.clone())).await?;
+                client.manage(ManagementChange::ResetQuotas(target.client.clone())).await?;
                 Ok(CommandOutput::done(format!("{} were reset", describe(target))))
             }
         }

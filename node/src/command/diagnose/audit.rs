@@ -1,22 +1,13 @@
 //! `audit verify` and `audit export`. They read the files themselves, so they also work on a copy.
 
-use crate::cli::names::MemberName;
 use crate::command::member_lookup::find_member;
 use crate::command::prelude::*;
-use crate::command::report::{with_findings, write_out};
-use crate::config::Config;
-use crate::encoding::hex;
-use crate::time_format::format_utc;
-use clap::ValueEnum;
+use crate::command::report::write_out;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::MemberId;
-use keyraft_core::limits;
 use keyraft_engine::audit::{self, AuditFile, Outcome, Record, Verification};
 use keyraft_engine::member::data_dir;
-use keyraft_protocol::{ApiError, HeldAuditHeads};
-use std::collections::BTreeMap;
+use keyraft_protocol::HeldAuditHeads;
 use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
 
 /// Verify or export the record of logins, changes and uses of keys
 #[derive(Debug, Subcommand)]

@@ -2,13 +2,10 @@
 
 use crate::command::dependencies::dependencies;
 use crate::command::prelude::*;
-use crate::command::report::{spinner, with_findings};
-use crate::config::Config;
+use crate::command::report::spinner;
 use crate::engine;
 use crate::output::DependencyView;
 use crate::secret::SecretSource;
-use keyraft_core::domain::ObjectId;
-use keyraft_core::limits;
 use keyraft_protocol::{Damage, DamagedPart, ScrubReport};
 
 /// Test the capabilities of the token with temporary keys, and look for problems

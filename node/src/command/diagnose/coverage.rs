@@ -2,9 +2,7 @@
 
 use crate::command::prelude::*;
 use crate::command::report::spinner;
-use keyraft_core::domain::ObjectId;
 use keyraft_protocol::{CoverageRow, CoverageState};
-use std::collections::BTreeMap;
 
 /// Show which members have which objects
 #[derive(Debug, Args)]

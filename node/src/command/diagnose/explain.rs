@@ -2,9 +2,7 @@
 
 use crate::cli::names;
 use crate::command::prelude::*;
-use crate::time_format::format_utc;
-use keyraft_core::domain::{MemberId, pkcs11_names};
-use keyraft_core::limits;
+use keyraft_core::domain::pkcs11_names;
 use keyraft_protocol::Operation;
 
 /// Show the latest operations of clients and their results

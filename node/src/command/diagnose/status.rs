@@ -1,18 +1,12 @@
 //! `status`.
 
-use crate::cli::values;
 use crate::command::dependencies::dependencies;
 use crate::command::key::fingerprint::add_to_list;
 use crate::command::key::list::list_keys;
 use crate::command::prelude::*;
-use crate::command::report::with_problem;
 use crate::output::Risks;
-use crate::time_format::format_utc;
-use keyraft_core::clock::Clock;
-use keyraft_core::{escape, limits};
-use keyraft_protocol::GroupStatus;
+use keyraft_core::escape;
 use std::io::{ErrorKind, IsTerminal, Write};
-use std::time::Duration;
 
 /// Show the status of the group. Exits with 0 if it is OK, 11 if it is degraded, and 12 if it is down
 #[derive(Debug, Args)]
@@ -55,20 +49,13 @@ impl Action for Status {
                 view.json["keys_by_partition"][row.name.to_string()] = keys.json;
             }
         }
+        let conflicts = view.json["conflicts"].as_array();
+        let is_in_conflict = conflicts.is_some_and(|all| all.contains(&view.json["answered_by"]));
+        let ask_another = "this member serves nothing: ask another one about the group";
         let problem = match output::status_exit(&view) {
             Exit::Done => None,
             // The others may be well.
-            Exit::Down
-                if view.json["conflicts"]
-                    .as_array()
-                    .is_some_and(|all| all.contains(&view.json["answered_by"])) =>
-            {
-                Some(CommandError::new(
-                    Exit::Down,
-                    "this member serves nothing: ask another one about the group",
-                    "",
-                ))
-            }
+            Exit::Down if is_in_conflict => Some(CommandError::new(Exit::Down, ask_another, "")),
             exit => Some(CommandError::new(exit, exit.meaning(), "")),
         };
         with_problem(view, problem, global.json)

@@ -1,8 +1,7 @@
 //! `synchronize`.
 
 use crate::command::prelude::*;
-use crate::command::report::{spinner, with_problem};
-use keyraft_core::domain::MemberId;
+use crate::command::report::spinner;
 use keyraft_protocol::{Compared, ComparisonRow, ComparisonTotals};
 
 /// Compare the token of every member with the state of the group, correct differences, and report them.

@@ -1,16 +1,13 @@
 //! `init`.
 
 use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
-use crate::cli::values;
 use crate::command::prelude::*;
-use crate::command::report::print;
 use crate::engine::{self, CreatedMember, InitGroup, NewMember};
 use crate::inputs::Inputs;
 use crate::recovery_key::{self, KeyInToken};
 use crate::secret::{self, SecretPurpose, SecretSource};
 use keyraft_core::domain::Replication;
 use keyraft_protocol::SecretBytes;
-use std::path::PathBuf;
 
 /// Create a group with this machine's token as its first member
 #[derive(Debug, Args)]

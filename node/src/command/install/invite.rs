@@ -1,12 +1,9 @@
 //! `invite`.
 
 use super::token::accept_token;
-use crate::cli::values;
 use crate::command::prelude::*;
-use crate::config::Config;
 use crate::setup;
 use keyraft_core::domain::ServingRole;
-use keyraft_core::limits;
 
 /// Print an invitation for one new member
 #[derive(Debug, Args)]

@@ -3,10 +3,8 @@
 use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use super::serve::SHUTDOWN_TIMEOUT;
 use crate::command::prelude::*;
-use crate::command::report::print;
 use crate::engine::{self, NewMember};
 use crate::inputs::Inputs;
-use std::path::PathBuf;
 
 /// Join the group of an invitation
 #[derive(Debug, Args)]

@@ -4,7 +4,6 @@ use crate::cli::Cli;
 use crate::command::prelude::*;
 use clap::CommandFactory;
 use clap_complete::Shell;
-use std::path::PathBuf;
 
 /// Write the man pages and shell completions, for packages
 #[derive(Debug, Args)]

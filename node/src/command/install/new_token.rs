@@ -3,7 +3,6 @@
 use crate::command::prelude::*;
 use crate::engine::CreatedMember;
 use crate::secret::{self, SecretPurpose, SecretSource};
-use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 /// Creation of a new token.
@@ -31,10 +30,8 @@ pub(crate) fn new_token_so_pin(options: &CreateToken) -> Result<Option<Zeroizing
         return Ok(None);
     }
     let source = so_pin_source(options).ok_or_else(|| {
-        CommandError::usage(
-            "a new token requires a security officer's PIN",
-            "use --token-so-pin-file or --token-so-pin-env, and keep the PIN in a safe place",
-        )
+        let help = "use --token-so-pin-file or --token-so-pin-env, and keep the PIN in a safe place";
+        CommandError::usage("a new token requires a security officer's PIN", help)
     })?;
     source.read(SecretPurpose::NewTokenSoPin).map(Some)
 }

@@ -3,7 +3,6 @@
 use crate::command::prelude::*;
 use crate::exit_pipe::ExitSender;
 use crate::{engine, process, serve, supervisor};
-use std::time::Duration;
 
 /// How long threads may take to end after the member has stopped.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);

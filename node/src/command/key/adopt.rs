@@ -1,7 +1,6 @@
 //! `key adopt`: one request for each object, so that the deadline does not depend on their number.
 
 use crate::command::prelude::*;
-use crate::encoding::hex;
 use keyraft_protocol::{AdoptionOutcome, AdoptionRow};
 
 /// Take the keys and certificates that this member's token already holds into the group. The originals are

@@ -8,9 +8,8 @@ use crate::command::streams;
 use crate::encoding::Encoding;
 use crate::secret::fill_random;
 use keyraft_client::objects::{NamedMechanism, Purpose};
+use keyraft_core::domain::UseKind;
 use keyraft_core::domain::input_lengths::can_stream;
-use keyraft_core::domain::{MemberId, ObjectId, UseKind};
-use keyraft_core::limits;
 use zeroize::Zeroizing;
 
 /// Options of `key encrypt` and `key decrypt`.
@@ -124,23 +123,15 @@ pub(crate) fn decryption(
         return Err(refuse("the ciphertext is too long"));
     }
     let mechanism = named.mechanism(prefix, aad);
-    Ok(KeyOperation {
-        object,
-        kind: UseKind::Decrypt,
-        mechanism,
-        data: Zeroizing::new(ciphertext.to_vec()),
-        at,
-    })
+    Ok(KeyOperation { object, kind: UseKind::Decrypt, mechanism, data: ciphertext.to_vec().into(), at })
 }
 
 fn check_aad(named: NamedMechanism, cipher: &KeyCipher) -> Result<()> {
     if named == NamedMechanism::AesGcm || cipher.aad.is_empty() {
         return Ok(());
     }
-    Err(CommandError::usage(
-        format!("{} has no additional data", named.name()),
-        "leave out --aad, or use aes-gcm",
-    ))
+    let what = format!("{} has no additional data", named.name());
+    Err(CommandError::usage(what, "leave out --aad, or use aes-gcm"))
 }
 
 #[cfg(test)]

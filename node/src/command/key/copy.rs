@@ -9,12 +9,9 @@ use crate::operator_client::connect_as_operator;
 use crate::output::receiver_name;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
-use crate::time_format::format_utc;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Name, ObjectClass, ObjectId};
-use keyraft_core::limits;
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectClass};
 use keyraft_custody::ceremony_file::RequestFile;
-use keyraft_protocol::{ApiError, CopyAnswer, CopySummary, FailureKind, ObjectRow};
-use std::path::{Path, PathBuf};
+use keyraft_protocol::{CopyAnswer, CopySummary};
 
 /// Copy a key to another group that has a cloning domain in common with this one
 #[derive(Debug, Args)]
@@ -211,10 +208,9 @@ async fn check_label_is_free(
     }
     let template = [(A::CLASS, V::Number(class.number())), (A::LABEL, V::Bytes(label.to_vec()))];
     let Some(existing) = target.find(&template.into(), None).await?.0.pop() else { return Ok(()) };
-    Err(CommandError::refused(
-        format!("the target group already has object {existing} with this label. Nothing was copied"),
-        format!("'keyraft --operator FOLDER key show {existing} --partition {partition}' shows it"),
-    ))
+    let what = format!("the target group already has object {existing} with this label. Nothing was copied");
+    let help = format!("'keyraft --operator FOLDER key show {existing} --partition {partition}' shows it");
+    Err(CommandError::refused(what, help))
 }
 
 fields! {

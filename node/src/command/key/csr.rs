@@ -15,7 +15,6 @@ use spki::AlgorithmIdentifierRef;
 use spki::der::asn1::{AnyRef, BitStringRef};
 use spki::der::{self, Decode, Encode, Tag};
 use std::fmt::Display;
-use std::path::PathBuf;
 
 /// Create a certificate signing request (CSR) in PEM format
 #[derive(Debug, Args)]
@@ -44,10 +43,8 @@ impl Action for KeyCsr {
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Private).await?;
         let public =
             row.bytes(AttributeType::PUBLIC_KEY_INFO).and_then(PublicKey::parse).ok_or_else(|| {
-                CommandError::usage(
-                    format!("object {} has no public key", row.object),
-                    "use an rsa, ec, ed25519, ed448, ml-dsa or slh-dsa key",
-                )
+                let what = format!("object {} has no public key", row.object);
+                CommandError::usage(what, "use an rsa, ec, ed25519, ed448, ml-dsa or slh-dsa key")
             })?;
         let named = choose_mechanism(&self.with, &row, Purpose::Sign)?;
         let algorithm = row.algorithm.and_then(|key| signature_algorithm(key, named)).ok_or_else(|| {

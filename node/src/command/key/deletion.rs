@@ -3,13 +3,10 @@
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
-use crate::confirmation::{confirm, should_ask};
+use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
-use crate::time_format::format_utc;
 use futures::future::join_all;
-use keyraft_core::domain::{AttributeType, AttributeValue, Name, ObjectClass, ObjectId, PartitionChange};
-use keyraft_core::limits;
-use keyraft_protocol::ObjectRow;
+use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, PartitionChange};
 
 /// Delete a key. A label selects a pair and the certificate imported with it, an id only one object
 #[derive(Debug, Args)]
@@ -40,10 +37,8 @@ impl Action for KeyDelete {
         let (ids, protected) = (ids_of(&rows), objects.protected().await?);
         let obstacle = rows.iter().find_map(|row| why_force_is_needed(row, &protected));
         if let Some(why) = obstacle.as_ref().filter(|_| !self.force) {
-            return Err(CommandError::refused(
-                format!("{why}. Nothing was deleted"),
-                "use --force to delete it anyway",
-            ));
+            let what = format!("{why}. Nothing was deleted");
+            return Err(CommandError::refused(what, "use --force to delete it anyway"));
         }
         let mut view = output::objects_with_protection(&rows, false, |object| protected.contains(&object));
         view = view.with(Deleted {

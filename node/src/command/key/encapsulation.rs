@@ -1,13 +1,11 @@
 //! `key encapsulate` and `key decapsulate`.
 
 use super::lookup::{KeyLookup, KeyRole};
-use crate::cli::names::MemberName;
 use crate::command::member_lookup::find_optional_member;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
 use keyraft_client::objects::SharedSecret;
-use std::path::PathBuf;
 
 /// The key and the secret of `key encapsulate` and `key decapsulate`.
 #[derive(Debug, Args)]
@@ -44,10 +42,9 @@ impl Action for KeyEncapsulate {
         let (with, out) = (&self.with, streams::file(self.out.as_deref()));
         // In JSON, each has a field of its own.
         if out == streams::file(with.secret.as_deref()) && (out.is_some() || !global.json) {
-            return Err(CommandError::usage(
-                "the ciphertext and the secret would be written to the same place",
-                "use --out FILE for the ciphertext, and another file or standard output for --secret",
-            ));
+            let what = "the ciphertext and the secret would be written to the same place";
+            let help = "use --out FILE for the ciphertext, and another file or standard output for --secret";
+            return Err(CommandError::usage(what, help));
         }
         let objects = client.objects()?;
         let row = KeyLookup::new(&objects).find(&with.key, KeyRole::Public).await?;

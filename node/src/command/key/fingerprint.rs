@@ -1,8 +1,7 @@
 //! Adds fingerprints to `key show` and `key list --json`.
 
 use crate::command::prelude::*;
-use keyraft_core::domain::{KeyFingerprint, NoFingerprint, ObjectId};
-use keyraft_core::limits;
+use keyraft_core::domain::{KeyFingerprint, NoFingerprint};
 
 /// Adds the fingerprint of the object that `view` shows.
 pub(crate) async fn add_to_object(

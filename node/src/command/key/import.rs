@@ -13,7 +13,6 @@ use keyraft_core::domain::KeyAlgorithm;
 use keyraft_key_file::{self as key_file, Content, Item, KeyFile};
 use keyraft_protocol::SecretBytes;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// Import the keys and certificates of a file, completely or not at all
@@ -116,10 +115,8 @@ impl Action for KeyImport {
 pub(crate) fn read(import: &KeyImport) -> Result<(Vec<Entry>, Vec<String>)> {
     let (kind, path) = import.kind_and_file()?;
     if import.public && kind.is_some_and(|kind| !matches!(kind, ImportKind::Key(key) if key.is_pair())) {
-        return Err(CommandError::usage(
-            "--public requires a key type with a public key",
-            "omit it, or use the type of a key pair, such as ec:p256",
-        ));
+        let what = "--public requires a key type with a public key";
+        return Err(CommandError::usage(what, "omit it, or use the type of a key pair, such as ec:p256"));
     }
     let input = streams::read_key_file(path, key_file::FILE_MAX_BYTES)?;
     let is_bare = match kind {
@@ -267,10 +264,8 @@ fn check_kind(items: &mut [Item], kind: Option<ImportKind>, import: &KeyImport) 
     }
     let found = Vec::from_iter(items.iter().map(describe).collect::<BTreeSet<_>>()).join(" and ");
     let of_type = named.map(|key| format!(" of this type ({key})")).unwrap_or_default();
-    Err(CommandError::usage(
-        format!("the file has {found}, not {wanted}{of_type}. Nothing was imported"),
-        "check the file. 'keyraft key import FILE' imports what it has",
-    ))
+    let what = format!("the file has {found}, not {wanted}{of_type}. Nothing was imported");
+    Err(CommandError::usage(what, "check the file. 'keyraft key import FILE' imports what it has"))
 }
 
 fn describe(item: &Item) -> String {

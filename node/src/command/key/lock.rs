@@ -3,16 +3,14 @@
 use super::lookup::{KeyLookup, KeyRole};
 use super::selection::ids_of;
 use crate::command::prelude::*;
-use crate::confirmation::{confirm, should_ask};
+use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyAlgorithm,
     KeyFingerprint, KeyLock, Unlocked,
 };
-use keyraft_protocol::{KeyLocks, ObjectRow};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use keyraft_protocol::KeyLocks;
+use std::collections::BTreeSet;
 
 /// A running member erases within a few seconds.
 const ERASURE_WAIT: Duration = Duration::from_secs(15);

@@ -6,10 +6,8 @@ use super::selection::{
 use crate::command::prelude::*;
 use futures::{StreamExt, stream};
 use keyraft_client::objects::{ObjectClient, SendRequest};
-use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ObjectClass, ObjectId};
-use keyraft_protocol::{
-    Answer, ApiError, ClientRequest, DeletedObject, FailureKind, ObjectRow, PartitionRow,
-};
+use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
+use keyraft_protocol::{Answer, DeletedObject, PartitionRow};
 
 /// Objects or partitions that one message names.
 const NAMED_MAX: usize = 8;
@@ -153,10 +151,8 @@ impl<'a> KeyLookup<'a, '_> {
             by_id.insert("id:".len(), '0');
         }
         let [first, second] = [&row, &other].map(output::describe_object);
-        Err(CommandError::usage(
-            format!("'{name}' could mean {first} or {second}"),
-            format!("write {by_id} for the first, or label:{name} for the second"),
-        ))
+        let what = format!("'{name}' could mean {first} or {second}");
+        Err(CommandError::usage(what, format!("write {by_id} for the first, or label:{name} for the second")))
     }
 
     /// An object other than `object` with this label.

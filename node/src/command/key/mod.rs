@@ -23,7 +23,6 @@ mod signature; // `key sign` and `key verify`
 
 use super::prelude::*;
 use crate::cli::help::Help;
-use keyraft_core::domain::Name;
 
 /// Create, use and delete keys
 #[derive(Debug, Args)]

@@ -3,8 +3,7 @@
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
-use keyraft_core::domain::ObjectId;
-use keyraft_core::domain::{Name, PartitionChange};
+use keyraft_core::domain::PartitionChange;
 
 /// Move a key to another partition. It keeps its object id and its protection
 #[derive(Debug, Args)]

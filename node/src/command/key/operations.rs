@@ -1,6 +1,5 @@
 //! What the commands that use a key have in common.
 
-use crate::cli::names::MemberName;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
@@ -8,10 +7,8 @@ use crate::mechanism;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::input_lengths::can_stream;
-use keyraft_core::domain::{Mechanism, MemberId, ObjectClass, ObjectId, UseKind};
-use keyraft_protocol::{ObjectRow, SecretBytes};
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use keyraft_core::domain::{Mechanism, ObjectClass, UseKind};
+use keyraft_protocol::SecretBytes;
 use zeroize::Zeroizing;
 
 /// Input and output files.
@@ -80,7 +77,7 @@ impl KeyOperation {
         Self::with_member(Box::pin(objects.mac_input(self.object, self.kind, self.mechanism, read)).await?)
     }
 
-    /// The same for an [`encryption`]. A token that generates its IVs replaces `iv`.
+    /// The same for an encryption. A token that generates its IVs replaces `iv`.
     pub(crate) async fn encrypt(
         self,
         client: Requests<'_>,
@@ -92,11 +89,8 @@ impl KeyOperation {
 
     fn with_member((output, by): (SecretBytes, Option<MemberId>)) -> Result<(Zeroizing<Vec<u8>>, MemberId)> {
         by.map(|by| (output.0, by)).ok_or_else(|| {
-            CommandError::new(
-                Exit::Unexpected,
-                "the answer does not contain the member that executed the operation",
-                "try again",
-            )
+            let what = "the answer does not contain the member that executed the operation";
+            CommandError::new(Exit::Unexpected, what, "try again")
         })
     }
 }

@@ -3,8 +3,7 @@
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
-use keyraft_core::domain::{Name, PartitionChange};
-use std::collections::BTreeMap;
+use keyraft_core::domain::PartitionChange;
 
 /// Refuse all changes and deletions of a key
 #[derive(Debug, Args)]

@@ -3,7 +3,6 @@
 use super::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
 use keyraft_core::domain::ApplicationName;
-use keyraft_core::domain::ObjectId;
 
 /// Let one client, and no other, fetch a key that was registered by KMIP
 #[derive(Debug, Args)]

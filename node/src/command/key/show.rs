@@ -3,10 +3,9 @@
 use super::fingerprint::add_to_object;
 use super::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
-use crate::encoding::{self, hex};
+use crate::encoding;
 use crate::output::name_value_table;
 use keyraft_core::domain::{AttributeType, AttributeValue, KeyAlgorithm, ObjectClass};
-use keyraft_protocol::ObjectRow;
 use serde_json::Value;
 
 /// Show a key with its attributes

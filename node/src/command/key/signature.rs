@@ -7,11 +7,8 @@ use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
 use crate::mechanism;
-use clap::ValueEnum;
 use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
-use keyraft_core::domain::{MemberId, UseKind};
-use keyraft_protocol::ObjectRow;
-use std::path::PathBuf;
+use keyraft_core::domain::UseKind;
 use zeroize::Zeroizing;
 
 /// The format of an ECDSA signature.

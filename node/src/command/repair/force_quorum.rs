@@ -2,7 +2,6 @@
 //! survivor.
 
 use crate::command::prelude::*;
-use crate::config::Config;
 use crate::engine::{self, RecoveryCheck};
 use std::io::BufRead;
 
@@ -63,10 +62,8 @@ pub(crate) fn confirm_group(group: &str, mut input: impl BufRead) -> Result<()> 
     if typed.trim() == group {
         return Ok(());
     }
-    Err(CommandError::refused(
-        "wrong group id. Nothing was changed",
-        "run the command again and type the id exactly",
-    ))
+    let what = "wrong group id. Nothing was changed";
+    Err(CommandError::refused(what, "run the command again and type the id exactly"))
 }
 
 fields! {

@@ -1,7 +1,6 @@
 //! `migrate`: converts the data directory of a stopped member of commit b75852a.
 
 use crate::command::prelude::*;
-use crate::config::Config;
 use crate::engine::{member_config, migrate_error};
 use keyraft_migrate::{Migration, OtherMember, Summary};
 

@@ -8,14 +8,11 @@ use crate::command::install::new_token::{
     CreateToken, created_member_output, new_token_so_pin, so_pin_source,
 };
 use crate::command::prelude::*;
-use crate::command::report::with_findings;
-use crate::config::Config;
 use crate::engine::{self, GroupRestore};
 use crate::recovery_key::read_private;
 use crate::secret::SecretPurpose;
 use clap::builder::Resettable;
 use keyraft_engine::member::old_data_dir;
-use std::path::PathBuf;
 use tokio::runtime::Runtime;
 
 /// Use this member's token again after it was repaired or replaced

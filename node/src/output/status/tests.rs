@@ -8,7 +8,7 @@ const NOW: UnixMillis = UnixMillis(1_709_251_199_000);
 
 /// The status of a group without callers.
 fn status(group: &GroupStatus, reports: Option<&[MemberHealth]>, now: UnixMillis) -> CommandOutput {
-    super::status(group, reports, &[], &Callers::default(), now)
+    status_with_risks(group, reports, &[], &Callers::default(), &Risks::default(), now)
 }
 
 pub(super) fn health(member: u64, report: Option<MemberHealthReport>) -> MemberHealth {

@@ -5,12 +5,10 @@ use crate::command::key::operations::KeyOperation;
 use crate::command::prelude::*;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use keyraft_client::objects::{NamedMechanism, NewObject};
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AttributeType, KeyAlgorithm, ObjectClass, ObjectId, UseKind};
+use keyraft_core::domain::{AttributeType, KeyAlgorithm, ObjectClass, UseKind};
 use keyraft_core::key_encoding::PublicKey;
-use keyraft_protocol::ObjectRow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use zeroize::Zeroizing;
 
 /// Pause between two operations of a caller.

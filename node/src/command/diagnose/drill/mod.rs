@@ -3,21 +3,18 @@
 mod load; // the load
 mod report; // the result
 
-use crate::cli::values;
 use crate::command::dependencies::warn_if_last;
 use crate::command::key::lookup::with_label;
 use crate::command::prelude::*;
-use crate::command::report::with_problem;
 use crate::member_client::MemberClient;
 use crate::process;
 use keyraft_client::objects::NewObject;
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, ObjectClass};
-use keyraft_protocol::{Answer, ClientRequest, FailureKind, GroupStatus, ObjectRow};
+use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectClass};
+use keyraft_protocol::Answer;
 use load::{Load, LoadStats};
 use report::DrillReport;
 use std::io::IsTerminal;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// Test a failover: make another member the primary under a small load, and show the effect on the load
 #[derive(Debug, Args)]
@@ -163,11 +160,8 @@ async fn transfer_leadership(
 ) -> Result<(Instant, Instant)> {
     while Clock.now() < at {
         if !load.is_running() {
-            return Err(CommandError::new(
-                Exit::Interrupted,
-                "the drill was stopped before it changed the primary",
-                "",
-            ));
+            let what = "the drill was stopped before it changed the primary";
+            return Err(CommandError::new(Exit::Interrupted, what, ""));
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

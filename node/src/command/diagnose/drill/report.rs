@@ -3,8 +3,6 @@
 use super::load::LoadStats;
 use crate::command::prelude::*;
 use crate::time_format::millis;
-use keyraft_core::domain::MemberId;
-use std::time::Duration;
 
 /// The result of a drill.
 pub(super) struct DrillReport {

@@ -14,10 +14,9 @@ use entries::Entry;
 use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, FeatureLevel, KeyAlgorithm,
-    ObjectClass, ObjectId, UseKind,
+    ObjectClass, UseKind,
 };
-use keyraft_core::limits;
-use keyraft_protocol::{ApiError, Condition, FailureKind, ObjectRow, SecretBytes};
+use keyraft_protocol::{Condition, SecretBytes};
 use plan::Plan;
 use std::collections::BTreeSet;
 use traits::KeyTraits;
@@ -72,10 +71,8 @@ impl Creation<'_> {
                 && entry.public_key.is_none()
         };
         if self.is_conditional() && entries.iter().any(is_nameless) {
-            return Err(CommandError::usage(
-                "--if-absent and --unique need a name to look for",
-                "add --label or --id",
-            ));
+            let what = "--if-absent and --unique need a name to look for";
+            return Err(CommandError::usage(what, "add --label or --id"));
         }
         if !self.is_conditional() && matches!(entries, [entry] if entry.public_key.is_none()) {
             return self.create_and_warn(entries).await;

@@ -1,9 +1,6 @@
 //! The attributes that `key create` and `key import` give a key.
 
-use crate::cli::values;
 use crate::command::prelude::*;
-use clap::ValueEnum;
-use keyraft_core::limits;
 
 /// Attributes of a new key.
 #[derive(Debug, Args)]
