@@ -26,6 +26,7 @@ pub mod backup; // the backup file
 pub mod ceremony; // answers a ceremony with the recovery key
 pub mod ceremony_file; // the files of requests, answers and shares
 pub mod certificate; // keeps private keys out of certificate objects
+pub mod check_values; // compares an imported secret with a key of the group
 pub mod envelope; // how a wrapped key is transported and stored
 pub mod key_copy; // two groups prove a common domain
 pub mod key_der; // key pairs in the formats of KMIP

@@ -6,10 +6,9 @@
 use crate::telemetry::process_table::ProcessTable;
 use keyraft_client::balance::WeightedRoundRobin;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{MemberId, Principal};
+use keyraft_core::domain::{Fingerprint, MemberId, Principal};
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{SourceBatch, SourceEntry};
-use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -29,7 +28,7 @@ pub struct Source {
 impl Source {
     /// The source of a call. The number of a process is random already.
     pub fn new(client: &Principal, process: u64) -> Self {
-        let hash = Sha256::digest(client.0.as_bytes());
+        let hash = Fingerprint::of(client.0.as_bytes()).0;
         let client = u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]);
         Self { client, process: (process ^ (process >> 32)) as u32 }
     }

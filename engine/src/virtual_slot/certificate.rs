@@ -1,13 +1,13 @@
 //! Certificate objects. Everybody can read them, and Java fails to load a token if it cannot parse one of them. So
 //! their value must be one X.509 certificate, and nothing else.
 
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use cryptoki_sys::{CKC_X_509, CKR_ATTRIBUTE_VALUE_INVALID};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, ObjectClass,
 };
 use keyraft_core::limits;
 use keyraft_custody::certificate::check_value;
+use keyraft_custody::check_values::sha1;
 use keyraft_custody::key_value::{number, required_bytes};
 use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_state::{Phase, State};
@@ -85,7 +85,7 @@ pub(super) fn check_new(attributes: &Attributes) -> ApiResult<()> {
     check_value(value).map_err(|why| refuse(format!("the certificate's value is refused: {why}")))?;
     // PKCS#11 v3.1, 4.6.2.
     let given = required_bytes(attributes, A::CHECK_VALUE).unwrap_or_default();
-    if !given.is_empty() && *given != digest(&SHA1_FOR_LEGACY_USE_ONLY, value).as_ref()[..3] {
+    if !given.is_empty() && *given != sha1(value)[..3] {
         return Err(refuse("CKA_CHECK_VALUE is not that of the certificate".into()));
     }
     Ok(())
@@ -145,7 +145,7 @@ pub(super) mod tests {
         assert!(is_accepted(&[(A::URL, b"https://example.com/a.der"), (A::VALUE, b"")]));
         assert!(!is_accepted(&[(A::URL, b"https://example.com/a.der"), (A::VALUE, b"key")]));
         assert!(!is_accepted(&[(A::URL, b""), (A::VALUE, b"")]));
-        let mut sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()[..3].to_vec();
+        let mut sum = sha1(&der)[..3].to_vec();
         assert!(is_accepted(&[(A::VALUE, &der), (A::CHECK_VALUE, &sum)]));
         sum[2] ^= 1;
         assert!(!is_accepted(&[(A::VALUE, &der), (A::CHECK_VALUE, &sum)]));

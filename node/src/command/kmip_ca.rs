@@ -2,8 +2,7 @@
 
 use super::prelude::*;
 use crate::encoding::to_pem;
-use aws_lc_rs::digest::{SHA256, digest};
-use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::{FeatureLevel, Fingerprint};
 use keyraft_engine::transport::pki;
 use keyraft_protocol::{ExpiryKind, KmipAuthorityRequest as Request};
 
@@ -49,7 +48,7 @@ impl Action for KmipCaCommand {
         let (mut lines, mut shown) = (Vec::new(), Vec::new());
         for (role, der) in ["current", "next"].into_iter().zip(&authorities) {
             let end = pki::kmip::expiry(ExpiryKind::KmipAuthority, der).map_err(CommandError::unexpected)?;
-            let (expires, sha256) = (format_utc(end.at), hex(digest(&SHA256, der).as_ref()));
+            let (expires, sha256) = (format_utc(end.at), hex(&Fingerprint::of(der).0));
             lines.push(format!("{role}: {}, expires {expires}\n  SHA-256 {sha256}", end.name));
             shown.push(Authority {
                 subject: end.name,

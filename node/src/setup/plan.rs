@@ -4,8 +4,9 @@ use super::arguments::Setup;
 use crate::command::install::init::InitLock;
 use crate::encoding::hex;
 use crate::engine::Invitation;
-use crate::exit::{CommandError, Exit, Result};
+use crate::exit::{CommandError, Result};
 use crate::recovery_key::PrivateKeySource;
+use crate::secret::fill_random;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -113,8 +114,6 @@ pub(super) fn random_pin() -> Result<Zeroizing<String>> {
 
 pub(super) fn random_hex(length: usize) -> Result<Zeroizing<String>> {
     let mut bytes = Zeroizing::new(vec![0; length]);
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| {
-        CommandError::new(Exit::Unexpected, "the operating system returned no random bytes", "try again")
-    })?;
+    fill_random(&mut bytes)?;
     Ok(Zeroizing::new(hex(&bytes)))
 }

@@ -12,9 +12,9 @@ use crate::topology::{ClientFiles, Overrides, Subscription};
 use crate::trust::KnownMembers;
 use crate::{Credentials, MemberAddress};
 use file::GroupTable;
+use keyraft_core::domain::Fingerprint;
 use keyraft_core::limits;
 use rustix::process::geteuid;
-use sha2::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -275,7 +275,7 @@ pub fn parse(text: &str, dir: &Path) -> Result<Config, String> {
 fn default_slot_id(table: &GroupTable) -> u64 {
     let socket = table.sockets.first().map(|path| path.as_os_str().as_encoded_bytes());
     let first = socket.or(table.members.first().map(String::as_bytes)).unwrap_or_default();
-    let digest = sha2::Sha256::digest(first);
+    let digest = Fingerprint::of(first).0;
     let number = u64::from_be_bytes([0, 0, 0, 0, 0, digest[0], digest[1], digest[2]]);
     number * SLOTS_PER_GROUP
 }

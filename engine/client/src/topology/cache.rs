@@ -3,11 +3,10 @@
 
 use super::signature::check_limits;
 use arc_swap::ArcSwapOption;
-use keyraft_core::domain::Name;
+use keyraft_core::domain::{Fingerprint, Name};
 use keyraft_core::{atomic_file, limits};
 use keyraft_protocol::Topology;
 use rustix::process::{getegid, geteuid, getgid, getuid};
-use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -30,7 +29,7 @@ impl TopologyCache {
     /// directory, the topology is kept in memory only.
     pub fn new(dir: Option<PathBuf>, certificate: &[u8], host_config: Option<&Name>) -> Self {
         let name = host_config.map(Name::to_string).unwrap_or_default();
-        let digest = Sha256::new().chain_update(certificate).chain_update(name).finalize();
+        let digest = Fingerprint::of(&[certificate, name.as_bytes()].concat()).0;
         Self { key: digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect(), dir }
     }
 

@@ -10,7 +10,8 @@ use crate::secret;
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
-    CertificateUse, ClientCertificate, ClientDetails, Curve, FeatureLevel, KeyAlgorithm, LoginMethod,
+    CertificateUse, ClientCertificate, ClientDetails, Curve, FeatureLevel, Fingerprint, KeyAlgorithm,
+    LoginMethod,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
@@ -155,7 +156,7 @@ impl Folder<'_> {
         }
         if let Some(path) = &self.options.csr {
             let (public_key, subject) = files::read_request(path, password)?;
-            self.prepare_for_own_key(openssl::sha::sha256(&public_key))?;
+            self.prepare_for_own_key(Fingerprint::of(&public_key).0)?;
             return Ok((CertificateSource::Issue { public_key, subject, days }, None));
         }
         let (kept_type, subject) = previous.map(|it| (it.key_type, it.subject)).unzip();

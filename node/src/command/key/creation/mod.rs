@@ -9,13 +9,13 @@ pub(super) mod traits; // the attributes on the command line
 use super::selection::{ids_of, public_key_of};
 use crate::command::prelude::*;
 use crate::output::describe_object;
-use aws_lc_rs::{cipher, hmac};
 use entries::Entry;
 use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, FeatureLevel, KeyAlgorithm,
     ObjectClass, UseKind,
 };
+use keyraft_custody::check_values::{self, encrypt_zeros};
 use keyraft_protocol::{Condition, SecretBytes};
 use plan::Plan;
 use std::collections::BTreeSet;
@@ -175,19 +175,13 @@ impl Creation<'_> {
                 .zip(encrypt_zeros(value))
                 .map(|(sum, block)| block.starts_with(sum)));
         }
-        let (named, hash) = match NamedMechanism::default_for(algorithm, Purpose::Sign) {
-            Some(named @ NamedMechanism::HmacSha1) => (named, hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
-            Some(named @ NamedMechanism::HmacSha224) => (named, hmac::HMAC_SHA224),
-            Some(named @ NamedMechanism::HmacSha256) => (named, hmac::HMAC_SHA256),
-            Some(named @ NamedMechanism::HmacSha384) => (named, hmac::HMAC_SHA384),
-            Some(named @ NamedMechanism::HmacSha512) => (named, hmac::HMAC_SHA512),
-            _ => return Ok(None),
-        };
-        let expected = hmac::sign(&hmac::Key::new(hash, value), MESSAGE).as_ref().to_vec();
+        let Some(named) = NamedMechanism::default_for(algorithm, Purpose::Sign) else { return Ok(None) };
+        let mechanism = named.mechanism(&[], &[]);
+        let Some(expected) = check_values::mac(mechanism.number, value, MESSAGE) else { return Ok(None) };
         let signs = row.attributes.get(&A::SIGN) == Some(&V::Bool(true));
         let kind = if signs { UseKind::Sign } else { UseKind::Verify(expected.clone()) };
         let data = SecretBytes(MESSAGE.to_vec().into());
-        match self.objects.use_key(row.object, kind, named.mechanism(&[], &[]), data).await {
+        match self.objects.use_key(row.object, kind, mechanism, data).await {
             Ok((mac, _)) => Ok(Some(!signs || *mac.0 == expected)),
             Err(ApiError { kind: FailureKind::Pkcs11 { code }, .. }) => {
                 Ok((code == cryptoki_sys::CKR_SIGNATURE_INVALID).then_some(false))
@@ -274,21 +268,6 @@ impl Creation<'_> {
         plan.notes.iter().for_each(|note| eprintln!("note: {}", printable(note)));
         view.with(Created { notes: plan.notes.clone(), created: new })
     }
-}
-
-/// The block whose first bytes are the CKA_CHECK_VALUE of an AES key.
-fn encrypt_zeros(key: &[u8]) -> Option<[u8; 16]> {
-    let algorithm = match key.len() {
-        16 => &cipher::AES_128,
-        24 => &cipher::AES_192,
-        _ => &cipher::AES_256,
-    };
-    let mut block = [0; 16];
-    cipher::EncryptingKey::ecb(cipher::UnboundCipherKey::new(algorithm, key).ok()?)
-        .ok()?
-        .encrypt(&mut block)
-        .ok()?;
-    Some(block)
 }
 
 fields! {

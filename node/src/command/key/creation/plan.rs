@@ -5,9 +5,9 @@ use super::traits::{KeyTraits, Usage};
 use crate::command::key::selection::{label_of, was_imported_with};
 use crate::encoding::hex;
 use crate::output::describe_object;
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass};
+use keyraft_custody::check_values::sha1;
 use keyraft_protocol::ObjectRow;
 use spki::SubjectPublicKeyInfoRef;
 use spki::der::Decode;
@@ -253,10 +253,6 @@ fn id_of(row: &ObjectRow) -> &[u8] {
 /// The usual subject key identifier (RFC 5280, 4.2.1.2), by which GnuTLS searches for an issuer.
 fn key_identifier(spki: &[u8]) -> Vec<u8> {
     sha1(SubjectPublicKeyInfoRef::from_der(spki).map_or(spki, |info| info.subject_public_key.raw_bytes()))
-}
-
-fn sha1(bytes: &[u8]) -> Vec<u8> {
-    digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref().to_vec()
 }
 
 /// The usages of a private key, each with that of its public key.
