@@ -26,3 +26,5 @@ mod licences; // licences of dependencies
 mod released_commands; // the command line of earlier releases
 #[path = "tidy/source.rs"]
 mod source; // reads the project's files
+#[path = "tidy/trusted_core.rs"]
+mod trusted_core; // the files that auditors read
