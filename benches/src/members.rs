@@ -5,20 +5,16 @@ use crate::table::print_progress;
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AttributeType, AttributeValue, Curve, KeyAlgorithm, ObjectClass, ObjectId};
-use keyraft_node::config::Config;
-use keyraft_node::demo::{free_ports, softhsm_conf};
+use keyraft_launcher::{self as launcher, MemberFiles, MemberProcess, TokenLibrary, free_port};
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::{Objects, objects, status};
-use keyraft_node::process::children;
 use keyraft_protocol::{GroupStatus, MemberStatus, ObjectRow};
-use rustix::process::{Pid, Signal, kill_process};
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use rustix::process::Signal;
+use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -53,7 +49,7 @@ impl TempDirectory {
         static NEXT_NUMBER: AtomicUsize = AtomicUsize::new(0);
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let path = parent.join(format!("keyraft-bench-{}-{number}-{name}", std::process::id()));
-        create_directory(&path)?;
+        launcher::create_private_dir(&path).map_err(|e| CommandError::io("creating a directory", &e))?;
         Ok(Self { path, keep })
     }
 
@@ -73,24 +69,16 @@ impl Drop for TempDirectory {
     }
 }
 
-fn create_directory(path: &Path) -> Result<(), CommandError> {
-    let result = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-    result.map_err(|e| CommandError::io(format!("creating {}", path.display()), &e))
-}
-
 /// Writes a file that only its owner can read.
 pub fn write_private(path: &Path, text: &str) -> Result<(), CommandError> {
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let result = options.open(path).and_then(|mut file| file.write_all(text.as_bytes()));
-    result.map_err(|e| CommandError::io(format!("writing {}", path.display()), &e))
+    launcher::write_private(path, text).map_err(|e| CommandError::io("writing a file", &e))
 }
 
 struct Member {
     name: String,
     home: PathBuf,
     socket: SocketClient,
-    process: Option<Process>,
+    process: Option<MemberProcess>,
 }
 
 /// A group. Its processes end and its directory is deleted when this is dropped.
@@ -176,60 +164,39 @@ impl Group {
         let index = self.members.len();
         let name = char::from(b'a' + index as u8).to_string();
         let home = self.dir.path().join(&name);
-        create_directory(&home)?;
-        write_private(&home.join("pin"), "1234")?;
-        let port = free_ports(1)?[0];
-        let mut token = toml::Table::new();
-        let library =
-            self.shim.as_ref().map_or_else(|| self.module.clone(), |shim| shim.display().to_string());
-        token.insert("module".into(), library.into());
-        token.insert("label".into(), format!("bench-{name}").into());
-        token.insert("pin_file".into(), "pin".into());
-        if let Some(residency) = self.residency {
-            token.insert("residency".into(), residency.into());
-        }
-        if self.module != "embedded" {
-            let mut environment = toml::Table::new();
-            let conf = softhsm_conf(&home)?;
-            environment.insert("SOFTHSM2_CONF".into(), conf.display().to_string().into());
-            if self.shim.is_some() {
-                environment.insert("KEYRAFT_SHIM_MODULE".into(), self.module.clone().into());
-                let rules = home.join("rules").display().to_string();
-                environment.insert("KEYRAFT_SHIM_RULES".into(), rules.into());
-            }
-            token.insert("environment".into(), environment.into());
-        }
-        token.extend(self.token_keys.get(index).cloned().unwrap_or_default());
-        let mut member = toml::Table::new();
-        member.insert("name".into(), name.clone().into());
-        member.insert("data".into(), "data".into());
-        member.insert("listen".into(), format!("127.0.0.1:{port}").into());
-        member.insert("socket".into(), "sock".into());
-        let mut domain = toml::Table::new();
-        domain.insert("name".into(), "bench".into());
-        let secret = self.dir.path().join("domain-secret");
-        domain.insert("secret_file".into(), secret.display().to_string().into());
-        let mut file = toml::Table::new();
-        file.insert("member".into(), member.into());
-        file.insert("token".into(), token.into());
-        file.insert("domain".into(), domain.into());
-        if let Some(filter) = &self.log {
-            let mut log = toml::Table::new();
-            log.insert("filter".into(), filter.clone().into());
-            file.insert("log".into(), log.into());
-        }
+        let library = match &self.shim {
+            Some(shim) => TokenLibrary::Shim { shim, library: &self.module },
+            None if self.module == "embedded" => TokenLibrary::Embedded,
+            None => TokenLibrary::Direct(&self.module),
+        };
+        let files = MemberFiles {
+            name: &name,
+            listen: &format!("127.0.0.1:{}", free_port()),
+            library,
+            pin: "1234",
+            domain: "bench",
+            domain_secret: &self.dir.path().join("domain-secret"),
+            sections: &self
+                .log
+                .as_ref()
+                .map_or_else(String::new, |filter| format!("[log]\nfilter = {filter:?}\n")),
+        };
         let path = home.join("keyraft.toml");
-        write_private(&path, &file.to_string())?;
-        let config = Config::load(&path)?;
-        self.members.push(Member { name, home, socket: SocketClient::new(config.socket), process: None });
+        let text = files.write(&home).and_then(|()| fs::read_to_string(&path));
+        let text = text.map_err(|e| CommandError::io("creating a member's directory", &e))?;
+        let mut config: toml::Table = text.parse().map_err(CommandError::unexpected)?;
+        let token = config["token"].as_table_mut().expect("the launcher writes this section");
+        token.extend(self.residency.map(|residency| ("residency".into(), residency.into())));
+        token.extend(self.token_keys.get(index).cloned().unwrap_or_default());
+        write_private(&path, &config.to_string())?;
+        let socket = SocketClient::new(home.join("sock"));
+        self.members.push(Member { name, home, socket, process: None });
         Ok(index)
     }
 
     fn command(&self, index: usize) -> Result<Command, CommandError> {
         let mut command = Command::new(keyraft_node::process::own_path()?);
-        command.env(AS_MEMBER, "1").arg("--config").arg(self.members[index].home.join("keyraft.toml"));
-        command.env_remove("KEYRAFT_MEMBER_CONFIG").env_remove("KEYRAFT_SOCKET").env_remove("NOTIFY_SOCKET");
-        command.process_group(0).stdin(Stdio::null());
+        launcher::select_member(command.env(AS_MEMBER, "1").process_group(0), &self.members[index].home);
         Ok(command)
     }
 
@@ -268,18 +235,12 @@ impl Group {
     /// Starts a member's process. Returns the time until it answers.
     pub async fn start(&mut self, index: usize) -> Result<Duration, CommandError> {
         let begin = Clock.now();
-        let mut options = File::options();
-        let log = options.create(true).append(true).mode(0o600).open(self.members[index].home.join("log"));
-        let log = log.map_err(|e| CommandError::io("opening a member's log", &e))?;
-        let mut command = self.command(index)?;
-        let parent = std::process::id().to_string();
-        command.args(["serve", "--end-with-parent", &parent]).stdout(Stdio::null()).stderr(log);
-        let child = command.spawn().map_err(|e| CommandError::io("starting a member", &e))?;
+        let started = MemberProcess::start(self.command(index)?, &self.members[index].home);
         let member = &mut self.members[index];
-        let process = member.process.insert(Process(child));
+        let process = member.process.insert(started.map_err(|e| CommandError::io("starting a member", &e))?);
         member.socket = SocketClient::new(member.socket.path().into());
         while member.socket.connect().await.is_err() {
-            if let Ok(Some(status)) = process.0.try_wait() {
+            if let Some(status) = process.exit_status() {
                 let what = format!("member {} ended: {status}", member.name);
                 return Err(CommandError::unexpected(what));
             }
@@ -297,12 +258,8 @@ impl Group {
     /// Sends a signal to a member's process, or to its supervisor, which ends both.
     fn signal(&self, index: usize, signal: Signal, to_supervisor: bool) -> Result<(), CommandError> {
         let Some(process) = &self.members[index].process else { return Ok(()) };
-        let supervisor = process.0.id();
-        let ids = if to_supervisor { vec![supervisor] } else { children(supervisor) };
-        for id in ids.into_iter().filter_map(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
-            kill_process(id, signal).map_err(|e| CommandError::io("signalling a member", &e.into()))?;
-        }
-        Ok(())
+        let sent = if to_supervisor { process.signal_supervisor(signal) } else { process.signal(signal) };
+        sent.map_err(|e| CommandError::io("signalling a member", &e))
     }
 
     /// Kills a member without waiting, unlike [`Group::kill_process`].
@@ -401,29 +358,28 @@ impl Group {
 
     /// Sets the faults of a member's token: rules of the shim.
     pub fn set_token_faults(&self, index: usize, rules: &str) -> Result<(), CommandError> {
-        let path = self.members[index].home.join("rules");
-        let new_path = path.with_extension("new");
-        write_private(&new_path, rules)?;
-        fs::rename(&new_path, &path).map_err(|e| CommandError::io(format!("writing {}", path.display()), &e))
+        launcher::set_token_faults(self.home(index), rules)
+            .map_err(|e| CommandError::io("setting faults", &e))
     }
 
     /// The resident memory of a member's process, KiB.
     pub fn resident(&self, index: usize) -> Result<u64, CommandError> {
-        let Some(process) = &self.members[index].process else { return Ok(0) };
-        // The member's process is a child of its supervisor.
-        children(process.0.id()).into_iter().map(resident).sum()
+        self.members[index].process.as_ref().and_then(MemberProcess::id).map_or(Ok(0), resident)
     }
 
     /// The ids of the members' processes, without their supervisors.
     pub fn process_ids(&self) -> impl Iterator<Item = u32> {
-        self.members.iter().flat_map(|member| &member.process).flat_map(|process| children(process.0.id()))
+        self.members.iter().filter_map(|member| member.process.as_ref()?.id())
     }
 
     /// The processor time that each member has used.
     pub fn processor_times(&self) -> Result<Vec<Duration>, CommandError> {
-        let supervisors = self.members.iter().filter_map(|member| member.process.as_ref());
-        let with_child = |id| children(id).into_iter().chain([id]).map(processor_time).sum();
-        supervisors.map(|supervisor| with_child(supervisor.0.id())).collect()
+        let running = self.members.iter().filter_map(|member| member.process.as_ref());
+        running
+            .map(|process| {
+                process.id().into_iter().chain([process.supervisor_id()]).map(processor_time).sum()
+            })
+            .collect()
     }
 
     /// The number of members.

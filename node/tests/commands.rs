@@ -13,7 +13,7 @@ mod key_safety;
 mod locked;
 #[path = "commands/openssl.rs"]
 mod openssl;
-#[path = "../../tests/src/ports.rs"]
+#[path = "../../tests/launcher/src/ports.rs"]
 mod ports;
 #[cfg(feature = "post-quantum")]
 #[path = "commands/post_quantum.rs"]

@@ -1,10 +1,11 @@
 //! Runs programs that load a PKCS#11 module step by step, first with SoftHSM, then with the module of a
 //! group. Everything that works with SoftHSM must work with a group.
 
-use crate::group::{CommandOutput, SOFTHSM, configure_softhsm, create_token, write_private};
+use crate::group::{CommandOutput, SOFTHSM, create_token, write_private};
 use crate::machine::memory_directory;
 use crate::{Group, STEP_LIMIT, TokenKind};
 use keyraft_core::clock::Clock;
+use keyraft_launcher::configure_softhsm;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -44,7 +45,7 @@ impl Target {
         assert!(Path::new(SOFTHSM).is_file(), "{SOFTHSM} is missing: run 'make deps-test'");
         let tokens = dir.join("tokens");
         fs::create_dir_all(&tokens).expect("creates a directory");
-        let conf = configure_softhsm(&tokens);
+        let conf = configure_softhsm(&tokens).expect("configures SoftHSM");
         create_token(&conf, "clients");
         Self {
             name: "SoftHSM itself",

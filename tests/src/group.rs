@@ -6,27 +6,23 @@ use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits::VOTERS_MAX;
+use keyraft_launcher::{MemberFiles, MemberProcess, TokenLibrary, select_member};
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::Exit;
 use keyraft_node::member_client::{request, status};
-use keyraft_node::process::{children, kill_member};
 use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
 use serde_json::Value;
 use std::cell::Cell;
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
 pub use crate::output::CommandOutput;
-pub use crate::ports::free_port;
-
-/// The path of SoftHSM in Debian.
-pub const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
+pub use keyraft_launcher::{SOFTHSM, free_port};
 
 /// The user's PIN of all tokens.
 pub const PIN: &str = "user-pin-1234";
@@ -70,7 +66,7 @@ pub struct Member {
     pub clock: Option<&'static str>,
     /// If set, it runs in its namespace as the user 65534 with only these capabilities (`+net_raw`).
     pub capabilities: Option<&'static str>,
-    child: Option<Child>,
+    child: Option<MemberProcess>,
 }
 
 impl Member {
@@ -99,9 +95,7 @@ impl Member {
 
     /// Sets the faults that the shim simulates: rules, or none.
     pub fn set_token_faults(&self, rules: &str) {
-        let new_file = self.dir.join("rules.new");
-        write_private(&new_file, rules);
-        fs::rename(&new_file, self.dir.join("rules")).expect("renames");
+        keyraft_launcher::set_token_faults(&self.dir, rules).expect("writes the rules");
     }
 
     /// Sets a key in the section `token` of its configuration to a TOML value, from its next start.
@@ -123,7 +117,7 @@ impl Member {
 
     /// The id of the member's own process, which is a child of its supervisor. None if it is not running.
     pub fn process(&self) -> Option<u32> {
-        children(self.child.as_ref()?.id()).first().copied()
+        self.child.as_ref()?.id()
     }
 }
 
@@ -270,41 +264,25 @@ impl Group {
     fn prepare_member(&self, index: usize, kind: TokenKind) -> Member {
         let name = char::from(b'a' + u8::try_from(index).expect("few members")).to_string();
         let dir = self.path(&name);
-        let tokens = dir.join("softhsm");
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&tokens).expect("creates directories");
-        write_private(&dir.join("pin"), PIN);
-        let module = match kind {
-            TokenKind::Embedded => "embedded".into(),
-            TokenKind::SoftHsm => SOFTHSM.into(),
-            TokenKind::Shim | TokenKind::Protected => {
-                built_module("libkeyraft_shim.so").display().to_string()
-            }
+        let shim = matches!(kind, TokenKind::Shim | TokenKind::Protected)
+            .then(|| built_module("libkeyraft_shim.so"));
+        let library = match &shim {
+            Some(shim) => TokenLibrary::Shim { shim, library: SOFTHSM },
+            None if kind == TokenKind::SoftHsm => TokenLibrary::Direct(SOFTHSM),
+            None => TokenLibrary::Embedded,
         };
-        let environment = match kind {
-            TokenKind::Embedded => String::new(),
-            TokenKind::SoftHsm | TokenKind::Shim | TokenKind::Protected => {
-                let conf = configure_softhsm(&tokens);
-                if kind == TokenKind::Protected {
-                    create_token(&conf, &format!("token-{name}"));
-                }
-                environment(&conf, &dir.join("rules"), kind)
-            }
+        let files = MemberFiles {
+            name: &name,
+            listen: &format!("127.0.0.1:{}", free_port()),
+            library,
+            pin: PIN,
+            domain: "test",
+            domain_secret: &self.path("domain-secret"),
+            sections: if self.is_as_shipped { "" } else { TIMINGS },
         };
-        let login = match kind {
-            TokenKind::Protected => "login = \"protected\"",
-            TokenKind::Embedded | TokenKind::SoftHsm | TokenKind::Shim => "pin_file = \"pin\"",
-        };
-        let timings = if self.is_as_shipped { "" } else { TIMINGS };
-        let text = format!(
-            "{timings}[member]\nname = \"{name}\"\ndata = \"data\"\nlisten = \"127.0.0.1:{}\"\nsocket = \"sock\"\n\
-             [token]\nmodule = \"{module}\"\nlabel = \"token-{name}\"\n{login}\n{environment}\
-             [domain]\nname = \"test\"\nsecret_file = \"{}\"\n",
-            free_port(),
-            self.path("domain-secret").display()
-        );
-        write_private(&dir.join("keyraft.toml"), &text);
+        files.write(&dir).expect("creates a member's directory");
         let socket = SocketClient::new(dir.join("sock"));
-        Member {
+        let member = Member {
             name,
             dir,
             socket,
@@ -314,7 +292,13 @@ impl Group {
             clock: None,
             capabilities: None,
             child: None,
+        };
+        if kind == TokenKind::Protected {
+            create_token(&member.dir.join("softhsm2.conf"), &format!("token-{}", member.name));
+            member.edit_config("pin_file = \"pin\"", "login = \"protected\"");
+            member.set_shim_variable("KEYRAFT_SHIM_PIN", PIN);
         }
+        member
     }
 
     fn command(&self, index: usize) -> Command {
@@ -338,15 +322,9 @@ impl Group {
                 .env("FAKETIME", offset)
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
-        command.arg("--config").arg(self.members[index].dir.join("keyraft.toml"));
-        // The caller's environment must not influence the members.
-        for name in
-            ["KEYRAFT_CONFIG", "KEYRAFT_MEMBER_CONFIG", "KEYRAFT_SOCKET", "NOTIFY_SOCKET", "SOFTHSM2_CONF"]
-        {
-            command.env_remove(name);
-        }
+        select_member(&mut command, &self.members[index].dir);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        command.current_dir(self.dir.path()).stdin(Stdio::null());
+        command.current_dir(self.dir.path());
         command
     }
 
@@ -404,16 +382,8 @@ impl Group {
     pub fn spawn(&mut self, index: usize) {
         let member = &self.members[index];
         assert!(!member.is_running(), "member {} runs already", member.name);
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(member.dir.join("log"))
-            .expect("opens the log");
-        let mut command = self.command(index);
-        let parent = std::process::id().to_string();
-        command.args(["serve", "--end-with-parent", &parent]).stdout(Stdio::null()).stderr(log);
-        self.members[index].child = Some(command.spawn().expect("starts"));
+        self.members[index].child =
+            Some(MemberProcess::start(self.command(index), &member.dir).expect("starts"));
     }
 
     /// Starts a member, and waits until it answers.
@@ -422,7 +392,7 @@ impl Group {
         let end = Clock.now() + STEP_LIMIT;
         while self.members[index].socket.connect().await.is_err() {
             let member = &mut self.members[index];
-            let status = member.child.as_mut().and_then(|child| child.try_wait().expect("can be waited for"));
+            let status = member.child.as_mut().and_then(MemberProcess::exit_status);
             assert!(status.is_none(), "member {} ended ({status:?}): {}", member.name, member.log());
             assert!(Clock.now() < end, "member {} does not answer: {}", member.name, member.log());
             tokio::time::sleep(crate::POLL_INTERVAL).await;
@@ -431,9 +401,7 @@ impl Group {
 
     /// Kills a member and its supervisor with SIGKILL, and waits for their end.
     pub fn kill(&mut self, index: usize) {
-        if let Some(child) = self.members[index].child.take() {
-            kill_member(child);
-        }
+        self.members[index].child = None;
     }
 
     /// Stops a member with SIGSTOP. Its connections stay open.
@@ -446,34 +414,23 @@ impl Group {
         self.signal(index, rustix::process::Signal::CONT);
     }
 
-    /// The process id of a running member.
-    fn process(&self, index: usize) -> u32 {
-        self.members[index].process().expect("the member runs")
-    }
-
     /// Sends a signal to a running member, but not to its supervisor.
     pub fn signal(&self, index: usize, signal: rustix::process::Signal) {
-        let process = i32::try_from(self.process(index)).expect("is small");
-        let pid = rustix::process::Pid::from_raw(process).expect("is a process");
-        rustix::process::kill_process(pid, signal).expect("can be signalled");
+        let running = self.members[index].child.as_ref().filter(|child| child.id().is_some());
+        running.expect("the member runs").signal(signal).expect("can be signalled");
     }
 
     /// Stops a member with SIGTERM, and waits until it has ended normally.
     pub async fn stop(&mut self, index: usize) {
         let Some(mut child) = self.members[index].child.take() else { return };
-        let pid = rustix::process::Pid::from_child(&child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("can be signalled");
+        child.signal_supervisor(rustix::process::Signal::TERM).expect("can be signalled");
         let end = Clock.now() + STEP_LIMIT;
         loop {
-            if let Some(status) = child.try_wait().expect("can be waited for") {
+            if let Some(status) = child.exit_status() {
                 assert!(status.success(), "{} ended badly: {status}", self.members[index].name);
                 return;
             }
-            if Clock.now() >= end {
-                let _ = child.kill();
-                let _ = child.wait();
-                panic!("{} does not stop", self.members[index].name);
-            }
+            assert!(Clock.now() < end, "{} does not stop", self.members[index].name);
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -541,9 +498,7 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         for member in &mut self.members {
-            if let Some(child) = member.child.take() {
-                kill_member(child);
-            }
+            member.child = None;
         }
         if std::thread::panicking() {
             for member in &self.members {
@@ -554,28 +509,6 @@ impl Drop for Group {
             }
         }
     }
-}
-
-/// Environment variables for the library of a member's token.
-fn environment(conf: &Path, rules: &Path, kind: TokenKind) -> String {
-    let mut pairs = vec![("SOFTHSM2_CONF", conf.display().to_string())];
-    if kind != TokenKind::SoftHsm {
-        pairs.push(("KEYRAFT_SHIM_MODULE", SOFTHSM.into()));
-        pairs.push(("KEYRAFT_SHIM_RULES", rules.display().to_string()));
-    }
-    if kind == TokenKind::Protected {
-        pairs.push(("KEYRAFT_SHIM_PIN", PIN.into()));
-    }
-    let pairs: Vec<String> = pairs.iter().map(|(name, value)| format!("{name} = {value:?}")).collect();
-    format!("environment = {{ {} }}\n", pairs.join(", "))
-}
-
-/// Writes SoftHSM's configuration beside the directory of its tokens, and returns its path.
-pub(crate) fn configure_softhsm(tokens: &Path) -> PathBuf {
-    let conf = tokens.with_file_name("softhsm2.conf");
-    let options = "objectstore.backend = file\nlog.level = ERROR\n";
-    write_private(&conf, &format!("directories.tokendir = {}\n{options}", tokens.display()));
-    conf
 }
 
 /// Creates a token with SoftHSM's own tool.
@@ -589,8 +522,5 @@ pub fn create_token(conf: &Path, label: &str) {
 
 /// Writes a file that only its owner can read.
 pub fn write_private(path: &Path, text: &str) {
-    let mut options = File::options();
-    let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes()))
-        .unwrap_or_else(|e| panic!("writing {}: {e}", path.display()));
+    keyraft_launcher::write_private(path, text).expect("writes a file");
 }

@@ -1,6 +1,7 @@
 //! Members whose PIN a device seals.
 
-use crate::group::{Member, PIN, SOFTHSM, built_module, configure_softhsm, create_token, write_private};
+use crate::group::{Member, PIN, SOFTHSM, built_module, create_token, write_private};
+use keyraft_launcher::configure_softhsm;
 use std::process::Command;
 
 /// The command that seals the PIN of a new token.
@@ -17,7 +18,7 @@ pub struct Device {
 impl Device {
     /// SoftHSM behind the shim, with the faults of this member.
     pub fn softhsm(member: &Member) -> Self {
-        let conf = configure_softhsm(&member.dir.join("softhsm"));
+        let conf = configure_softhsm(&member.dir.join("softhsm")).expect("configures SoftHSM");
         create_token(&conf, "device");
         let environment = vec![
             ("SOFTHSM2_CONF", conf.display().to_string()),

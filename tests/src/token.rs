@@ -2,8 +2,9 @@
 //! files, the embedded token by opening its database.
 
 use crate::TokenKind;
-use crate::group::{Member, PIN, SOFTHSM, configure_softhsm};
+use crate::group::{Member, PIN, SOFTHSM};
 use keyraft_core::domain::GroupId;
+use keyraft_launcher::configure_softhsm;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig};
 use std::fs;
 use std::process::Command;
@@ -49,7 +50,7 @@ pub fn list_softhsm(member: &Member) -> Vec<StoredObject> {
         .output()
         .expect("runs cp");
     let mut command = Command::new("pkcs11-tool");
-    command.env("SOFTHSM2_CONF", configure_softhsm(&copy));
+    command.env("SOFTHSM2_CONF", configure_softhsm(&copy).expect("configures SoftHSM"));
     command.args(["--module", SOFTHSM, "--token-label", &format!("token-{}", member.name)]);
     command.args(["--login", "--pin", PIN, "--list-objects"]);
     let output = command.output().expect("runs pkcs11-tool: apt-get install opensc");

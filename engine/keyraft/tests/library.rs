@@ -2,7 +2,7 @@
 
 #[path = "library/key_identity.rs"]
 mod key_identity;
-#[path = "../../../tests/src/ports.rs"]
+#[path = "../../../tests/launcher/src/ports.rs"]
 mod ports;
 #[cfg(feature = "post-quantum")]
 #[path = "library/post_quantum.rs"]

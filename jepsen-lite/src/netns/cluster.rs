@@ -1,24 +1,22 @@
 //! The processes, directories and secrets of the members. They are removed when this is dropped.
 
 use super::disk::TestDisk;
+use super::exit_reasons;
 use super::leaks::TrafficScanner;
 use super::member_client::MemberClient;
 use super::net::Net;
-use super::outside::free_ports;
 use super::switch::LinkQuality;
-use super::{exit_reasons, processes};
 use crate::limits;
 use crate::workload::mark;
 use keyraft_core::clock::Clock;
+use keyraft_launcher::{self as launcher, MemberFiles, MemberProcess, SOFTHSM, TokenLibrary, free_port};
 use keyraft_protocol::GroupStatus;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -29,9 +27,7 @@ pub const PIN: &str = "user-pin-1234";
 pub const LABEL: &str = "jepsen";
 /// Size of a member's data directory if its disk is subject to faults, MiB.
 const DISK_MIB: u64 = 96;
-/// The path of SoftHSM in Debian,
-const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
-/// and of the library that changes a process's clock.
+/// The path in Debian of the library that changes a process's clock.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
 /// What the scheduled faults require.
@@ -52,7 +48,7 @@ pub struct FaultRequirements {
 /// One member.
 #[derive(Debug, Default)]
 struct Member {
-    child: Option<Child>,
+    child: Option<MemberProcess>,
     disk: Option<TestDisk>,
     /// The length of its log that was already processed, bytes.
     log_offset: u64,
@@ -76,9 +72,7 @@ pub struct Cluster {
 }
 
 fn write_private(path: &Path, text: &str) -> Result<(), String> {
-    let mut options = File::options();
-    let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|e| format!("{}: {e}", path.display()))
+    launcher::write_private(path, text).map_err(|error| error.to_string())
 }
 
 impl Cluster {
@@ -106,7 +100,7 @@ impl Cluster {
         };
         let addresses = match requirements.networks {
             true => (0..count).map(|index| format!("{}:7400", Net::address(index))).collect(),
-            false => free_ports(count)?.into_iter().map(|port| format!("127.0.0.1:{port}")).collect(),
+            false => (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect(),
         };
         let program = program.into();
         let mut cluster = Self { program, members: Vec::new(), net, addresses, requirements, dir };
@@ -123,42 +117,37 @@ impl Cluster {
 
     /// Creates a member's directory and configuration, and its disk if necessary.
     fn prepare_member(&self, index: usize) -> Result<Option<TestDisk>, String> {
-        let dir = self.path(&format!("m{index}"));
-        let (data, tokens) = (dir.join("data"), self.token_folder(index));
-        for path in [&data, &tokens] {
-            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-            created.map_err(|e| format!("{}: {e}", path.display()))?;
-        }
+        let dir = self.dir_of(index);
+        let data = dir.join("data");
+        let library = match &self.requirements.shim {
+            Some(shim) => TokenLibrary::Shim { shim, library: SOFTHSM },
+            None => TokenLibrary::Embedded,
+        };
+        let files = MemberFiles {
+            name: &format!("m{index}"),
+            listen: self.addresses.get(index).map_or("", String::as_str),
+            library,
+            pin: PIN,
+            domain: "jepsen",
+            domain_secret: &self.path("domain-secret"),
+            sections: "",
+        };
+        files
+            .write(&dir)
+            .and_then(|()| launcher::create_private_dir(&data))
+            .map_err(|error| error.to_string())?;
         let disk = match self.requirements.disks {
             true => Some(TestDisk::mount(&data, &dir.join("image"), DISK_MIB)?),
             false => None,
         };
-        write_private(&dir.join("pin"), PIN)?;
         self.set_token_faults(index, "")?;
         self.set_clock(index, 0)?;
-        let token = match &self.requirements.shim {
-            None => "module = \"embedded\"".into(),
-            Some(shim) => {
-                let conf = dir.join("softhsm2.conf");
-                let text =
-                    format!("directories.tokendir = {}\nobjectstore.backend = file\n", tokens.display());
-                write_private(&conf, &text)?;
-                format!(
-                    "module = {shim:?}\nenvironment = {{ SOFTHSM2_CONF = {conf:?}, KEYRAFT_SHIM_MODULE = \
-                     {SOFTHSM:?}, KEYRAFT_SHIM_RULES = {:?} }}",
-                    dir.join("rules")
-                )
-            }
-        };
-        let text = format!(
-            "[member]\nname = \"m{index}\"\ndata = \"data\"\nlisten = \"{}\"\nsocket = \"sock\"\n\
-             [token]\n{token}\nlabel = \"token-{index}\"\npin_file = \"pin\"\n\
-             [domain]\nname = \"jepsen\"\nsecret_file = \"{}\"\n",
-            self.addresses.get(index).map_or("", String::as_str),
-            self.path("domain-secret").display()
-        );
-        write_private(&dir.join("keyraft.toml"), &text)?;
         Ok(disk)
+    }
+
+    /// The directory of a member.
+    fn dir_of(&self, index: usize) -> PathBuf {
+        self.path(&format!("m{index}"))
     }
 
     /// The directory of a member's SoftHSM token.
@@ -168,19 +157,13 @@ impl Cluster {
 
     /// Sets the faults of a member's token: rules for the shim, or none.
     pub fn set_token_faults(&self, index: usize, rules: &str) -> Result<(), String> {
-        self.replace(&format!("m{index}/rules"), rules)
+        launcher::set_token_faults(&self.dir_of(index), rules).map_err(|error| error.to_string())
     }
 
     /// Changes a member's clock by this number of seconds.
     pub fn set_clock(&self, index: usize, seconds: i64) -> Result<(), String> {
-        self.replace(&format!("m{index}/clock"), &format!("{seconds:+}s\n"))
-    }
-
-    /// Replaces a file atomically.
-    fn replace(&self, name: &str, text: &str) -> Result<(), String> {
-        let (temporary, path) = (self.path("aside"), self.path(name));
-        write_private(&temporary, text)?;
-        fs::rename(&temporary, &path).map_err(|e| format!("{}: {e}", path.display()))
+        launcher::replace_private(&self.dir_of(index).join("clock"), &format!("{seconds:+}s\n"))
+            .map_err(|error| error.to_string())
     }
 
     /// Slot 0 uses any member, slot 1 only the first one, and so on.
@@ -240,10 +223,7 @@ impl Cluster {
             }
             None => Command::new(&self.program),
         };
-        command.arg("--config").arg(self.path(&format!("m{index}/keyraft.toml")));
-        for name in ["KEYRAFT_CONFIG", "KEYRAFT_MEMBER_CONFIG", "KEYRAFT_SOCKET", "NOTIFY_SOCKET"] {
-            command.env_remove(name);
-        }
+        launcher::select_member(&mut command, &self.dir_of(index));
         if self.requirements.clocks {
             // The monotonic clock is not changed, because waiting threads would never wake up.
             command
@@ -254,7 +234,7 @@ impl Cluster {
             }
         }
         // This program handles Ctrl-C and ends the members.
-        command.current_dir(self.dir.path()).stdin(Stdio::null()).process_group(0);
+        command.current_dir(self.dir.path()).process_group(0);
         Ok(command)
     }
 
@@ -386,15 +366,11 @@ impl Cluster {
 
     /// Starts a member's process unless it is running.
     pub fn start(&mut self, index: usize) -> Result<(), String> {
-        let log = File::options().create(true).append(true).mode(0o600).open(self.log(index));
-        let log = log.map_err(|e| format!("{}: {e}", self.log(index).display()))?;
-        let mut command = self.command(index)?;
-        let parent = std::process::id().to_string();
-        command.args(["serve", "--end-with-parent", &parent]).stdout(Stdio::null()).stderr(log);
+        let (command, dir) = (self.command(index)?, self.dir_of(index));
         let member = self.members.get_mut(index).ok_or_else(|| format!("there is no member {index}"))?;
         if member.child.is_none() {
             member.exit_recorded = false;
-            member.child = Some(command.spawn().map_err(|error| format!("{command:?}: {error}"))?);
+            member.child = Some(MemberProcess::start(command, &dir).map_err(|error| error.to_string())?);
         }
         Ok(())
     }
@@ -402,7 +378,7 @@ impl Cluster {
     /// True if a member's process has exited by itself.
     pub fn has_exited(&mut self, index: usize) -> bool {
         let child = self.members.get_mut(index).and_then(|member| member.child.as_mut());
-        child.is_some_and(|child| child.try_wait().is_ok_and(|status| status.is_some()))
+        child.is_some_and(|child| child.exit_status().is_some())
     }
 
     /// The members whose processes have exited by themselves since the last call, with the reason.
@@ -421,7 +397,7 @@ impl Cluster {
         let log = self.log(index);
         let Some(member) = self.members.get_mut(index) else { return };
         member.exit_reasons.extend(exit_reasons::new_restart_reasons(&log, &mut member.log_offset));
-        let status = member.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
+        let status = member.child.as_mut().and_then(MemberProcess::exit_status);
         if let Some(status) = status.filter(|_| !member.exit_recorded) {
             member.exit_recorded = true;
             let text = fs::read_to_string(&log).unwrap_or_default();
@@ -440,9 +416,7 @@ impl Cluster {
     /// Kills a member with SIGKILL, and waits for its end.
     pub fn kill(&mut self, index: usize) {
         self.record_exit(index);
-        if let Some(child) = self.members.get_mut(index).and_then(|member| member.child.take()) {
-            processes::kill(child);
-        }
+        drop(self.members.get_mut(index).and_then(|member| member.child.take()));
     }
 
     /// Stops a member with SIGSTOP, or continues it with SIGCONT.
@@ -450,7 +424,10 @@ impl Cluster {
         let signal = if pause { Signal::STOP } else { Signal::CONT };
         let child = self.members.get(index).and_then(|member| member.child.as_ref());
         child.map_or(Ok(()), |child| {
-            processes::signal(child, signal).map_err(|error| format!("member {index}: {error}"))
+            child
+                .signal(signal)
+                .and_then(|()| child.signal_supervisor(signal))
+                .map_err(|error| format!("member {index}: {error}"))
         })
     }
 

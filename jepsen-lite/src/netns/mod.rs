@@ -16,7 +16,6 @@ mod net; // network namespaces
 mod outside; // runs without network namespaces
 mod power; // cuts the power of a file system
 mod probes; // observes the members
-mod processes; // a member's two processes
 mod recorder; // records the history
 mod register; // the register workload over the members' sockets
 mod run; // combines everything

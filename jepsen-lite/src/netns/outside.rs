@@ -2,7 +2,6 @@
 //! Only faults of processes are possible.
 
 use crate::nemesis::Fault;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
 /// The faults that are available in this type of run.
@@ -27,20 +26,9 @@ pub fn check_release_build(file: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Free local ports for this number of members.
-pub fn free_ports(count: usize) -> Result<Vec<u16>, String> {
-    // All of them are bound until the last one is found, so that they differ.
-    let listeners: std::io::Result<Vec<TcpListener>> =
-        (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect();
-    let ports =
-        listeners.and_then(|listeners| listeners.iter().map(|one| Ok(one.local_addr()?.port())).collect());
-    ports.map_err(|error: std::io::Error| format!("ports of loopback: {error}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
 
     #[test]
     fn program_with_test_hooks_is_refused() {
@@ -54,11 +42,5 @@ mod tests {
         assert!(why.contains("test hooks") && why.contains("--release"), "{why}");
         let dir = tempfile::tempdir().expect("creates a directory");
         check_release_build(&dir.path().join("missing")).expect_err("is missing");
-    }
-
-    #[test]
-    fn every_member_has_its_own_port() {
-        let ports = free_ports(9).expect("are available");
-        assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 9, "{ports:?}");
     }
 }
