@@ -1,6 +1,7 @@
 //! An operator's commands that change a group.
 
 use crate::TokenKind::Embedded;
+use crate::replication::replication;
 use crate::{Group, eventually};
 use keyraft_node::exit::Exit;
 
@@ -47,7 +48,7 @@ pub async fn remove_member_at(group: &Group, at: usize, member: &str) -> String 
 pub async fn form_with_spare(count: usize) -> Group {
     let mut group = Group::prepare(&vec![Embedded; count + 1]);
     let spare = group.members.pop().expect("is prepared");
-    group.create_group().await;
+    group.start_prepared(replication(), false).await;
     group.members.push(spare);
     group
 }

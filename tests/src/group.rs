@@ -1,6 +1,7 @@
 //! A group of real processes.
 
 use crate::machine::{Permit, group_permit, memory_directory};
+use crate::prepared::Reservation;
 use crate::replication::replication;
 use crate::{STEP_LIMIT, eventually};
 use keyraft_core::clock::Clock;
@@ -14,10 +15,11 @@ use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
 use serde_json::Value;
 use std::cell::Cell;
 use std::fs;
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -33,6 +35,11 @@ const TIMINGS: &str = "[timings]\nheartbeat_ms = 100\nelection_min_ms = 800\nele
 thread_local! {
     /// The tokens that the test has created. Each gets other RSA keys.
     static TOKENS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// The numbers of this many new tokens.
+pub(crate) fn new_token_numbers(count: usize) -> Range<usize> {
+    TOKENS.replace(TOKENS.get() + count)..TOKENS.get()
 }
 
 /// The type of a member's token.
@@ -109,6 +116,19 @@ impl Member {
         self.edit_config("environment = {", &format!("environment = {{ {name} = {value:?},"));
     }
 
+    /// Sets the port at which it listens on 127.0.0.1.
+    pub(crate) fn set_port(&self, port: u16) {
+        let config = fs::read_to_string(self.dir.join("keyraft.toml")).expect("is there");
+        let old = config.lines().find(|line| line.starts_with("listen = ")).expect("listens");
+        self.edit_config(old, &format!("listen = \"127.0.0.1:{port}\""));
+    }
+
+    /// The arguments with which `init` and `join` get its token.
+    fn token_arguments(&self) -> &'static [&'static str] {
+        // The token was created with a tool of its vendor.
+        if self.kind == TokenKind::Protected { &[] } else { &crate::locked::CREATE_TOKEN }
+    }
+
     /// Replaces a text in its configuration, from its next start.
     pub fn edit_config(&self, old: &str, new: &str) {
         let path = self.dir.join("keyraft.toml");
@@ -135,6 +155,10 @@ pub struct Group {
     pub environment: Vec<(String, String)>,
     /// The members, ordered by name.
     pub members: Vec<Member>,
+    /// The ports of the prepared group of which this is a copy.
+    pub(crate) reservation: Option<Reservation>,
+    /// The numbers that its next tokens get before any new ones.
+    pub(crate) token_numbers: Mutex<Range<usize>>,
     _permit: Arc<Permit>,
 }
 
@@ -191,23 +215,27 @@ impl Group {
         // The path of a socket must be short, whatever TMPDIR contains.
         let parent = if is_as_shipped { "/tmp" } else { memory_directory() };
         let dir = tempfile::Builder::new().prefix("kr").tempdir_in(parent).expect("creates a directory");
-        let ((environment, members), _permit) = (Default::default(), group_permit());
+        let ((environment, members, reservation, token_numbers), _permit) =
+            (Default::default(), group_permit());
         let (program, label, has_test_keys) = (program(), "test", !is_as_shipped);
-        let mut group =
-            Self { program, dir, is_as_shipped, has_test_keys, label, environment, members, _permit };
+        let mut group = Self {
+            program,
+            dir,
+            is_as_shipped,
+            has_test_keys,
+            label,
+            environment,
+            members,
+            reservation,
+            token_numbers,
+            _permit,
+        };
         write_private(&group.path("domain-secret"), "a secret of the tests, long enough");
         write_private(&group.path("so-pin"), "so-pin-5678");
         for (index, kind) in kinds.iter().enumerate() {
             let member = group.prepare_member(index, *kind);
             group.members.push(member);
         }
-        group
-    }
-
-    /// Creates and starts a group, and waits until every member is in sync.
-    pub async fn form(kinds: &[TokenKind]) -> Self {
-        let mut group = Self::prepare(kinds);
-        group.create_group().await;
         group
     }
 
@@ -218,19 +246,23 @@ impl Group {
 
     /// Like [`Group::create_group`], with additional arguments for `init`.
     pub async fn create_group_with(&mut self, arguments: &[&str]) {
-        let so_pin = self.path("so-pin").display().to_string();
-        let create_token = ["--create-token", "--so-pin-file", &so_pin];
-        let token = |member: &Member| -> &[&str] {
-            // The token was created with a tool of its vendor.
-            if member.kind == TokenKind::Protected { &[] } else { &create_token }
-        };
-        self.json(0, &[&["init", "--label", self.label][..], token(&self.members[0]), arguments].concat())
-            .await;
+        self.init(arguments).await;
         self.start(0).await;
         for index in 1..self.members.len() {
-            self.join(index, 0, token(&self.members[index])).await.assert_success();
+            self.join(index, 0, self.members[index].token_arguments()).await.assert_success();
             self.start(index).await;
         }
+        self.wait_formed().await;
+    }
+
+    /// Creates the first member without starting it.
+    pub(crate) async fn init(&self, arguments: &[&str]) {
+        let token = self.members[0].token_arguments();
+        self.json(0, &[&["init", "--label", self.label][..], token, arguments].concat()).await;
+    }
+
+    /// Waits until all members are in sync and vote, and notes their ids.
+    pub(crate) async fn wait_formed(&mut self) {
         self.wait_in_sync().await;
         for index in 0..self.members.len() {
             // With cloning, every join starts a rotation. A member can be in sync before it votes.
@@ -348,7 +380,9 @@ impl Group {
         if arguments.iter().any(|word| ["init", "join", "--create-token"].contains(word))
             && self.has_test_keys
         {
-            command.env("KEYRAFT_TEST_TOKEN", TOKENS.replace(TOKENS.get() + 1).to_string());
+            let number = self.token_numbers.lock().expect("is not poisoned").next();
+            command
+                .env("KEYRAFT_TEST_TOKEN", number.unwrap_or_else(|| new_token_numbers(1).start).to_string());
         }
         let running = tokio::process::Command::from(command).kill_on_drop(true).output();
         let output: Output = tokio::time::timeout(STEP_LIMIT, running)
@@ -389,6 +423,11 @@ impl Group {
     /// Starts a member, and waits until it answers.
     pub async fn start(&mut self, index: usize) {
         self.spawn(index);
+        self.wait_started(index).await;
+    }
+
+    /// Waits until a member whose process was started answers.
+    pub(crate) async fn wait_started(&mut self, index: usize) {
         let end = Clock.now() + STEP_LIMIT;
         while self.members[index].socket.connect().await.is_err() {
             let member = &mut self.members[index];

@@ -18,6 +18,7 @@ pub mod network; // network namespaces
 mod output; // the result of a command
 pub mod packet_capture; // captures network traffic
 pub mod pin_key; // members whose PIN a device seals
+mod prepared; // groups that are formed once, and copied for each test
 pub mod releases; // what earlier releases wrote
 pub mod replication; // runs tests with an SMK or with cloning
 pub mod requests; // requests to programs during faults, and their results

@@ -5,6 +5,7 @@ use crate::clients::set_user_pin;
 use crate::group::{CommandOutput, Member, write_private};
 use crate::test_application::log_in;
 use crate::{Group, TokenKind, eventually};
+use keyraft_core::domain::Replication;
 use serde_json::Value;
 
 /// The file of the public recovery key.
@@ -53,8 +54,7 @@ pub async fn create_group(group: &mut Group, count: usize) {
 /// Creates and starts an ordinary group that [`lock`] can lock.
 pub async fn form_ordinary(kinds: &[TokenKind]) -> Group {
     let mut group = Group::prepare(kinds);
-    write_recovery_key(&group);
-    group.create_group_with(&["--replication", "smk", "--recovery-key", PUBLIC_KEY]).await;
+    group.start_prepared(Replication::Smk, true).await;
     group
 }
 

@@ -7,7 +7,6 @@ use keyraft_node::exit::Exit;
 use keyraft_state::store::Store;
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::backups::new_key;
 use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::{CreatedKey, check_usable, create_at, delete, list, objects, sign_once};
 use keyraft_tests::logs::wait_logged;
@@ -21,9 +20,7 @@ async fn create(group: &Group, label: &str) -> CreatedKey {
 
 #[tokio::test]
 async fn altered_and_swapped_records_are_never_used() {
-    let mut group = Group::prepare(&[Embedded; 3]);
-    let (public, _) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    let mut group = Group::form_recoverable(&[Embedded; 3]).await;
     let keys = [create(&group, "altered").await, create(&group, "one").await, create(&group, "other").await];
     // Otherwise replaying the log would repair the records.
     write_checkpoints(&group).await;

@@ -3,7 +3,6 @@
 use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::backups::new_key;
 use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::replication::with_cloning;
 use keyraft_tests::rotation::wait_for_rotation;
@@ -18,9 +17,7 @@ pub async fn run_lines(group: &Group, lines: &str) {
 }
 
 async fn form() -> Group {
-    let mut group = Group::prepare(&[Embedded; 2]);
-    let (public, _) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    let group = Group::form_recoverable(&[Embedded; 2]).await;
     run_lines(&group, "operator add ops --out ops").await;
     group
 }

@@ -6,7 +6,6 @@ use keyraft_node::encoding::{from_pem, hex};
 use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::backups::new_key;
 use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::replication::with_cloning;
@@ -27,9 +26,7 @@ pub fn by_object(rows: &Value) -> BTreeMap<u64, Value> {
 
 #[tokio::test]
 async fn fingerprint_stays_with_its_key() {
-    let mut group = Group::prepare(&[SoftHsm, Embedded]);
-    let (public, _) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    let group = Group::form_recoverable(&[SoftHsm, Embedded]).await;
     let mut lines = "partition set default --keep-deleted 1d
         partition create ca
         operator add auditor --read-only --out auditor

@@ -7,8 +7,8 @@ use keyraft_node::encoding::from_pem;
 use keyraft_node::exit::Exit;
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::typed;
-use keyraft_tests::TokenKind::{self, Embedded, SoftHsm};
-use keyraft_tests::backups::{new_key, restore};
+use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::backups::restore;
 use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::rotation::wait_for_rotation;
@@ -16,13 +16,6 @@ use keyraft_tests::{Group, STEP_LIMIT, copy_folder};
 use keyraft_token::{ModuleSource, Pin, RecoveryKey, SlotChoice, Token, TokenConfig};
 use serde_json::json;
 use std::fs;
-
-async fn form(kind: TokenKind) -> Group {
-    let mut group = Group::prepare(&[kind]);
-    let (public, _) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
-    group
-}
 
 /// Rotates, and creates the same kinds of objects in each history.
 async fn write_history(group: &mut Group, name: &str) {
@@ -42,7 +35,7 @@ async fn write_history(group: &mut Group, name: &str) {
 
 #[tokio::test]
 async fn keys_return_from_a_history_with_the_same_ids() {
-    let mut group = form(SoftHsm).await;
+    let mut group = Group::form_recoverable(&[SoftHsm]).await;
     run_lines(&group, "partition set default --keep-deleted 1d").await;
     group.stop(0).await;
     let dirs = [("data", group.members[0].data()), ("token", group.members[0].token(SoftHsm))];
@@ -85,7 +78,7 @@ async fn keys_return_from_a_history_with_the_same_ids() {
 
 #[tokio::test]
 async fn restore_spares_a_token_with_other_keys_under_the_same_ids() {
-    let mut group = form(SoftHsm).await;
+    let mut group = Group::form_recoverable(&[SoftHsm]).await;
     let dirs = [("data", group.members[0].data()), ("token", group.members[0].token(SoftHsm))];
     let put_back = |group: &Group| {
         for (name, dir) in &dirs {
@@ -112,7 +105,7 @@ async fn restore_spares_a_token_with_other_keys_under_the_same_ids() {
 
 #[tokio::test]
 async fn two_restores_of_one_backup_give_out_different_ids() {
-    let mut group = form(Embedded).await;
+    let mut group = Group::form_recoverable(&[Embedded]).await;
     run_lines(&group, "key create aes:256\nbackup create monday").await;
     let mut ids = Vec::new();
     for label in ["issuing", "web"] {
@@ -133,7 +126,7 @@ async fn two_restores_of_one_backup_give_out_different_ids() {
 /// The command of release 0.2.0 does not ask which keys exist, unless Prepare names them, and sends them all.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_of_keys_that_exist_returns_their_ids() {
-    let group = form(Embedded).await;
+    let group = Group::form_recoverable(&[Embedded]).await;
     run_lines(&group, "key create ec:p256 --label pair\npartition create other\nbackup create keys.backup")
         .await;
     let key = from_pem(&fs::read(group.path("recovery.key")).expect("is read")).expect("is PEM").1;

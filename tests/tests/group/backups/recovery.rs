@@ -7,6 +7,7 @@ use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key};
 use keyraft_tests::keys::{check_usable, create_at, wait_replicated};
+use keyraft_tests::locked::PRIVATE_KEY;
 use keyraft_tests::{Group, copy_folder};
 use std::fs;
 use std::path::Path;
@@ -62,9 +63,8 @@ async fn offline_key_restores_every_key_without_a_token() {
 /// member is started.
 #[tokio::test]
 async fn interrupted_restore_is_finished_by_the_same_command() {
-    let mut group = Group::prepare(&[Embedded]);
-    let (public, private) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    let mut group = Group::form_recoverable(&[Embedded]).await;
+    let private = group.path(PRIVATE_KEY).display().to_string();
     let web =
         create_at(&group.members[0].socket, "web", KeyAlgorithm::Ec(Curve::P256)).await.expect("is created");
     group.stop(0).await;

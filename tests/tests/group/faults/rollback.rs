@@ -3,7 +3,6 @@
 use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::backups::new_key;
 use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::monitoring::{group_with_monitoring, http_request, readiness, scrape};
@@ -24,9 +23,7 @@ async fn status(group: &Group, at: usize) -> Value {
 
 /// Rolls two of three members back to the time before some changes, and asserts that the conflict is named everywhere.
 async fn group_in_conflict(rotates: bool) -> Group {
-    let mut group = Group::prepare(&[Embedded; 3]);
-    let (public, _) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    let mut group = Group::form_recoverable(&[Embedded; 3]).await;
     run_lines(&group, "key create aes:256 --label old\nclient add web --out web").await;
     group.wait_applied().await;
     (0..3).for_each(|index| group.kill(index));

@@ -3,10 +3,10 @@
 use super::mechanisms::run_script;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::backups::new_key;
 use keyraft_tests::clients::set_user_pin;
 use keyraft_tests::commands::make_primary;
 use keyraft_tests::keys::create_at;
+use keyraft_tests::locked::{PRIVATE_KEY, PUBLIC_KEY};
 use keyraft_tests::rotation::wait_for_rotation;
 
 fn run(group: &Group, member: usize, functions: &str) {
@@ -57,9 +57,8 @@ async fn softhsm_alone_wraps_and_unwraps_the_keys_that_it_takes_by_value() {
 
 #[tokio::test]
 async fn keys_are_restored_from_a_backup_after_a_rotation() {
-    let mut group = Group::prepare(&[SoftHsm]);
-    let (public, private) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    let group = Group::form_recoverable(&[SoftHsm]).await;
+    let [public, private] = [PUBLIC_KEY, PRIVATE_KEY].map(|name| group.path(name).display().to_string());
     let keys = [("ec:secp256k1", "wallet"), ("ec:brainpoolP512r1", "card"), ("hmac-sha1", "otp")];
     let path = |name: &str| group.path(name).display().to_string();
     for (kind, label) in keys {

@@ -377,9 +377,7 @@ pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn edited_store_neither_redirects_nor_plants_a_generation() {
-    let mut group = Group::prepare(&[Embedded]);
-    let (public, _) = new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &public]).await;
+    let mut group = Group::form_recoverable(&[Embedded]).await;
     assert_eq!(group.json(0, &["--deadline", "50", "smk", "rotate", "--wait"]).await["rotating"], false);
     wait_for_event(&group, 0, Event::GenerationDestroyed, "g1").await;
     group.stop(0).await;

@@ -118,9 +118,7 @@ fn originals(group: &Group) -> Vec<StoredObject> {
 
 #[tokio::test]
 pub(crate) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member() {
-    let mut group = Group::prepare(&[Embedded, SoftHsm]);
-    let (recovery_key, _) = keyraft_tests::backups::new_key(&group, "recovery");
-    group.create_group_with(&["--recovery-key", &recovery_key]).await;
+    let mut group = Group::form_recoverable(&[Embedded, SoftHsm]).await;
     set_user_pin(&group).await;
     let taken = KeyAlgorithm::GenericSecret { bytes: 32 };
     create_at(&group.members[0].socket, "taken", taken).await.expect("is created");

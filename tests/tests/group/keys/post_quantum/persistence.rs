@@ -8,16 +8,16 @@ use cryptoki::object::Attribute;
 use cryptoki::session::Session;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::backups::{new_key, restore};
+use keyraft_tests::backups::restore;
 use keyraft_tests::clients::set_user_pin;
+use keyraft_tests::locked::PRIVATE_KEY;
 use keyraft_tests::search::SecretPatterns;
 
 #[test]
 fn keys_survive_restarts_rotation_and_restore_and_are_never_stored_unencrypted() {
     run_as_application(async {
-        let mut group = Group::prepare(&[Embedded; 3]);
-        let (public, private) = new_key(&group, "recovery");
-        group.create_group_with(&["--recovery-key", &public]).await;
+        let mut group = Group::form_recoverable(&[Embedded; 3]).await;
+        let private = group.path(PRIVATE_KEY).display().to_string();
         set_user_pin(&group).await;
         let application = Application::start(&group).await;
         let (mut pairs, secrets) = import_known_keys(&application.session);
