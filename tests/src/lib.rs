@@ -54,13 +54,16 @@ pub fn copy_folder(from: &Path, to: &Path) {
 
 /// Repeats `check` until it succeeds. Panics with its last error after [`STEP_LIMIT`].
 pub async fn eventually<T, F: Future<Output = Result<T, String>>>(mut check: impl FnMut() -> F) -> T {
-    let end = Clock.now() + STEP_LIMIT;
+    let start = Clock.now();
     loop {
+        let began = Clock.now();
         match check().await {
             Ok(value) => return value,
-            Err(error) => assert!(Clock.now() < end, "after {STEP_LIMIT:?}: {error}"),
+            Err(error) => assert!(Clock.now() < start + STEP_LIMIT, "after {STEP_LIMIT:?}: {error}"),
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // A check that runs a command would otherwise take most of a processor from the members, for the whole wait.
+        let pause = (3 * (Clock.now() - began)).min((began - start) / 10);
+        tokio::time::sleep(pause.clamp(POLL_INTERVAL, 8 * POLL_INTERVAL)).await;
     }
 }
 
