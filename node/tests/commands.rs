@@ -7,6 +7,8 @@ mod advice;
 mod backup_streams;
 #[path = "commands/conventions.rs"]
 mod conventions;
+#[path = "commands/docs.rs"]
+mod docs;
 #[path = "commands/key_safety.rs"]
 mod key_safety;
 #[path = "commands/locked.rs"]

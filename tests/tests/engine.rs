@@ -1,5 +1,7 @@
 //! Complete members in a single process, with embedded tokens, sled, and TLS on 127.0.0.1.
 
+#[path = "engine/slot.rs"]
+mod slot; // requests to the virtual slot
 mod support;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};

@@ -1,6 +1,6 @@
 //! Which site serves an application, while members and links are lost.
 
-#[path = "../../../tests/tests/sites/table.rs"]
+#[path = "../../../tests/tests/group/sites/table.rs"]
 mod table; // reads the table in docs/SITES.md
 
 use crate::harness::*;

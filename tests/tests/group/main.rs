@@ -11,4 +11,5 @@ mod membership;
 mod network;
 mod releases;
 mod replication;
+mod sites;
 mod tokens;

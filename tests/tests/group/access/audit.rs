@@ -22,7 +22,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-#[path = "../../../../storage/tests/support/power.rs"]
+#[path = "../../../../storage/tests/store/power.rs"]
 mod power;
 
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);

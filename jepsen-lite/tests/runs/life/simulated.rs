@@ -1,0 +1,86 @@
+//! Simulated lives, through the program `jepsen-lite`.
+
+use keyraft_jepsen_lite::life::{Script, coverage, operation_names};
+use std::path::Path;
+use std::process::Command;
+
+/// The exit code and the output of `jepsen-lite life`.
+fn life(out: &Path, arguments: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-lite"));
+    let output = command.args(["life", "--out"]).arg(out).args(arguments).output().expect("starts");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+/// Asserts that these steps, commands or situations were counted.
+fn assert_counted(output: &str, names: impl IntoIterator<Item = String>) {
+    let counted =
+        Vec::from_iter(output.lines().filter_map(|line| Some(line.trim_start().split_once(' ')?.1)));
+    let missing = Vec::from_iter(names.into_iter().filter(|name| !counted.contains(&name.as_str())));
+    assert!(missing.is_empty(), "no life has {missing:?}:\n{output}");
+}
+
+#[test]
+fn drawn_lives_pass() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (code, output) = life(dir.path(), &["--seed", "1..20"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_counted(&output, ["checks with OK", "failed changes", "disks rolled back"].map(String::from));
+}
+
+#[test]
+fn scripts_pass_and_have_every_operation() {
+    let (dir, mut outputs) = (tempfile::tempdir().expect("creates a directory"), String::new());
+    let scripts =
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runs/life/scripts")).expect("is read");
+    for script in scripts.map(|entry| entry.expect("is read").path().display().to_string()) {
+        let (code, output) = life(dir.path(), &["--script", &script]);
+        assert_eq!(code, Some(0), "{script}:\n{output}");
+        outputs += &output;
+    }
+    let situations = [
+        "members stopped after OK",
+        "members stopped after can-stop",
+        "undecided changes",
+        "uses by the user",
+        "conflicts named",
+        "lost keys named",
+        "keys got back",
+        "checks of erased versions",
+    ];
+    let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));
+    assert_counted(&outputs, operation_names().chain(situations).map(String::from).chain(commands));
+}
+
+/// The defect is found, and its shrunk script fails only with it.
+fn assert_found(mutant: &str, seeds: &str) {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (code, output) =
+        life(dir.path(), &["--seed", seeds, "--steps", "14", "--first-failure", "--mutant", mutant]);
+    assert_eq!(code, Some(1), "{output}");
+    let file =
+        std::fs::read_dir(dir.path()).expect("is read").next().expect("has a script").expect("is read");
+    let script: Script = std::fs::read_to_string(file.path()).expect("is read").parse().expect("is a script");
+    assert!(script.steps.len() <= 12, "{script}");
+    let path = file.path().display().to_string();
+    for (arguments, expected) in
+        [(&["--script", &path, "--mutant", mutant][..], 1), (&["--script", &path], 0)]
+    {
+        let (code, output) = life(dir.path(), arguments);
+        assert_eq!(code, Some(expected), "{output}");
+    }
+}
+
+#[test]
+fn histories_that_are_not_compared_are_found_and_shrunk() {
+    // Any range would do. This one begins with a seed that finds it, which saves time.
+    assert_found("trust-log-ids", "48..400");
+}
+
+#[test]
+fn restore_that_compares_only_ids_is_found() {
+    let (dir, script) =
+        (tempfile::tempdir().expect("creates a directory"), "two-restores-of-one-backup.life");
+    let script = format!("{}/tests/runs/life/scripts/{script}", env!("CARGO_MANIFEST_DIR"));
+    let (code, output) = life(dir.path(), &["--script", &script, "--mutant", "trust-object-ids"]);
+    assert!(code == Some(1) && output.contains("effects of commands"), "{output}");
+}
