@@ -9,6 +9,7 @@ mod copies; // copies that are compared with their envelope
 mod faults; // crashes and foreign objects
 mod keys; // keys of all types
 mod locked_smk; // the SMK of a locked group
+mod simulation; // a hanging token in virtual time
 mod smk; // the SMK, and the member's keys
 mod speed; // measurements
 mod uses; // operations of applications

@@ -1,5 +1,6 @@
 //! A hanging token in virtual time, which requires a process that simulates.
 
+use super::bench::case;
 use keyraft_core::domain::{GroupId, Mechanism, ObjectId, UseKind};
 use keyraft_core::{limits, simulation};
 use keyraft_token::{
@@ -8,8 +9,13 @@ use keyraft_token::{
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-#[tokio::test(start_paused = true)]
-async fn hung_token_is_detected_and_recovers() {
+// The runtime of a case has real time.
+case!(hung_token_is_detected_and_recovers, async |_| std::thread::spawn(hang_and_recover)
+    .join()
+    .expect("passes"));
+
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn hang_and_recover() {
     simulation::begin(|| Duration::ZERO);
     let model = ModelToken::new(0);
     let source = ModuleSource::Model(model.clone());
