@@ -6,7 +6,7 @@ SHIPPED := $(TARGET)/shipped
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh packaging/test/manual.sh \
 	tests/tests/clients/key_formats/files.sh
-CHECKED_PYTHON := tests/tests/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
+CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
 	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
 	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py))
 
@@ -37,9 +37,10 @@ deps-long:
 deps-bench:
 	@dev/deps.sh build bench
 
+# One build, so that both share their dependencies. For the packages, the module is built alone, without the features that
+# only the program needs, such as TLS 1.2.
 build: deps-build
-	cargo build --package keyraft-node --bin keyraft
-	cargo build --package keyraft-pkcs11
+	cargo build --package keyraft-node --package keyraft-pkcs11
 
 demo: deps-build
 	cargo build --package keyraft-node --bin keyraft
@@ -80,8 +81,9 @@ conformance:
 	@dev/deps.sh build conformance
 	@dev/conformance-tools.sh
 # The test `commands` makes cargo build the program.
-	cargo test --workspace --test commands --test conformance --no-run
-	KEYRAFT_CONFORMANCE_FILES='$(FILES)' cargo test --workspace --test conformance -- --nocapture $(ONLY)
+	cargo test --workspace --test commands --test clients --no-run
+# Of the tests of clients, only these are marked as ignored.
+	KEYRAFT_CONFORMANCE_FILES='$(FILES)' cargo test --workspace --test clients -- --ignored --nocapture $(ONLY)
 
 # A member's life on each token, some of them in a Debian system of their own. Requires root.
 test-tokens: deps-test
@@ -131,12 +133,15 @@ soak: deps-rest soak-upgrade
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 # Property tests, with random inputs.
-	cargo test --workspace --lib --test brute
+	cargo test --workspace --lib
+	cargo test --workspace --test runs brute::
 	KEYRAFT_FUZZ_SECONDS=600 cargo test --package keyraft-tests --test fuzz -- --nocapture
 	KEYRAFT_BACKUP_KEYS=10000 cargo test --package keyraft-tests --test group backup::file_and -- --nocapture
-	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test crash -- --nocapture
-	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --workspace --test commands --test group -- --nocapture
-	KEYRAFT_REPLICATION=cloning cargo test --package keyraft-tests --test group --test clients --test programs
+	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test store -- --nocapture crash::
+	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --workspace --test commands --test group -- --nocapture \
+		--skip sites:: --skip docs::
+	KEYRAFT_REPLICATION=cloning cargo test --package keyraft-tests --test group --test clients -- \
+		--skip sites:: --skip monitoring:: --skip recipes::
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve
 	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --mode fence --seed 10001..20000 \
 		--out $(TARGET)/soak-fence
@@ -148,7 +153,7 @@ soak: deps-rest soak-upgrade
 	$(TARGET)/debug/jepsen-lite run --rung netns --nemesis rotation,kill --time 300 --out $(TARGET)/soak-rotation-netns
 	KEYRAFT_ROTATION_KEYS=10000 KEYRAFT_ROTATION_PAUSE_MS=200 cargo test --release --workspace --test commands --test group -- --nocapture rotation_under_load
 	KEYRAFT_ON_DEMAND_KEYS=100000 cargo test --release --workspace --test commands --test group -- on_demand:: --nocapture
-	cargo test --package keyraft-tests --test sites -- --include-ignored --nocapture
+	cargo test --package keyraft-tests --test group -- --include-ignored --nocapture sites::
 	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
 	KEYRAFT_PIN_STORM_GUESSES=30 cargo test --package keyraft-tests --test group pin_storm -- --nocapture
 	KEYRAFT_MEMBERS=32 cargo test --workspace --test scenarios of_nine_members
