@@ -1,5 +1,6 @@
 //! What commands print and refuse.
 
 mod invalid_input; // invalid input
+mod json_fields; // the fields of every command's JSON
 pub(crate) mod telemetry; // diagnostics
 mod token_check; // `token check`
