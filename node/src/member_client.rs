@@ -8,9 +8,7 @@ use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{
-    CeremonyPurpose, FeatureLevel, ManagementChange, Name, ObjectId, PartitionId, Places,
-};
+use keyraft_core::domain::{CeremonyPurpose, Feature, ManagementChange, Name, ObjectId, PartitionId, Places};
 use keyraft_core::limits;
 use keyraft_protocol::typed::{self, TypedRequest};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow};
@@ -135,7 +133,7 @@ impl<'a> Requests<'a> {
         group: &GroupStatus,
         typed: TypedRequest<T>,
     ) -> Result<Option<T>> {
-        if typed.request.check_level(group.feature_level).is_err() {
+        if !group.supports(typed.request.info().feature) {
             return Ok(None);
         }
         self.request_if_supported(typed).await
@@ -163,7 +161,7 @@ impl<'a> Requests<'a> {
     /// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
     /// without a quorum.
     pub async fn places(self, group: &GroupStatus) -> Result<Places> {
-        if group.feature_level >= FeatureLevel::THIRD {
+        if group.supports(Feature::Places) {
             return Ok(self.request_if_allowed(group, typed::places()).await?.unwrap_or_default());
         }
         let weights = group.members.iter().map(|row| (row.member, row.weight)).collect();

@@ -32,14 +32,10 @@ impl Settings {
     }
 
     pub(crate) fn require_replacing(self, what: impl std::fmt::Display) -> failure::Result<()> {
-        if self.can_replace() {
-            return Ok(());
-        }
-        Err(Reason::FeatureNotSupported.because(format!(
-            "{what} needs feature level {}, and the group is at level {}: upgrade all members",
-            Feature::KmipAttributes.level(),
-            self.level
-        )))
+        let refusal = |missing| {
+            Reason::FeatureNotSupported.because(format!("{what} needs {missing}: upgrade all members"))
+        };
+        self.level.require(Feature::KmipAttributes).map_err(refusal)
     }
 }
 

@@ -6,7 +6,7 @@
 
 use crate::Caller;
 use crate::partition_rules::PartitionAccess;
-use keyraft_core::domain::{FeatureLevel, Principal};
+use keyraft_core::domain::{Feature, Principal};
 use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, SlotCall};
 use keyraft_state::State;
 
@@ -15,14 +15,14 @@ pub struct Guard {
     /// None for requests of operators that are no calls to a slot.
     call: Option<(Principal, PartitionAccess)>,
     is_by_operator: bool,
-    /// In a group below this level, it may reach a member that cannot decode it.
-    level: Option<FeatureLevel>,
+    /// In a group without this feature, it may reach a member that cannot decode it.
+    feature: Option<Feature>,
 }
 
 impl Guard {
     /// For a request that a member has admitted.
     pub fn of(request: &ClientRequest) -> Self {
-        let by_operator = |call| Self { call, is_by_operator: true, level: None };
+        let by_operator = |call| Self { call, is_by_operator: true, feature: None };
         let guard = match request {
             ClientRequest::Slot(call) => Self::of_call(call),
             ClientRequest::Operator(call) => {
@@ -31,7 +31,7 @@ impl Guard {
             }
             _ => by_operator(None),
         };
-        Self { level: request.info().group_level(), ..guard }
+        Self { feature: request.info().group_feature(), ..guard }
     }
 
     /// For a call that another member has relayed or delegated.
@@ -40,7 +40,7 @@ impl Guard {
         Self {
             call: Some((call.who.clone(), access)),
             is_by_operator: Caller::is_operator_of(call),
-            level: None,
+            feature: None,
         }
     }
 
@@ -62,11 +62,8 @@ impl Guard {
     /// # Errors
     /// The group is too old for it, the caller lacks the role, or the object is protected.
     pub fn check(&self, state: &State) -> ApiResult<()> {
-        let level = state.feature_level();
-        if let Some(needed) = self.level.filter(|needed| level < *needed) {
-            let text = format!(
-                "this request needs feature level {needed}, and the group is at level {level}: upgrade all members"
-            );
+        if let Some(Err(missing)) = self.feature.map(|feature| state.require(feature)) {
+            let text = format!("this request needs {missing}: upgrade all members");
             return Err(ApiError::new(FailureKind::Unsupported, text));
         }
         self.call.iter().try_for_each(|(who, access)| access.check_permission(state, who))

@@ -17,7 +17,7 @@ use super::{
 };
 use keyraft_core::domain::{
     Feature::{self, *},
-    FeatureLevel, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
+    HostConfigEdit, ManagementChange, PartitionId, ServingRole,
 };
 use std::fmt::Display;
 
@@ -36,8 +36,8 @@ pub struct RequestInfo {
     pub route: Route,
     /// What is unknown if an attempt has no answer.
     pub in_doubt: InDoubt,
-    /// The feature level that a member needs to decode it.
-    pub level: FeatureLevel,
+    /// What a member needs to decode it.
+    pub feature: Feature,
     /// The command that `explain` shows. Calls about objects are shown by their kind instead.
     pub command: Option<&'static str>,
     /// The action and the detail of its audit record. The member describes calls about objects itself.
@@ -49,8 +49,8 @@ pub struct RequestInfo {
 /// A row of the table for a request between members.
 #[derive(Debug)]
 pub struct MemberRequestInfo {
-    /// The feature level that a member needs to decode it.
-    pub level: FeatureLevel,
+    /// What a member needs to decode it.
+    pub feature: Feature,
     /// True if it is answered between members with different histories, where the same ids name different objects.
     pub works_in_conflict: bool,
 }
@@ -258,8 +258,8 @@ impl MemberRequest {
         use MemberRequest as R;
         let (feature, works_in_conflict) = match self {
             R::Forward(request) => {
-                let RequestInfo { level, works_in_conflict, .. } = request.info();
-                return MemberRequestInfo { level, works_in_conflict };
+                let RequestInfo { feature, works_in_conflict, .. } = request.info();
+                return MemberRequestInfo { feature, works_in_conflict };
             }
             R::Raft { .. } | R::ServiceState | R::Roster | R::AuditHead(_) | R::HealthReport => (Base, true),
             R::Activity | R::Operations { .. } | R::Callers => (Base, true),
@@ -281,7 +281,7 @@ impl MemberRequest {
             R::ScrubStatus => (Scrubs, true),
             R::Envelope(_) => (Scrubs, false),
         };
-        MemberRequestInfo { level: feature.level(), works_in_conflict }
+        MemberRequestInfo { feature, works_in_conflict }
     }
 }
 
@@ -293,7 +293,7 @@ fn row(feature: Feature, route: Route, in_doubt: InDoubt) -> RequestInfo {
         works_during_upgrade: false,
         route,
         in_doubt,
-        level: feature.level(),
+        feature,
         command: None,
         audit: None,
         partition: PartitionId::DEFAULT,
@@ -405,10 +405,11 @@ fn is_listing(request: &SlotRequest) -> bool {
 }
 
 impl RequestInfo {
-    /// The level that the whole group needs, because the request may reach any member. Those of earlier levels are
+    /// What the whole group needs, because the request may reach any member. Those of earlier levels are
     /// either executed where they arrive, or refused by the log.
-    pub fn group_level(&self) -> Option<FeatureLevel> {
-        Some(self.level).filter(|level| level.supports(Partitions) && !self.works_during_upgrade)
+    pub fn group_feature(&self) -> Option<Feature> {
+        Some(self.feature)
+            .filter(|feature| feature.level().supports(Partitions) && !self.works_during_upgrade)
     }
 
     fn sent_by(self, senders: Senders) -> Self {
@@ -441,7 +442,8 @@ impl RequestInfo {
     }
 
     fn needs_partitions_if(self, is_needed: bool) -> Self {
-        Self { level: self.level.max(if is_needed { Partitions } else { Base }.level()), ..self }
+        let is_newer = is_needed && !self.feature.level().supports(Partitions);
+        Self { feature: if is_newer { Partitions } else { self.feature }, ..self }
     }
 }
 

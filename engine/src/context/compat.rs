@@ -2,6 +2,7 @@
 
 use super::Context;
 use keyraft_core::domain::{Feature, FeatureLevel, TokenCapabilities};
+use keyraft_core::limits;
 use keyraft_state::State;
 
 impl Context {
@@ -19,6 +20,14 @@ impl Context {
     /// The group's feature level.
     pub fn feature_level(&self) -> FeatureLevel {
         self.state.read(State::feature_level)
+    }
+
+    /// A new group starts at the first level, which its primary raises a moment later.
+    pub async fn wait_for_due_upgrade(&self) {
+        let (level, next) = self.state.read(|state| (state.feature_level(), state.next_feature_level()));
+        if next.is_some() {
+            let _ = tokio::time::timeout(limits::ATTEMPT, self.level_above(level)).await;
+        }
     }
 
     /// Resolves with the group's level when it is higher than `level`.

@@ -37,11 +37,7 @@ impl Dispatcher {
             let text = format!("as far as {} knows without a quorum, {refusal}", self.cx.named(self.cx.me));
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
-        // A new group starts at the first level, which its primary raises a moment later.
-        let (level, next) = self.cx.state.read(|state| (state.feature_level(), state.next_feature_level()));
-        if next.is_some() {
-            let _ = tokio::time::timeout(limits::ATTEMPT, self.cx.level_above(level)).await;
-        }
+        self.cx.wait_for_due_upgrade().await;
         self.cx.state.read(|state| request.check(state))
     }
 }

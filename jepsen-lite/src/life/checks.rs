@@ -4,7 +4,7 @@ use super::model::Mismatch;
 use super::run::{Check, Checked, Life};
 use super::view;
 use futures::future::join_all;
-use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::Feature;
 use keyraft_node::member_client::Requests;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -119,7 +119,7 @@ impl Life<'_> {
             self.count("checks with OK");
             (self.is_damaged, self.model.may_have_forked) = (false, false);
             self.compares_histories =
-                self.confirmed.values().all(|view| view.status.feature_level >= FeatureLevel::EIGHTH);
+                self.confirmed.values().all(|view| view.status.feature_level.supports(Feature::Histories));
         }
         Ok(())
     }

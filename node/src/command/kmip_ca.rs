@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use crate::encoding::to_pem;
-use keyraft_core::domain::{FeatureLevel, Fingerprint};
+use keyraft_core::domain::{Feature, Fingerprint};
 use keyraft_engine::transport::pki;
 use keyraft_protocol::{ExpiryKind, KmipAuthorityRequest as Request};
 
@@ -26,11 +26,10 @@ impl Action for KmipCaCommand {
     }
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
-        let (level, needed) =
-            (client.request(typed::status_at_read_index()).await?.feature_level, FeatureLevel::SIXTH);
-        if level < needed {
-            let what = format!("the KMIP CA needs feature level {needed}, and the group is at level {level}");
-            return Err(CommandError::refused(what, "upgrade all members"));
+        if let Err(missing) =
+            client.request(typed::status_at_read_index()).await?.require(Feature::KmipAuthority)
+        {
+            return Err(CommandError::refused(format!("the KMIP CA needs {missing}"), "upgrade all members"));
         }
         let request = match self {
             Self::Show => Request::Show,

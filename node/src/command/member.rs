@@ -7,7 +7,7 @@ use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
 use super::repair::force_quorum::confirm_group;
 use crate::output::SingleMember;
-use keyraft_core::domain::{FeatureLevel, ManagementChange, Place, ServingRole};
+use keyraft_core::domain::{Feature, ManagementChange, Place, ServingRole};
 use keyraft_protocol::ExpiryKind;
 use std::io::stdin;
 
@@ -198,14 +198,14 @@ async fn remove_member(client: Requests<'_>, member: &MemberName, should_ask: bo
         )
     }));
     let left = places.of(member);
-    if let Some(name) = name.filter(|_| rest.feature_level >= FeatureLevel::THIRD) {
+    if let Some(name) = name.filter(|_| rest.supports(Feature::Places)) {
         places.vacate(member, &name);
         places.former.retain(|(former, _)| *former == member);
         view = view.with_vacancies(&places, |_| true);
     } else if !left.is_empty() {
         warnings.push(format!(
             "below feature level {}, the places of {member} are not kept. Give them to its replacement yourself: {}",
-            FeatureLevel::THIRD,
+            Feature::Places.level(),
             Place::list(&left)
         ));
     }

@@ -1,7 +1,7 @@
 //! Finds a member by its id or by its name, and the places of former members.
 
 use super::prelude::*;
-use keyraft_core::domain::{FeatureLevel, Places};
+use keyraft_core::domain::{Feature, Places};
 
 /// The id of a member. It needs no quorum. An id is not checked, because it may belong to a removed member.
 pub(crate) async fn find_member(client: Requests<'_>, member: &MemberName) -> Result<MemberId> {
@@ -30,7 +30,7 @@ pub(crate) async fn find_optional_member(
 /// The places, if the group's level has vacant ones.
 pub(crate) async fn vacant_places(client: Requests<'_>) -> Result<Places> {
     let group = client.status().await?;
-    if group.feature_level < FeatureLevel::THIRD {
+    if !group.supports(Feature::Places) {
         return Ok(Places::default());
     }
     client.places(&group).await

@@ -19,7 +19,7 @@ use crate::recovery_key::{KeyInToken, PIN_VARIABLE, PrivateKeySource};
 use crate::secret::{SecretPurpose, SecretSource, shell_quote};
 use crate::text_file::Access;
 use keyraft_client::operator_folder::KEY;
-use keyraft_core::domain::{ApplicationName, Certification, FeatureLevel};
+use keyraft_core::domain::{ApplicationName, Certification, Feature};
 use keyraft_engine::member::VerifiedBackup;
 use std::os::fd::AsFd;
 use std::process::Command;
@@ -134,7 +134,7 @@ pub(super) async fn write_folders(
 async fn wait_for_new_authority(client: Requests<'_>) -> Result<()> {
     let end = Clock.now() + NEW_AUTHORITY_TIMEOUT;
     while committed_topology(client).await?.is_authority_exposed
-        || client.status().await?.feature_level < FeatureLevel::PARTITIONS
+        || !client.status().await?.supports(Feature::Certification)
     {
         if Clock.now() >= end {
             break;

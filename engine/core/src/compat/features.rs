@@ -96,22 +96,6 @@ pub struct MissingFeature {
 impl FeatureLevel {
     /// The level of release 0.1.0.
     pub const FIRST: Self = Feature::Base.level();
-    /// The level of [`Feature::PostQuantum`].
-    pub const POST_QUANTUM: Self = Feature::PostQuantum.level();
-    /// The level of [`Feature::KeyStates`].
-    pub const KEY_STATES: Self = Feature::KeyStates.level();
-    /// The level of [`Feature::Places`].
-    pub const THIRD: Self = Feature::Places.level();
-    /// The level of [`Feature::Partitions`].
-    pub const PARTITIONS: Self = Feature::Partitions.level();
-    /// The level of [`Feature::Streams`].
-    pub const FIFTH: Self = Feature::Streams.level();
-    /// The level of [`Feature::KmipAuthority`].
-    pub const SIXTH: Self = Feature::KmipAuthority.level();
-    /// The level of [`Feature::LockedGroups`].
-    pub const LOCKED_GROUPS: Self = Feature::LockedGroups.level();
-    /// The level of [`Feature::Histories`].
-    pub const EIGHTH: Self = Feature::Histories.level();
 
     /// True if a group or a connection at this level may use the feature.
     pub const fn supports(self, feature: Feature) -> bool {

@@ -17,8 +17,8 @@ pub(crate) use answers::read_dependencies;
 pub(crate) use requests::read_client_request;
 pub use texts::SEALED_PIN_MARK;
 
-use crate::{ApiError, ApiResult, FailureKind};
-use keyraft_core::domain::{Feature, FeatureLevel, Release};
+use crate::{ApiError, ApiResult, FailureKind, GroupStatus};
+use keyraft_core::domain::{Feature, FeatureLevel, MissingFeature, Release};
 
 /// Converts messages for the other side of a connection.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,13 +43,26 @@ impl Codec {
     }
 
     /// Refuses a request that the peer could not decode. It would close the connection, with all other requests on it.
-    fn check(self, needed: FeatureLevel) -> ApiResult<()> {
-        if self.level >= needed {
+    fn check(self, feature: Feature) -> ApiResult<()> {
+        if self.supports(feature) {
             return Ok(());
         }
+        let needed = feature.level();
         let text = format!(
             "the member runs a release without this request (feature level {needed}): upgrade and restart it"
         );
         Err(ApiError::new(FailureKind::Unsupported, text))
+    }
+}
+
+impl GroupStatus {
+    /// True if the group uses a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.feature_level.supports(feature)
+    }
+
+    /// Refuses a feature that the group does not use yet.
+    pub fn require(&self, feature: Feature) -> Result<(), MissingFeature> {
+        self.feature_level.require(feature)
     }
 }

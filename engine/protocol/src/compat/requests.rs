@@ -6,7 +6,7 @@ use crate::{
     ApiResult, ClientRequest, JoinRequest, KeyAdoptionRequest, KeyCopyRequest, ManagementRequest,
     MemberRequest, ProcessRequest, Request, SlotRequest,
 };
-use keyraft_core::domain::{Feature, FeatureLevel, PartitionId, ServingRole};
+use keyraft_core::domain::{Feature, PartitionId, ServingRole};
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
 
@@ -71,16 +71,6 @@ pub(crate) fn read_client_request<'de, D: Deserializer<'de>>(from: D) -> Result<
     })
 }
 
-impl ClientRequest {
-    /// Refuses a request that a member with levels up to `level` could not decode.
-    ///
-    /// # Errors
-    /// [`FailureKind::Unsupported`](crate::FailureKind::Unsupported).
-    pub fn check_level(&self, level: FeatureLevel) -> ApiResult<()> {
-        Codec::new(level).check(self.info().level)
-    }
-}
-
 impl Codec {
     /// A client's request as the peer can decode it.
     ///
@@ -91,7 +81,7 @@ impl Codec {
         if self.is_current() {
             return Ok(request);
         }
-        self.check(request.info().level)?;
+        self.check(request.info().feature)?;
         let reads_value = |request: &SlotRequest| matches!(request, SlotRequest::ReadValue(_));
         // Only these are copied.
         let differs = match &*request {
@@ -122,7 +112,7 @@ impl Codec {
             other => other,
         };
         if let Request::Member(request) | Request::Process(ProcessRequest::Call(_, request)) = &mut request {
-            self.check(request.info().level)?;
+            self.check(request.info().feature)?;
             match request {
                 MemberRequest::Forward(request) => self.convert_client_request(request),
                 MemberRequest::Relay(call) | MemberRequest::Delegate(call) => {

@@ -275,7 +275,11 @@ fn twins_have_the_older_form_whenever_it_can_express_them() {
         (ClientRequest::RecoverMember(MemberId(2)), 1, vec![1, 16, 2]),
         (ClientRequest::Certificates, 6, vec![1, 46]),
     ] {
-        assert_eq!((bytes(&request), request.info().level.0), (released.clone(), level), "{request:?}");
+        assert_eq!(
+            (bytes(&request), request.info().feature.level().0),
+            (released.clone(), level),
+            "{request:?}"
+        );
         assert_eq!(format!("{:?}", decode::<ClientRequest>(&released)), format!("{request:?}"));
     }
 }

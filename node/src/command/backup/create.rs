@@ -4,7 +4,7 @@ use super::file::{SummaryFields, backup_differences, describe_backup};
 use super::stream;
 use crate::command::prelude::*;
 use crate::command::streams;
-use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::Feature;
 use keyraft_protocol::{BackupId, BackupRequest, OpenedBackup};
 use std::fs::File;
 use std::io::{self, Write};
@@ -102,7 +102,7 @@ async fn add_conflict(client: Requests<'_>, view: &mut CommandOutput) -> bool {
 
 async fn open(client: Requests<'_>, is_remote: bool) -> Result<OpenedBackup> {
     let group = client.status().await?;
-    if group.feature_level < FeatureLevel::PARTITIONS {
+    if !group.supports(Feature::BackupRecords) {
         let (id, summary) = client.request(typed::begin_backup()).await?;
         let left_out = group.members.iter().map(|row| (row.member, None)).collect();
         return Ok(OpenedBackup { id, summary, has_quorum: true, point: None, left_out });
@@ -166,7 +166,7 @@ fn backup_created(
     if opened.point.is_none() {
         warnings.push(format!(
             "keys that exist only at one member are left out, and a group below feature level {} cannot name them",
-            FeatureLevel::PARTITIONS
+            Feature::BackupRecords.level()
         ));
     } else if !not_asked.is_empty() {
         warnings.push(format!(

@@ -7,8 +7,7 @@ use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, FeatureLevel, Generation, ObjectClass,
-    PartitionId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Feature, Generation, ObjectClass, PartitionId,
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
@@ -52,7 +51,8 @@ pub(crate) async fn restore_keys(
         token,
         partitions,
         allow_duplicate,
-        level: status.feature_level,
+        has_locked_groups: status.supports(Feature::LockedGroups),
+        has_fingerprints: status.supports(Feature::Fingerprints),
         compares_keys: true,
         confirmed: options
             .confirm
@@ -76,7 +76,9 @@ struct KeyRestore<'a> {
     token: Token,
     partitions: Vec<GrantedPartition>,
     allow_duplicate: bool,
-    level: FeatureLevel,
+    /// What all members of the group support.
+    has_locked_groups: bool,
+    has_fingerprints: bool,
     /// False if a member of an older release has refused the last search.
     compares_keys: bool,
     /// The fingerprint of the group's locked SMK, from the operator.
@@ -132,7 +134,7 @@ impl<'a> KeyRestore<'a> {
     }
 
     async fn locked_target(&self, generation: Generation) -> Result<Option<LockedTarget>> {
-        let smk = match self.level >= FeatureLevel::LOCKED_GROUPS {
+        let smk = match self.has_locked_groups {
             true => self.client.request(typed::locked_smk(generation)).await?,
             false => None,
         };
@@ -167,7 +169,7 @@ impl<'a> KeyRestore<'a> {
         let found = self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await;
         self.compares_keys = found.is_ok();
         let found = match found {
-            Err(failure) if failure.kind == FailureKind::Unsupported && self.level < FeatureLevel::EIGHTH => {
+            Err(failure) if failure.kind == FailureKind::Unsupported && !self.has_fingerprints => {
                 let mut found = Vec::new();
                 for (object, of_origin) in key.iter().zip(target.existing) {
                     found.push(self.find_in_older_group(object, of_origin, partition).await?);

@@ -110,7 +110,7 @@ async fn show(client: Requests<'_>, only_fingerprint: bool, global: &Global) -> 
     }
     let group = client.status().await?;
     let request = typed::lock_status();
-    let is_known = request.request.check_level(group.feature_level).is_ok();
+    let is_known = group.supports(request.request.info().feature);
     let lock = if is_known { client.request(request).await? } else { None };
     let view = running_ceremony(&group, lock.as_ref(), is_one_member);
     match view.json["fingerprint"].as_str() {

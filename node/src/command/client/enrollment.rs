@@ -10,8 +10,7 @@ use crate::secret;
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
-    CertificateUse, ClientCertificate, ClientDetails, Curve, FeatureLevel, Fingerprint, KeyAlgorithm,
-    LoginMethod,
+    CertificateUse, ClientCertificate, ClientDetails, Curve, Feature, Fingerprint, KeyAlgorithm, LoginMethod,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
@@ -78,7 +77,9 @@ impl Folder<'_> {
         let password = password.transpose()?;
         let members = client.objects()?.settings().await?.members;
         let members: Vec<String> = members.into_values().map(|member| member.address).collect();
-        check_level(client.status().await?.feature_level)?;
+        if let Err(missing) = client.status().await?.require(Feature::ClientRecords) {
+            return Err(CommandError::refused(format!("this needs {missing}"), "upgrade all members"));
+        }
         let previous =
             client.request(typed::client_details()).await?.remove(name).and_then(|it| it.certificate);
         let used_by = self.used_by(&purpose, previous.as_ref());
@@ -201,14 +202,6 @@ impl Folder<'_> {
 /// Certificates (DER) as a PEM file.
 pub(crate) fn certificates_pem(certificates: &[Vec<u8>]) -> String {
     certificates.iter().map(|der| to_pem("CERTIFICATE", der)).collect()
-}
-
-fn check_level(level: FeatureLevel) -> Result<()> {
-    if level >= FeatureLevel::SIXTH {
-        return Ok(());
-    }
-    let what = format!("this needs feature level {}, and the group is at level {level}", FeatureLevel::SIXTH);
-    Err(CommandError::refused(what, "upgrade all members"))
 }
 
 fn pkcs12_files(name: &Name, contents: [&[u8]; 3], given: Option<Zeroizing<String>>) -> Result<Vec<NewFile>> {

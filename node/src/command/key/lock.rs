@@ -6,7 +6,7 @@ use crate::command::prelude::*;
 use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, FeatureLevel, KeyAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm,
     KeyFingerprint, KeyLock, Unlocked,
 };
 use keyraft_protocol::KeyLocks;
@@ -39,7 +39,7 @@ impl Action for KeysToLock {
     const EXAMPLES: &[&str] = &["key lock root --partition ca", "key lock --all --dry-run"];
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let (objects, level) = (&client.objects()?, client.status().await?.feature_level);
+        let (objects, group) = (&client.objects()?, client.status().await?);
         let found = find_keys(objects, self).await?;
         let Some(locks) = objects.locks(&ids_of(&found)).await? else {
             return Err(CommandError::refused("the group is not locked", "see 'keyraft lock --help'"));
@@ -93,7 +93,7 @@ impl Action for KeysToLock {
                     those that have not, and they do it when they run";
             skipped.push(text.into());
         }
-        if level < FeatureLevel::EIGHTH && !chosen.is_empty() {
+        if !group.supports(Feature::Erasure) && !chosen.is_empty() {
             let text = "below feature level 8, the members' disks keep the unlocked version of a key. Upgrade all members";
             skipped.push(text.into());
         }

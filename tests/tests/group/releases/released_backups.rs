@@ -2,7 +2,7 @@
 //! $KEYRAFT_PREVIOUS_RELEASE, or else with this build.
 
 use super::upgrade::{SIGN, VERIFY, run, tar};
-use keyraft_core::domain::FeatureLevel;
+use keyraft_core::domain::Feature;
 use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
@@ -33,7 +33,7 @@ async fn record(archive: &Path) {
     run_lines(&group, "key create ec:p256 --label kept\nclient add web --out web").await;
     run(&group, SIGN).await;
     let mut files = vec!["a/data", "keys.backup", "recovery.key", "kept.sig", "web"];
-    if group.status(0).await.feature_level >= FeatureLevel::PARTITIONS {
+    if group.status(0).await.feature_level.supports(Feature::Partitions) {
         let lines = "partition create ca --pin-file user-pin --keep-deleted 3650d --objects 9
             pin set --partition ca --role user --pin-file so-pin --keep-old 24h
             client add signer --out signer --partition ca

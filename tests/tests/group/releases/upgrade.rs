@@ -3,7 +3,7 @@
 
 use crate::keys::post_quantum::count_offered_types;
 use keyraft_core::atomic_file;
-use keyraft_core::domain::{FeatureLevel, Release};
+use keyraft_core::domain::{Feature, FeatureLevel, Release};
 use keyraft_core::events::Event;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_node::exit::Exit;
@@ -110,7 +110,7 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     let mut group = old.create_group(3).await;
     let first = group.status(0).await;
     let (old_release, old_level) = (first.members[0].release, first.feature_level);
-    let adds_post_quantum = old_level < FeatureLevel::POST_QUANTUM;
+    let adds_post_quantum = !old_level.supports(Feature::PostQuantum);
     let config = add_client(&group).await.join("client.toml");
     let mut applications = [&old, &new].map(|build| {
         let (mut application, session) = build.application(&config);
@@ -127,7 +127,7 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
         keyraft_tests::commands::make_primary(&group, index).await;
         wait_for_signatures(&mut applications).await;
         assert_eq!(group.status(index).await.feature_level, old_level, "a member is not upgraded yet");
-        if old_level < FeatureLevel::PARTITIONS {
+        if !old_level.supports(Feature::Partitions) {
             new.select(&mut group);
             group
                 .run(index, &["partition", "create", "ca"])
@@ -193,7 +193,7 @@ async fn rolling_upgrade_keeps_restores_of_keys_truthful() {
     for line in ["key create aes:256 --label kept", "backup create keys.backup"] {
         commands::run(&group, 0, line, Exit::Done).await;
     }
-    let compares_keys = group.status(0).await.feature_level >= FeatureLevel::EIGHTH;
+    let compares_keys = group.status(0).await.feature_level.supports(Feature::Fingerprints);
     let restore = "backup restore keys.backup --recovery-key recovery.key --key kept";
     let check_old_member = async |group: &Group| {
         let (exit, expected) = if compares_keys {

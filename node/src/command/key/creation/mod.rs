@@ -12,7 +12,7 @@ use crate::output::describe_object;
 use entries::Entry;
 use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, FeatureLevel, KeyAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Feature, KeyAlgorithm,
     ObjectClass, UseKind,
 };
 use keyraft_custody::check_values::{self, encrypt_zeros};
@@ -199,19 +199,16 @@ impl Creation<'_> {
             Err(refusal) if refusal.kind == FailureKind::Unsupported => refusal,
             result => return Ok(result?),
         };
-        let (level, needed) = (self.objects.requests().status().await?.feature_level, FeatureLevel::FIFTH);
-        if level >= needed {
+        let Err(missing) = self.objects.requests().status().await?.require(Feature::Batches) else {
             return Err(refusal.into());
-        }
+        };
         if !self.is_conditional() && (self.may_split || plan.new.len() == 1) {
             return Ok(Some(self.create_one_by_one(plan).await?));
         }
         let feature =
             if self.is_conditional() { "--if-absent and --unique" } else { "files with several objects" };
         Err(CommandError::refused(
-            format!(
-                "{feature} need feature level {needed}, and the group is at level {level}. Nothing was created"
-            ),
+            format!("{feature} need {missing}. Nothing was created"),
             "finish the upgrade of all members: see 'keyraft status'",
         ))
     }
