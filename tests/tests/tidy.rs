@@ -16,6 +16,8 @@ mod docs; // documentation
 mod documented_commands; // the commands in the documentation
 #[path = "tidy/event_sentences.rs"]
 mod event_sentences; // the events on the dashboard
+#[path = "tidy/formats.rs"]
+mod formats; // feature levels
 #[path = "tidy/interface_listing.rs"]
 mod interface_listing; // reads the library's interface
 #[path = "tidy/library_interface.rs"]
