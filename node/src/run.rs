@@ -5,6 +5,7 @@ use crate::command::Command;
 use crate::command::backup::BackupCommand;
 use crate::command::prelude::{Action, CommandError, Result, Scope};
 use crate::command::report::print;
+use clap::CommandFactory;
 use std::process::ExitCode;
 
 /// Executes the command line. The exit codes are defined in `exit`.
@@ -31,7 +32,13 @@ fn dispatch(Cli { global, command }: &Cli) -> Result<()> {
         (Some(_), None, Scope::OneMember) => {
             ("this command concerns one member", "name its address with --via")
         }
-        _ => return print(&command.start(global)?, global.json),
+        _ => {
+            let output = match command {
+                Command::Manuals(manuals) => manuals.write(Cli::with_help(), Cli::command()),
+                command => command.start(global),
+            };
+            return print(&output?, global.json);
+        }
     };
     Err(CommandError::usage(what, help))
 }

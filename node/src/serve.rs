@@ -1,7 +1,7 @@
 //! Runs a member: checks it, starts it, notifies systemd, and stops it after a signal or an error.
 
 use crate::client_folder;
-use crate::command;
+use crate::command::report::problem_count;
 use crate::config::{Config, LogSection};
 use crate::engine::{self, FatalError, RunningMember};
 use crate::event_recorder;
@@ -148,7 +148,7 @@ async fn check_before_start(config: &Config) -> Result<Option<Token>> {
     for error in &findings.errors {
         tracing::error!(code = Event::CheckFailed.code(), "{error}");
     }
-    let count = command::report::problem_count(&findings.errors);
+    let count = problem_count(&findings.errors);
     let what = format!("the member did not start, because its check found {count}; the first is: {first}");
     Err(CommandError::new(Exit::CheckFailed, what, "correct this, then run 'keyraft check'"))
 }

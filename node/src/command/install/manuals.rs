@@ -1,8 +1,6 @@
 //! Generates the man pages and the shell completions from the command line.
 
-use crate::cli::Cli;
 use crate::command::prelude::*;
-use clap::CommandFactory;
 use clap_complete::Shell;
 
 /// Write the man pages and shell completions, for packages
@@ -13,14 +11,17 @@ pub struct Manuals {
     dir: PathBuf,
 }
 
-impl Action for Manuals {
-    fn start(&self, _: &Global) -> Result<CommandOutput> {
+impl Action for Manuals {}
+
+impl Manuals {
+    /// The command line is an argument, because it lists this command.
+    pub(crate) fn write(&self, with_help: clap::Command, mut plain: clap::Command) -> Result<CommandOutput> {
         let dir = &self.dir;
         let write = || -> std::io::Result<()> {
             std::fs::create_dir_all(dir)?;
-            clap_mangen::generate_to(Cli::with_help(), dir)?;
+            clap_mangen::generate_to(with_help, dir)?;
             for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
-                clap_complete::generate_to(shell, &mut Cli::command(), "keyraft", dir)?;
+                clap_complete::generate_to(shell, &mut plain, "keyraft", dir)?;
             }
             Ok(())
         };
