@@ -12,6 +12,7 @@ mod requests; // what an older peer gets and sends as a request
 mod tests;
 mod texts; // fields that released structs carry in a text
 mod twins; // variants that were released in two forms
+mod variants; // enums that need nothing beyond what contains them
 
 pub(crate) use answers::read_dependencies;
 pub(crate) use requests::read_client_request;
