@@ -9,6 +9,7 @@ use crate::rng::Rng;
 use keyraft_client::health::DEAD_AFTER;
 use keyraft_core::codec::decode;
 use keyraft_core::domain::MemberId;
+use keyraft_core::domain::Release;
 use keyraft_core::limits::{FRAME_MAX_BYTES, SILENCE_MAX, UNACKNOWLEDGED_MAX};
 use keyraft_engine::transport::pki::MemberSubject;
 use keyraft_engine::transport::{Caller, ConnectionId, LinkError};
@@ -37,6 +38,8 @@ pub type AnswerReceiver = oneshot::Receiver<Result<Vec<u8>, LinkError>>;
 pub struct Incoming {
     /// Its number.
     pub call: u64,
+    /// The release of its sender.
+    pub release: Release,
     /// Its sender and receiver.
     pub route: Route,
     /// The encoded request.
@@ -283,7 +286,12 @@ impl Network {
         let pending = Pending { from, to, since, reliable, lost_since: None, duplicated: None, answer };
         inner.pending.insert(call, pending);
         inner.search.check_request(from, to, &request);
-        inner.send(from, to, Message::Request(Incoming { call, route, request }), reliable);
+        inner.send(
+            from,
+            to,
+            Message::Request(Incoming { call, release: Release::current(), route, request }),
+            reliable,
+        );
         (call, receiver)
     }
 

@@ -7,13 +7,14 @@ use super::shared::{MachineIndex, lock};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_core::codec::{decode, encode};
-use keyraft_core::domain::{Fingerprint, MemberId};
+use keyraft_core::domain::{Fingerprint, MemberId, Release};
 use keyraft_core::limits::{CONNECT, FRAME_MAX_BYTES, OVERALL};
 use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::transport::pki::MemberSubject;
 use keyraft_engine::transport::{
     Caller, ConnectionId, Directory, Handler, JoinConnector, JoinTarget, LinkError, NoContact, Peers,
 };
+use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{ApiError, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -263,17 +264,33 @@ pub async fn serve(
 }
 
 async fn answer(network: Network, handler: Arc<dyn Handler>, caller: Caller, incoming: Incoming) {
-    let Incoming { call, route: Route { connection, .. }, request } = incoming;
+    let Incoming { call, release, route: Route { connection, .. }, request } = incoming;
     let Ok(request) = decode::<Request>(&request, FRAME_MAX_BYTES) else {
         return network.answer(call, Err(LinkError::Lost));
     };
-    let response = match handler.try_handle_inline_on(connection, &caller, request) {
-        Ok(response) => Ok(response),
+    // A simulated sender has no hello with the receiver's release, so the conversions of both sides happen here.
+    let codec = Codec::new(release.newest_level.min(Release::current().newest_level));
+    let request = match request {
+        Request::Client(request) => {
+            codec.write_client_request(&request).map(|sent| Request::Client(sent.into_owned()))
+        }
+        request => codec.write_request(request),
+    };
+    let response = match request
+        .map(|request| handler.try_handle_inline_on(connection, &caller, received(&request)))
+    {
+        Err(refusal) => Ok(Response::Failed(refusal)),
+        Ok(Ok(response)) => Ok(response),
         // The same timeout as in the real listener.
-        Err(request) => tokio::time::timeout(OVERALL, handler.handle(connection, caller, *request)).await,
+        Ok(Err(request)) => tokio::time::timeout(OVERALL, handler.handle(connection, caller, *request)).await,
     };
     if let Ok(response) = response {
-        let outcome = encode(&response).map_err(|error| LinkError::Refused(error.to_string()));
-        network.answer(call, outcome);
+        let response = codec.read_response(codec.write_response(response));
+        network.answer(call, encode(&response).map_err(|error| LinkError::Refused(error.to_string())));
     }
+}
+
+/// A request as its receiver decodes it, which turns released forms into current ones.
+fn received(request: &Request) -> Request {
+    decode(&encode(request).expect("it was decoded"), FRAME_MAX_BYTES).expect("every form can be decoded")
 }
