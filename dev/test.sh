@@ -93,7 +93,9 @@ case "${1:-}" in
     long)
         # jepsen-lite looks for the modules beside itself, where only `cargo build` puts them.
         ln -f "${CARGO_TARGET_DIR:-target}"/debug/{deps/libkeyraft_{pkcs11,shim}.so,}
-        run --test runs --test clients --test group -- mutants:: netns:: recipes:: sites::
+        # Apart from the others, whose real members would time out beside them.
+        run --test runs -- mutants::
+        run --test runs --test clients --test group -- netns:: recipes:: sites::
         run_groups -- --ignored locked_kills::
         ;;
     *) echo "usage: dev/test.sh quick|rest|tokens|long" >&2; exit 2 ;;
