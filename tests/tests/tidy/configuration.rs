@@ -32,7 +32,10 @@ fn client_rows() -> String {
 }
 
 fn option_rows() -> String {
-    assert_eq!(serde_json::json!(Options::default()).as_object().expect("has fields").len(), OPTIONS.len());
+    let listing = format!("{:#?}", Options::default());
+    let is_field =
+        |line: &&str| line.strip_prefix("    ").is_some_and(|line| line.starts_with(char::is_lowercase));
+    assert_eq!(listing.lines().filter(is_field).count(), OPTIONS.len(), "each option needs a row");
     let rows = OPTIONS.iter().map(|option| {
         let default = (option.value)(&Options::default());
         format!("| `{}` | {} | `{default}` | {} |\n", option.name, option.values, option.meaning)

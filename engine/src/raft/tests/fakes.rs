@@ -32,15 +32,22 @@ struct LogData {
 }
 
 impl MemoryLog {
+    /// An empty log. A real one never has an entry of a later term than its vote.
+    fn in_term_of(last: LogId) -> Self {
+        let log = Self::default();
+        log.0.lock().vote = Some(Vote::new(last.leader_id.term, 1));
+        log
+    }
+
     /// A log that begins after `purged`.
     pub(super) fn purged_up_to(purged: LogId) -> Self {
-        let log = Self::default();
+        let log = Self::in_term_of(purged);
         log.0.lock().purged = Some(purged);
         log
     }
 
     pub(super) fn with_entries(entries: Vec<Entry>) -> Self {
-        let log = Self::default();
+        let log = Self::in_term_of(entries.last().expect("there are entries").log_id);
         log.0.lock().entries = entries.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
         log
     }

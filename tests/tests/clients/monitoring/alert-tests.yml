@@ -1,6 +1,6 @@
 # Tests of the alert rules for `promtool test rules`. Each rule is silent first, and fires later.
 rule_files:
-  - ../../../packaging/monitoring/alerts.yml
+  - ../../../../packaging/monitoring/alerts.yml
 evaluation_interval: 30s
 tests:
   - name: a waiting standby member is normal, and another group does not hide an outage
