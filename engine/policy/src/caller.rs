@@ -1,8 +1,9 @@
-//! Who calls. Decisions match on a variant of [`Caller`], never on the text of a name.
+//! Who calls. The decisions of this crate match on a variant of [`Caller`]. The state keeps grants under the text of
+//! a name, and recognizes operators and clients by it.
 //!
 //! Only the transport makes the variants of connections, from a certificate or from the kernel's credentials, so a
 //! client cannot choose its own. Released formats name a caller by a text, the [`Principal`], and mark a KMIP client by
-//! a process number. This file alone converts between the two. Reading such a record is safe because [`admit`] has
+//! a process number. This file converts between the two. Reading such a record is safe because [`admit`] has
 //! overwritten what the client wrote there: otherwise any client could call itself `operator`, and need no PIN.
 //!
 //! [`admit`]: crate::admit

@@ -3,7 +3,7 @@
 //! 1. The transport proves a [`Caller`], and [`may_send`] keeps it to its kind of request.
 //! 2. [`admit`] applies the request table at the client's member, and writes the proven name into the request.
 //! 3. A [`Guard`] checks the role in the partition at each member that the request passes.
-//! 4. [`authorize`] makes the [`Permit`] at the member that executes it. Objects and the token are only reached with one.
+//! 4. [`authorize`] makes the [`Permit`] at the member that executes it. A call to a slot reaches no object without one.
 //! 5. The rules of [`key_uses`] compare that permit with the attributes of each key.
 //! 6. On the way back, the guard, [`Admitted::restrict`] and [`ValueRequest`] take out what the caller may not see.
 //!

@@ -1,6 +1,6 @@
 //! The decision about a call, as a value.
 //!
-//! The functions that reach objects and the token take a [`Permit`], and only [`authorize`] makes one. So no path can
+//! The functions that carry out a call to a slot take a [`Permit`], and only [`authorize`] makes one. So no path can
 //! skip a check, and a check that is added here holds on the calling thread as well as on the async runtime:
 //!
 //! ```compile_fail,E0451

@@ -1,4 +1,4 @@
-//! Asks for the [`Permit`] that all other functions of this module need, with the facts that only a member knows.
+//! Asks for the [`Permit`] that a call to a slot needs, with the facts that only a member knows.
 
 use super::Objects;
 use keyraft_core::domain::PartitionId;

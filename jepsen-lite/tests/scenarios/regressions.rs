@@ -29,7 +29,7 @@ fn candidates_of_the_same_term_do_not_vote_for_each_other() {
         group.advance(MEMBER_DEAD);
         let split_term = group.status(0).term + 1;
         group.pause(0);
-        // The timers of idle followers start again when the lease has ended.
+        // The leases of the followers end.
         group.advance(ELECTION_MAX + 2 * COMMIT);
         // Both run in lockstep, whatever the latencies are: they time out, grant the pre-vote, and become candidates.
         for pause in [3 * ELECTION_MAX, RAFT_HEARTBEAT / 2, RAFT_HEARTBEAT / 2] {

@@ -1,7 +1,7 @@
 //! Envelope keys: one per generation, never printed, wiped on drop.
 //!
 //! Whoever has one can forge the envelopes and records of its generation, and pass as a member together with a TLS key.
-//! So its bytes are private to this crate, and it is stored only encrypted to a token or to the recovery key. `mac`
+//! So the type does not show its bytes, and it is stored only encrypted to a token or to the recovery key. `mac`
 //! derives a key for each purpose and puts the length before each field, so that no two uses share an input.
 
 use aes_gcm::Aes256Gcm;
