@@ -14,7 +14,7 @@ use tokio::sync::watch;
 pub struct Leadership {
     /// Raft's term.
     pub term: u64,
-    /// The last known leader. It may have failed since: see [`Consensus::last_contact`].
+    /// The last known leader. It may have failed since: see [`super::Consensus::last_contact`].
     pub leader: Option<MemberId>,
     /// True if this member is the leader.
     pub is_me: bool,
