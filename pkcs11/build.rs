@@ -9,7 +9,7 @@ fn main() {
     println!("cargo:rustc-cdylib-link-arg=-Wl,-Bsymbolic");
     // AWS-LC frees its memory with jemalloc's `sdallocx` if the process has that symbol. But a module that is
     // loaded with RTLD_DEEPBIND, as by OpenSSL's PKCS#11 provider, allocates with the C library. That crashes
-    // programs with jemalloc, such as BIND in docs/recipes/bind.md. This renames the weak reference to one that
+    // programs with jemalloc, such as BIND in docs/how-to/recipes/bind.md. This renames the weak reference to one that
     // nothing defines, so that AWS-LC calls `free`.
     println!("cargo:rustc-cdylib-link-arg=-Wl,--wrap=sdallocx");
     println!("cargo:rerun-if-changed=build.rs");

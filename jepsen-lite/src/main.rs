@@ -157,7 +157,7 @@ struct Run {
     /// Operations of the clients: lives, register, set, sessions, tenants (keyraft's partitions), or mix for all of them
     #[arg(long, value_parser = workload, default_value = "mix")]
     workload: Workload,
-    /// Faults, separated by commas, or 'all'. See docs/FAULT_TESTING.md for a list. By default none. A
+    /// Faults, separated by commas, or 'all'. See docs/internals/fault-testing.md for a list. By default none. A
     /// simulated seed selects some of them
     #[arg(long, value_delimiter = ',')]
     nemesis: Vec<String>,
@@ -454,7 +454,10 @@ mod tests {
 
     #[test]
     fn documented_commands_are_valid() {
-        let pages = [include_str!("../../docs/FAULT_TESTING.md"), include_str!("../../docs/BENCHMARKS.md")];
+        let pages = [
+            include_str!("../../docs/internals/fault-testing.md"),
+            include_str!("../../docs/internals/benchmarks.md"),
+        ];
         let lines = pages.iter().flat_map(|page| page.split(['`', '\n']));
         let commands: Vec<&str> = lines.filter(|line| line.starts_with("jepsen-lite ")).collect();
         assert!(commands.len() > 5, "{commands:?}");

@@ -148,7 +148,7 @@ purge_keeps_the_keys() {
     on c 'keyraft key sign web --in /etc/os-release --at m3 --out /dev/null'
 }
 
-# Removes the member of a machine from its group, and deletes its files, as docs/INSTALL.md describes.
+# Removes the member of a machine from its group, and deletes its files, as docs/how-to/install.md describes.
 remove_member() {
     on "$1" systemctl disable --now keyraft
     eventually on a keyraft member remove "$2"

@@ -3,7 +3,7 @@
 //! The data directory contains `log/` and `envelopes/` (files that records are appended to), `store/` (sled, with
 //! the vote), `marks` (up to where all this was acknowledged), `snapshots/checkpoint` (the replicated state),
 //! `reserve` (space that is released if the member has to start on a nearly full disk), and `storage.lock`. See
-//! docs/decisions/0002-sled.md.
+//! docs/internals/decisions/0002-sled.md.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

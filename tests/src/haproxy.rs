@@ -1,4 +1,4 @@
-//! HAProxy in TCP mode, with the configuration from docs/recipes/haproxy.md.
+//! HAProxy in TCP mode, with the configuration from docs/how-to/recipes/haproxy.md.
 
 use crate::group::{Group, write_private};
 use std::process::{Child, Command};
@@ -12,7 +12,7 @@ pub struct HaProxy(Child);
 impl HaProxy {
     /// Starts it with a command for [`HAPROXY`]. It listens at `address`, and checks each member at its monitoring port.
     pub async fn start(mut command: Command, group: &Group, address: &str, monitoring: &[u16]) -> Self {
-        let document = include_str!("../../docs/recipes/haproxy.md");
+        let document = include_str!("../../docs/how-to/recipes/haproxy.md");
         let (_, example) = document.split_once("<<'END'\n").expect("has a configuration");
         let (general, _) = example.split_once("    server ").expect("has servers");
         let mut config = general.replace("bind :7410", &format!("bind {address}"));

@@ -1,9 +1,9 @@
 //! The events in the log. Each has a code in the field `code`, which never changes its meaning and is never
-//! used for another event. docs/EVENTS.md explains them for the operator.
+//! used for another event. docs/reference/events.md explains them for the operator.
 
 macro_rules! events {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
-        /// An event in the log. docs/EVENTS.md explains its meaning and what to do.
+        /// An event in the log. docs/reference/events.md explains its meaning and what to do.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Event { $($(#[$doc])* $name,)* }
 
@@ -16,7 +16,7 @@ macro_rules! events {
                 match self { $(Self::$name => concat!("KR", $number),)* }
             }
 
-            /// Its name in docs/EVENTS.md.
+            /// Its name in docs/reference/events.md.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
             }
@@ -370,12 +370,12 @@ mod tests {
         assert!(codes.iter().all(|code| code.len() == 6), "{codes:?}");
     }
 
-    /// docs/EVENTS.md and the enum contain the same codes and names, and every event has an explanation and
+    /// docs/reference/events.md and the enum contain the same codes and names, and every event has an explanation and
     /// an advice.
     #[test]
     fn event_documentation_matches_the_enum() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/EVENTS.md");
-        let text = std::fs::read_to_string(&path).expect("reads docs/EVENTS.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/events.md");
+        let text = std::fs::read_to_string(&path).expect("reads docs/reference/events.md");
         let rows: Vec<Vec<&str>> = text
             .lines()
             .filter(|line| line.starts_with("| KR"))
@@ -383,7 +383,7 @@ mod tests {
             .collect();
         let listed: Vec<(&str, &str)> = rows.iter().map(|row| (row[0], row[1])).collect();
         let known: Vec<(&str, &str)> = Event::ALL.iter().map(|e| (e.code(), e.name())).collect();
-        assert_eq!(listed, known, "left: docs/EVENTS.md; right: the enum");
+        assert_eq!(listed, known, "left: docs/reference/events.md; right: the enum");
         for row in rows {
             assert_eq!(row.len(), 4, "{row:?} has code, name, meaning and remedy");
             assert!(row.iter().all(|cell| !cell.is_empty()), "{row:?}");

@@ -131,5 +131,5 @@ pub use signing_key::{Signature, SigningKey};
 
 /// Compiles the program in the recipe for Rust as a documentation test.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/recipes/rust.md")]
+#[doc = include_str!("../../../docs/how-to/recipes/rust.md")]
 struct Recipe;

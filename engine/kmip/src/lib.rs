@@ -1,6 +1,6 @@
 //! The server side of KMIP 1.0 to 2.1: translates the requests of one connection into calls to the virtual slot.
 //! It stores nothing and checks no permission itself: the slot does both, as for the PKCS#11 module. See
-//! docs/KMIP.md.
+//! docs/reference/kmip.md.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

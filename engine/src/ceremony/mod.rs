@@ -1,4 +1,4 @@
-//! The ceremonies that hand on the locked SMK (docs/LOCKED_GROUPS.md). The replicated state says which one runs, and
+//! The ceremonies that hand on the locked SMK (docs/how-to/ceremonies.md). The replicated state says which one runs, and
 //! each receiver has its own part in memory. The primary keeps nothing, so another one can repeat any step.
 
 mod conduct; // the primary begins, applies and ends a ceremony

@@ -86,7 +86,7 @@ pub enum ConsensusError {
     #[error(
         "the log begins at entry {first}, and the checkpoint before it is missing: the data directory has \
          {checkpoint}. Nothing was changed. Restore the file snapshots/checkpoint that belongs to this log. \
-         If it is lost, see 'A data directory is lost' in docs/RECOVERY.md"
+         If it is lost, see 'A data directory is lost' in docs/how-to/recover.md"
     )]
     Gap {
         /// The log's first entry.

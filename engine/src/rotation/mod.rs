@@ -1,4 +1,4 @@
-//! Replaces the SMK and the envelope key (docs/KEY_PROTECTION.md). Every step follows from the replicated state, so a
+//! Replaces the SMK and the envelope key (docs/concepts/master-keys.md). Every step follows from the replicated state, so a
 //! member or a new primary continues after a crash without knowing what was in progress.
 
 mod install; // the primary installs and delivers a generation

@@ -11,7 +11,7 @@ mod guards; // ways around the guards of a key
 mod machines; // kills, rollbacks, joins, removals and upgrades
 mod model; // the states that the group may be in (pure)
 mod operations; // the table of all operations
-mod repair; // does what docs/RECOVERY.md says
+mod repair; // does what docs/how-to/recover.md says
 mod run; // one life
 mod script; // steps as text (pure)
 mod site; // where the members run

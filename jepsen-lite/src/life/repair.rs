@@ -1,4 +1,4 @@
-//! Ends all faults, and does what docs/RECOVERY.md says until `status` says OK. Then it gets back every acknowledged
+//! Ends all faults, and does what docs/how-to/recover.md says until `status` says OK. Then it gets back every acknowledged
 //! key of which a copy is left.
 
 use super::checks::rows;

@@ -1,6 +1,6 @@
 //! Virtual addresses on Linux. The kernel ends an address by itself: a packet filter drops everything that is sent from
 //! it when its lease ends, and its lifetime removes it from the interface a little later. An address is only on an
-//! interface while its filter exists. docs/decisions/0014-virtual-addresses.md has the reasons.
+//! interface while its filter exists. docs/internals/decisions/0014-virtual-addresses.md has the reasons.
 
 mod announcer; // gratuitous ARP and unsolicited neighbour advertisements
 mod filter; // the nftables rules

@@ -1,5 +1,5 @@
 //! All keys of the configuration file with their types, descriptions and examples. This table is used to
-//! check a file, to print the example, and to generate docs/CONFIGURATION.md.
+//! check a file, to print the example, and to generate docs/reference/configuration.md.
 
 use super::config_error;
 use super::value_kind::ValueKind;

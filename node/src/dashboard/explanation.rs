@@ -1,6 +1,6 @@
-//! The page that explains an event. Its text is the event's row in docs/EVENTS.md. Pure.
+//! The page that explains an event. Its text is the event's row in docs/reference/events.md. Pure.
 
-const EVENTS: &str = include_str!("../../../docs/EVENTS.md");
+const EVENTS: &str = include_str!("../../../docs/reference/events.md");
 
 /// None for an unknown code.
 pub(super) fn page(code: &str) -> Option<String> {
@@ -75,7 +75,7 @@ mod tests {
     fn markdown_is_converted_and_escaped() {
         assert_eq!(
             html("Run `a <b>` (KR1001, KR13xx). See [Sites](SITES.md) & CKR_OK."),
-            "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Sites (docs/SITES.md) \
+            "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Sites (docs/how-to/sites.md) \
              &amp; CKR_OK."
         );
     }

@@ -7,7 +7,7 @@ use keyraft_core::events::Event;
 use keyraft_protocol::LoggedEvent;
 use std::net::SocketAddr;
 
-/// Their messages are for developers, so the page has the words of docs/EVENTS.md.
+/// Their messages are for developers, so the page has the words of docs/reference/events.md.
 const REWORDED: &[Event] = &[
     Event::CaughtUp,
     Event::ConnectFailed,

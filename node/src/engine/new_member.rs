@@ -98,7 +98,7 @@ pub(super) fn setup_error(error: SetupError) -> CommandError {
         SetupError::Storage(error) => storage_error(error),
         SetupError::IdentityMissing(_) => {
             let remedy = "restore the file, or use another data directory. See 'A data directory is lost' in \
-                          docs/RECOVERY.md";
+                          docs/how-to/recover.md";
             CommandError::refused(error, remedy)
         }
     }

@@ -84,7 +84,8 @@ fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
         Progress::Finished => {
             let what =
                 format!("{} already configures a member. Nothing was changed", installation.config.display());
-            let help = "'keyraft status' shows it. To start again, see 'Remove a member' in docs/INSTALL.md";
+            let help =
+                "'keyraft status' shows it. To start again, see 'Remove a member' in docs/how-to/install.md";
             return Err(CommandError::refused(what, help));
         }
         Progress::Created(earlier) => {

@@ -1,4 +1,4 @@
-//! Tests the setup by hand in docs/INSTALL.md, the ceremonies of docs/LOCKED_GROUPS.md, and the example configuration.
+//! Tests the setup by hand in docs/how-to/install.md, the ceremonies of docs/how-to/ceremonies.md, and the example configuration.
 
 use super::now;
 use keyraft_node::config::{self, Config};
@@ -85,7 +85,7 @@ impl Drop for Script {
 /// The block, copied into an empty directory, creates a group of three that signs.
 #[test]
 fn setup_by_hand_creates_a_group() {
-    let page = std::fs::read_to_string(project().join("docs/INSTALL.md")).expect("reads the page");
+    let page = std::fs::read_to_string(project().join("docs/how-to/install.md")).expect("reads the page");
     let (_, section) = page.split_once("## Set up a group by hand").expect("has the section");
     let (_, block) = section.split_once("```sh\n").expect("has a block");
     let (block, _) = block.split_once("```").expect("it ends");
@@ -121,7 +121,7 @@ rmdir offline-tmp";
 
 #[test]
 fn ceremonies_of_the_page_work_on_softhsm() {
-    let page = std::fs::read_to_string(project().join("docs/LOCKED_GROUPS.md")).expect("reads the page");
+    let page = std::fs::read_to_string(project().join("docs/how-to/ceremonies.md")).expect("reads the page");
     let blocks = page.split("```sh\n").skip(1).map(|rest| rest.split_once("```").expect("it ends").0);
     let blocks = blocks.map(|block| match block.starts_with("# offline") {
         true => format!("TMPDIR=$PWD/offline-tmp $OFFLINE bash -ec '{}'\n", block.replace('\'', r"'\''")),

@@ -18,6 +18,6 @@ mod partitions; // the slots of partitions
 mod pkcs11_tool; // OpenSC
 mod programs; // servers that run for months
 mod python; // python-pkcs11
-mod recipes; // the pages in docs/recipes
+mod recipes; // the pages in docs/how-to/recipes
 mod rust; // the cryptoki crate
 mod ssh; // OpenSSH

@@ -95,7 +95,7 @@ fn warnings_have_a_code() {
 
 #[test]
 fn engine_modules_use_only_those_below_them_in_the_architecture() {
-    let page = text("docs/ARCHITECTURE.md");
+    let page = text("docs/internals/architecture.md");
     let table = page.lines().skip_while(|line| !line.starts_with("| module |"));
     let rows: Vec<&str> = table.map_while(|line| line.split('|').nth(1)).collect();
     let row = |path: &str| {

@@ -1,4 +1,4 @@
-//! All commands follow the rules of docs/COMMAND_LINE.md.
+//! All commands follow the rules of docs/reference/command-line.md.
 
 use super::source::{inline_code, text};
 use clap::{Command, Parser};
@@ -42,7 +42,7 @@ fn every_help_has_a_valid_example_and_lists_each_subcommand_once() {
 
 #[test]
 fn one_action_has_one_verb() {
-    let page = text("docs/COMMAND_LINE.md");
+    let page = text("docs/reference/command-line.md");
     let rows = page.lines().skip_while(|line| !line.starts_with("| verb |"));
     let mut known: Vec<String> = rows.map_while(|row| row.split('|').nth(1)).flat_map(inline_code).collect();
     known.extend(OWN_VERBS.split(' ').map(String::from));

@@ -1,10 +1,10 @@
-//! docs/CONFIGURATION.md is generated from the code, and the other pages name only keys and options that exist.
+//! docs/reference/configuration.md is generated from the code, and the other pages name only keys and options that exist.
 
 use super::source::{files, inline_code, production, quoted, root, split_fences, text};
 use keyraft_core::domain::{OPTIONS, Options};
 use std::collections::BTreeSet;
 
-const PAGE: &str = "docs/CONFIGURATION.md";
+const PAGE: &str = "docs/reference/configuration.md";
 const UPDATE: &str = "KEYRAFT_UPDATE_SCRIPTS";
 
 /// The fields of a struct in a source file, with their comments.

@@ -76,19 +76,19 @@ fn dependencies() -> impl Iterator<Item = String> {
     listed.into_iter().map(|(name, _)| name).filter(|name| !name.starts_with("keyraft-"))
 }
 
-/// Every dependency is explained in docs/decisions, and every decision is in the index.
+/// Every dependency is explained in docs/internals/decisions, and every decision is in the index.
 #[test]
 fn every_dependency_is_explained() {
     let decisions: Vec<String> =
-        documents().into_iter().filter(|p| p.starts_with("docs/decisions/")).collect();
+        documents().into_iter().filter(|p| p.starts_with("docs/internals/decisions/")).collect();
     let prose: String = decisions.iter().map(|path| text(path)).collect();
     let mut problems: Vec<String> = dependencies()
         .filter(|name| {
             !prose.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_').any(|word| word == name)
         })
-        .map(|name| format!("{name} has no reason in docs/decisions"))
+        .map(|name| format!("{name} has no reason in docs/internals/decisions"))
         .collect();
-    let index = text("docs/decisions/0000-index.md");
+    let index = text("docs/internals/decisions/0000-index.md");
     let unlisted = decisions
         .iter()
         .filter_map(|path| path.rsplit('/').next())

@@ -4,7 +4,7 @@ use super::builds::table;
 use super::source::{assert_none, production, root, text};
 use std::collections::BTreeSet;
 
-const GUIDE: &str = "docs/security/AUDITING.md";
+const GUIDE: &str = "docs/security/auditors-guide.md";
 const LINES_MAX: usize = 28_000;
 const CRYPTOGRAPHY: &str = "cryptography";
 const UNSAFE: &str = "unsafe";

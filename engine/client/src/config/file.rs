@@ -14,7 +14,7 @@ pub struct ClientFile {
     pub(super) group: Vec<GroupTable>,
 }
 
-/// The comments of its fields, and of those of [`ClusterTable`], are their text in docs/CONFIGURATION.md.
+/// The comments of its fields, and of those of [`ClusterTable`], are their text in docs/reference/configuration.md.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct GroupTable {

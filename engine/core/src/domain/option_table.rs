@@ -29,7 +29,7 @@ pub enum OptionValue {
 pub struct OptionInfo {
     /// Its name.
     pub name: &'static str,
-    /// What it does, for the help and for docs/CONFIGURATION.md.
+    /// What it does, for the help and for docs/reference/configuration.md.
     pub meaning: &'static str,
     /// The values that it accepts, for error messages.
     pub values: &'static str,

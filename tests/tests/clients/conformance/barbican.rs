@@ -1,9 +1,9 @@
-//! Barbican's PKCS#11 plugin, with the settings in docs/CONFORMANCE.md and a group's default options.
+//! Barbican's PKCS#11 plugin, with the settings in docs/internals/conformance.md and a group's default options.
 
 use keyraft_tests::TokenKind;
 use keyraft_tests::clients::{StepRunner, Target, check_output, group_with};
 
-const PAGE: &str = include_str!("../../../../docs/CONFORMANCE.md");
+const PAGE: &str = include_str!("../../../../docs/internals/conformance.md");
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make conformance runs it"]

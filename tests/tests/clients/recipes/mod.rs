@@ -1,4 +1,4 @@
-//! Runs the pages in docs/recipes to the letter, with a group of three whose members fail. It needs root.
+//! Runs the pages in docs/how-to/recipes to the letter, with a group of three whose members fail. It needs root.
 //!
 //! ```text
 //! cargo test --workspace --test clients -- --nocapture recipes::
@@ -48,7 +48,7 @@ fn recipes_work_while_members_fail() {
         return;
     }
     let variable = |name: &str| std::env::var(name).ok();
-    let own = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/recipes");
+    let own = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/recipes");
     let dir = variable("KEYRAFT_RECIPES_DIR").map_or_else(own, PathBuf::from);
     let dir = dir.canonicalize().unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let names = match variable("KEYRAFT_RECIPES") {

@@ -1,4 +1,4 @@
-//! The products of docs/KMIP_PRODUCTS.md.
+//! The products of docs/reference/kmip-products.md.
 
 use super::script::KmipGroup;
 use keyraft_tests::TokenKind::Embedded;

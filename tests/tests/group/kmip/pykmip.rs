@@ -192,7 +192,7 @@ impl Drop for OpenBao {
     }
 }
 
-/// docs/recipes/openbao.md covers AES, and the faults that leave a member running.
+/// docs/how-to/recipes/openbao.md covers AES, and the faults that leave a member running.
 #[tokio::test]
 async fn openbao_unseals_itself_after_a_restart_of_everything() {
     let (mut group, ports) = group_with_kmip(&[]).await;
