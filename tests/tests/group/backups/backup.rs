@@ -71,9 +71,9 @@ async fn wait_for_generations(group: &Group, count: usize) {
     .await;
 }
 
-/// Runs the commands of the drill in docs/how-to/recover.md in a directory, and returns their output.
+/// Runs the commands of the drill in docs/how-to/back-up.md in a directory, and returns their output.
 async fn run_documented_drill(dir: &Path) -> String {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/recover.md"))
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/back-up.md"))
         .expect("reads");
     let (_, section) = page.split_once("## Test your backup").expect("has the section");
     let block = section.split("```").nth(1).and_then(|block| block.strip_prefix("sh")).expect("has commands");
@@ -118,7 +118,7 @@ pub async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
     check_usable(&new.members[0].socket, &keys[keys.len() - 1], first, &[first]).await;
     let took = Clock.now() - start;
     println!("restore of {} keys: {took:?}", keys.len());
-    // `make soak` checks what docs/how-to/recover.md promises for 10,000 keys.
+    // `make soak` checks what docs/how-to/restore-group.md promises for 10,000 keys.
     assert!(std::env::var_os("KEYRAFT_BACKUP_KEYS").is_none() || took.as_secs() < 120);
     assert_eq!(list(&new.members[0].socket).await, rows);
     assert_eq!(encrypted(&new, &keys[0]).await, ciphertext, "the restored key differs");
