@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The steps that follow the manual's procedures to the letter. run.sh reads this file.
 
-# block PAGE HEADING NUMBER: the commands of this block after the heading.
+# block PAGE HEADING NUMBER: the commands of this block after the heading. PAGE is a path below docs/.
 block() {
     awk -v heading="$2" -v wanted="$3" '
         $0 == heading { found = 1 }
@@ -11,15 +11,15 @@ block() {
 }
 
 replacement() {
-    block OPERATING.md '## Replace a member' "$1"
+    block how-to/replace-member.md '## Replace a dead member' "$1"
 }
 
 join_c_again() {
-    on c "$(replacement 3)"
+    on c "$(block how-to/replace-member.md '## Use the old machine again' 1)"
     on a "$(replacement 4)"
     eventually has_members_in_sync c "$1"
     sign c
-    on c rm -r /etc/keyraft.old /var/lib/keyraft.old
+    on c "$(block how-to/replace-member.md "## Delete the old member's files" 1)"
 }
 
 manual_replaces_a_dead_member() {
@@ -36,7 +36,7 @@ manual_restores_a_backup() {
     on c systemctl stop keyraft
     on a mv /etc/keyraft/recovery.key .
     on a install -m 600 /etc/keyraft/user-pin user-pin
-    for number in 1 2; do on a "$(block RECOVERY.md '### With the packages' $number)"; done
+    for number in 1 2; do on a "$(block how-to/restore-group.md '## Restore with the packages' $number)"; done
     eventually sign a
     sign a KEYRAFT_CONFIG=/etc/keyraft/restored/client-b-m2/client.toml
     on a "$(replacement 2)"
