@@ -58,7 +58,7 @@ fn recipes_work_while_members_fail() {
     assert!(!names.is_empty(), "{} has no recipes", dir.display());
     let pages = names.iter().map(|name| Page::read(&dir, name));
     let (separate, shared): (Vec<Page>, Vec<Page>) = pages.partition(|page| page.name == POST_QUANTUM);
-    let source = dir.ancestors().nth(2).unwrap_or(&dir);
+    let source = dir.ancestors().nth(3).unwrap_or(&dir);
     let with_faults = variable("KEYRAFT_RECIPES_FAULTS").as_deref() != Some("0");
 
     let mut problems = Vec::new();
