@@ -7,6 +7,8 @@ mod advice;
 mod backup_streams;
 #[path = "commands/conventions.rs"]
 mod conventions;
+#[path = "commands/demo.rs"]
+mod demo;
 #[path = "commands/docs.rs"]
 mod docs;
 #[path = "commands/key_safety.rs"]

@@ -24,6 +24,9 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// The maximum time from a member's start to its first answer. Testing the token takes one or two seconds.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
+/// The names of the members, and of their directories.
+const NAMES: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
+
 /// One member of the demo.
 pub struct Member {
     /// Its name, which is also that of its directory.
@@ -35,6 +38,12 @@ pub struct Member {
 }
 
 impl Member {
+    fn open(name: &str, dir: PathBuf) -> Result<Self> {
+        // Loading the configuration detects invalid values, such as a socket's path that is too long.
+        let config = crate::config::Config::load(&dir.join("keyraft.toml"))?;
+        Ok(Self { name: name.into(), socket: SocketClient::new(config.socket), dir, child: None })
+    }
+
     /// Requests to it, each of which is one step.
     pub fn requests(&self) -> Requests<'_> {
         Requests::new(&self.socket, STEP_LIMIT)
@@ -49,6 +58,25 @@ impl Member {
         self.dir.join("log")
     }
 
+    fn pid_file(&self) -> PathBuf {
+        self.dir.join("pid")
+    }
+
+    /// The process that a demo has started for it, if that still runs.
+    pub fn supervisor(&self) -> Option<u32> {
+        let process: u32 = fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
+        // After a kill or a reboot, the number may belong to any other process.
+        let command_line = fs::read(format!("/proc/{process}/cmdline")).ok()?;
+        let arguments = format!("\0--config\0{}\0serve\0", self.config().display());
+        command_line.ends_with(arguments.as_bytes()).then_some(process)
+    }
+
+    /// Deletes the number of its ended process, so that no user sends a signal to that number.
+    pub fn forget_process(&self) {
+        // The file may be missing.
+        let _ = fs::remove_file(self.pid_file());
+    }
+
     /// True if its process should be running.
     pub fn is_running(&self) -> bool {
         self.child.is_some()
@@ -61,7 +89,10 @@ pub struct Group {
     dir: PathBuf,
     /// True if the directory is deleted at the end.
     remove: bool,
-    keep: bool,
+    /// True if the members outlive this process.
+    is_lasting: bool,
+    /// Keeps a second demo out of the directory.
+    _lock: File,
     /// The members, by name.
     pub members: Vec<Member>,
 }
@@ -69,30 +100,58 @@ pub struct Group {
 impl Group {
     /// Creates directories, configurations and secrets without starting anything.
     pub fn prepare(options: &Demo, kind: &TokenKind) -> Result<Self> {
-        let program = crate::process::own_path()?;
-        let dir = options
-            .dir
-            .clone()
+        let dir = (options.start.clone())
+            .or_else(|| options.dir.clone())
             .unwrap_or_else(|| std::env::temp_dir().join(format!("keyraft-demo-{}", std::process::id())));
         let dir =
             std::path::absolute(&dir).map_err(|e| CommandError::io("finding the working directory", &e))?;
         create_dir(&dir)?;
-        let mut group = Self { program, dir, remove: !options.keep, keep: options.keep, members: Vec::new() };
+        let mut group = Self::lock(dir)?;
+        (group.remove, group.is_lasting) = (!options.keep, options.is_lasting());
         let secret = group.dir.join("domain-secret");
         let mut random = [0; 32];
         fill_random(&mut random)?;
         write_private(&secret, &hex(&random))?;
         write_private(&group.dir.join("so-pin"), &options.so_pin)?;
-        write_private(&group.dir.join("pin"), &options.pin)?;
+        write_private(&group.pin_file(), &options.pin)?;
         let ports = free_ports(usize::from(options.members))?;
-        for (index, port) in ports.into_iter().enumerate() {
-            let name = char::from(b'a' + index as u8).to_string();
-            let member = prepare_member(&group.dir, &name, port, options, kind)?;
+        for (name, port) in NAMES.into_iter().zip(ports) {
+            let member = prepare_member(&group.dir, name, port, options, kind)?;
             group.members.push(member);
         }
         let sockets: Vec<PathBuf> = group.members.iter().map(|m| m.socket.path().to_path_buf()).collect();
         write_private(&group.client_config(), &(client_config(&sockets).text + "\n"))?;
         Ok(group)
+    }
+
+    /// The lasting group in this directory, without the members whose directories were deleted.
+    pub fn open(dir: &Path) -> Result<Self> {
+        let mut group = Self::lock(dir.into())?;
+        for name in NAMES.into_iter().filter(|name| dir.join(name).join("keyraft.toml").exists()) {
+            group.members.push(Member::open(name, dir.join(name))?);
+        }
+        Ok(group)
+    }
+
+    fn lock(dir: PathBuf) -> Result<Self> {
+        let lock =
+            File::open(&dir).map_err(|e| CommandError::io(format!("opening {}", dir.display()), &e))?;
+        if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
+            let what = format!("another 'keyraft demo' is working in {}", dir.display());
+            return Err(CommandError::new(Exit::TryAgain, what, "wait until it has finished"));
+        }
+        let program = crate::process::own_path()?;
+        Ok(Self { program, dir, remove: false, is_lasting: true, _lock: lock, members: Vec::new() })
+    }
+
+    /// The file with the user PIN.
+    pub fn pin_file(&self) -> PathBuf {
+        self.dir.join("pin")
+    }
+
+    /// The directory with both halves of the recovery key.
+    pub fn recovery_dir(&self) -> PathBuf {
+        self.dir.join("recovery")
     }
 
     /// The working directory.
@@ -142,11 +201,12 @@ impl Group {
             .map_err(|e| CommandError::io("opening a member's log", &e))?;
         let mut command = self.command(index);
         command.arg("serve").stdout(Stdio::null()).stderr(log);
-        if !self.keep {
+        if !self.is_lasting {
             command.arg("--end-with-parent").arg(std::process::id().to_string());
         }
         let child = command.spawn().map_err(|e| CommandError::io("starting a member", &e))?;
-        self.members[index].child = Some(child);
+        let process = self.members[index].child.insert(child).id();
+        replace_private(&self.members[index].pid_file(), &format!("{process}\n"))?;
         self.wait_until_ready(index).await
     }
 
@@ -200,10 +260,10 @@ impl Group {
         out
     }
 
-    /// Leaves the processes and the directory to the user. Returns the process ids.
-    pub fn release(mut self) -> Vec<u32> {
+    /// Leaves the processes and the directory to the user.
+    pub fn release(mut self) {
         self.remove = false;
-        self.members.iter_mut().filter_map(|m| m.child.take()).map(|child| child.id()).collect()
+        self.members.iter_mut().for_each(|member| member.child = None);
     }
 }
 
@@ -261,6 +321,15 @@ fn write_private(path: &Path, text: &str) -> Result<()> {
         .map_err(|e| CommandError::io(format!("writing {}", path.display()), &e))
 }
 
+/// The same for a file that may exist. A reader sees the old text or the new one.
+pub(super) fn replace_private(path: &Path, text: &str) -> Result<()> {
+    let new = path.with_extension("new");
+    // An interrupted command may have left it.
+    let _ = fs::remove_file(&new);
+    write_private(&new, text)?;
+    fs::rename(&new, path).map_err(|e| CommandError::io(format!("writing {}", path.display()), &e))
+}
+
 /// Free ports. All of them are bound until the last one is found, so that they differ.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let listeners: Result<Vec<TcpListener>, _> =
@@ -294,9 +363,7 @@ fn prepare_member(dir: &Path, name: &str, port: u16, options: &Demo, kind: &Toke
     file.insert("token".into(), token.into());
     file.insert("domain".into(), domain.into());
     write_private(&member_dir.join("keyraft.toml"), &file.to_string())?;
-    // Loading the configuration detects invalid values, such as a socket's path that is too long.
-    let config = crate::config::Config::load(&member_dir.join("keyraft.toml"))?;
-    Ok(Member { name: name.into(), socket: SocketClient::new(config.socket), dir: member_dir, child: None })
+    Member::open(name, member_dir)
 }
 
 /// Writes a SoftHSM configuration, with its tokens in the same directory.

@@ -1,9 +1,12 @@
 //! `keyraft demo`: processes form a group, create keys, lose their primary by SIGKILL, continue without it,
 //! and readmit it. Prints the number of successful checks. The exit code is 0 only if all of them succeeded.
+//! With `--start`, the group is only formed, and is left running for the user.
 
 mod arguments; // the command line
 mod group; // the demo's members
 mod key_checks; // uses each key at a member
+mod lasting; // starts and stops a group that outlives the command
+mod record; // recognizes the directory of such a group
 mod report; // the output
 pub mod signature_check; // verifies signatures outside of the tokens
 mod steps; // the steps
@@ -15,38 +18,50 @@ pub use group::{free_ports, softhsm_conf};
 use crate::command::prelude::*;
 use crate::process;
 use group::Group;
-use report::DemoReport;
+use report::{DemoReport, Stream};
 use token::TokenKind;
 
 impl Action for Demo {
     const TASK: Task = Task::SetUp(9);
-    const EXAMPLES: &[&str] = &["demo --members 5 --keep"];
+    const EXAMPLES: &[&str] = &["demo --start trial", "demo --stop trial", "demo --members 5 --keep"];
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
-        runtime(false)?.block_on(run(self, global.json)).map(|()| CommandOutput::default())
+        let runtime = runtime(false)?;
+        match (&self.start, &self.stop) {
+            (Some(dir), _) => runtime.block_on(start(self, dir)),
+            (None, Some(dir)) => runtime.block_on(lasting::stop(dir)),
+            (None, None) => {
+                runtime.block_on(demonstrate(self, global.json)).map(|()| CommandOutput::default())
+            }
+        }
     }
 }
 
-/// Runs the demo. After an error or Ctrl-C, all processes are ended and the directory is deleted, unless the
+/// Creates a lasting group, or starts it again. After an error or Ctrl-C, the processes that this command has started
+/// are ended, and the directory is deleted only if the group is new.
+async fn start(options: &Demo, dir: &Path) -> Result<CommandOutput> {
+    let existing = record::existing(dir, options)?;
+    let is_new = existing.is_none();
+    let mut group =
+        existing.map_or_else(|| Group::prepare(options, &TokenKind::find(&options.token)?), Ok)?;
+    let result = until_signal(async {
+        if is_new {
+            steps::create_group(options, &mut group, &mut DemoReport::new(None)).await?;
+        }
+        lasting::resume(&mut group).await
+    });
+    result.await.inspect_err(|problem| print_logs(&group, problem))?;
+    lasting::release(group)
+}
+
+/// Runs the demonstration. After an error or Ctrl-C, all processes are ended and the directory is deleted, unless the
 /// user wants to keep it.
-async fn run(options: &Demo, json: bool) -> Result<()> {
+async fn demonstrate(options: &Demo, json: bool) -> Result<()> {
     let kind = TokenKind::find(&options.token)?;
     let mut group = Group::prepare(options, &kind)?;
-    let mut report = DemoReport::new(json);
-    let result = tokio::select! {
-        result = steps::run_steps(options, &kind, &mut group, &mut report) => result,
-        signal = process::stop_signal() => {
-            Err(CommandError::new(Exit::Interrupted, format!("{signal}: stopping the demo and all its \
-                members"), ""))
-        }
-    };
-    if let Err(problem) = result {
-        if problem.exit != Exit::Interrupted {
-            let log_lines = group.last_log_lines();
-            if !log_lines.is_empty() {
-                eprintln!("The last lines of the members' logs:\n{log_lines}");
-            }
-        }
+    let mut report = DemoReport::new(Some(if json { Stream::Error } else { Stream::Output }));
+    if let Err(problem) = until_signal(steps::run_steps(options, &kind, &mut group, &mut report)).await {
+        print_logs(&group, &problem);
         if options.keep {
             eprintln!("The directory is kept: {}", group.dir().display());
         }
@@ -57,24 +72,24 @@ async fn run(options: &Demo, json: bool) -> Result<()> {
         crate::command::report::write_out(keyraft_core::escape::lines(&format!("{summary:#}\n")).as_bytes())?;
     }
     if options.keep {
-        keep_running(group, &report);
+        report.print_line(&format!("\n{}", lasting::release(group)?.text));
     }
     Ok(())
 }
 
-/// Keeps the processes running, and prints how to use them.
-fn keep_running(group: Group, report: &DemoReport) {
-    let program = std::env::current_exe().map_or_else(|_| "keyraft".into(), |p| p.display().to_string());
-    let dir = group.dir().display().to_string();
-    let config = group.members.first().map(|m| m.config().display().to_string()).unwrap_or_default();
-    let client = group.client_config().display().to_string();
-    let ids: Vec<String> = group.release().iter().map(u32::to_string).collect();
-    report.print_line(&format!(
-        "\nThe group is running. Try it:\n\x20 export KEYRAFT_MEMBER_CONFIG={config}\n\x20 {program} \
-         status\n\x20 {program} key create ec:p256 --label mine\n\x20 echo hello | {program} key sign \
-         mine\n\x20 {program} coverage\nApplications that load libkeyraft_pkcs11.so log in with the demo's \
-         PIN, and find the group by:\n\x20 KEYRAFT_CONFIG={client}\nEnd it and remove everything:\n\x20 \
-         kill {}; rm -rf {dir}",
-        ids.join(" ")
-    ));
+async fn until_signal(work: impl Future<Output = Result<()>>) -> Result<()> {
+    tokio::select! {
+        result = work => result,
+        signal = process::stop_signal() => {
+            Err(CommandError::new(Exit::Interrupted, format!("{signal}: stopping the demo and all its \
+                members"), ""))
+        }
+    }
+}
+
+fn print_logs(group: &Group, problem: &CommandError) {
+    let log_lines = group.last_log_lines();
+    if problem.exit != Exit::Interrupted && !log_lines.is_empty() {
+        eprintln!("The last lines of the members' logs:\n{log_lines}");
+    }
 }

@@ -11,11 +11,20 @@ use std::time::{Duration, Instant};
 /// The output so far.
 pub struct DemoReport {
     started: Instant,
-    json: bool,
+    /// Where the steps are printed, if anywhere.
+    stream: Option<Stream>,
     checks: Vec<String>,
     summary_lines: Vec<(String, String)>,
     /// Signatures that were verified outside of the tokens.
     pub verified: usize,
+}
+
+/// A standard stream.
+pub enum Stream {
+    /// Standard output.
+    Output,
+    /// Standard error, which leaves standard output to the JSON.
+    Error,
 }
 
 /// Formats a duration.
@@ -28,10 +37,9 @@ pub fn format_time(time: Duration) -> String {
 }
 
 impl DemoReport {
-    /// Starts the output. If `json` is true, the steps are printed to standard error, and standard output
-    /// contains only the summary.
-    pub fn new(json: bool) -> Self {
-        Self { started: Clock.now(), json, checks: Vec::new(), summary_lines: Vec::new(), verified: 0 }
+    /// Starts the output.
+    pub fn new(stream: Option<Stream>) -> Self {
+        Self { started: Clock.now(), stream, checks: Vec::new(), summary_lines: Vec::new(), verified: 0 }
     }
 
     /// Prints a step with the time.
@@ -44,10 +52,10 @@ impl DemoReport {
     pub fn print_line(&self, line: &str) {
         let line = keyraft_core::escape::lines(line);
         // If the reader has closed its end (`| head`), the demo must still end its processes.
-        let _ = if self.json {
-            writeln!(std::io::stderr(), "{line}")
-        } else {
-            writeln!(std::io::stdout(), "{line}")
+        let _ = match self.stream {
+            Some(Stream::Output) => writeln!(std::io::stdout(), "{line}"),
+            Some(Stream::Error) => writeln!(std::io::stderr(), "{line}"),
+            None => Ok(()),
         };
     }
 

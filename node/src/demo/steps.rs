@@ -3,6 +3,7 @@
 use super::arguments::Demo;
 use super::group::{Group, STEP_LIMIT};
 use super::key_checks::{self, DemoKey};
+use super::record::record;
 use super::report::{DemoReport, format_time};
 use super::token::TokenKind;
 use crate::command::diagnose::coverage::coverage;
@@ -15,12 +16,12 @@ use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, UseKind};
 use keyraft_core::limits;
-use keyraft_protocol::{CoverageState, GroupStatus};
+use keyraft_protocol::{CoverageState, GroupStatus, typed};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Interval in which conditions are checked.
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs all steps. A failed check ends the demo.
 pub(super) async fn run_steps(
@@ -110,13 +111,44 @@ async fn wait_in_sync(group: &Group, index: usize, count: usize) -> Result<()> {
     }
 }
 
+/// Waits until a primary has confirmed each member as in sync. After a restart, a member's own status may be outdated.
+pub(super) async fn wait_until_confirmed(group: &Group) -> Result<()> {
+    let end = Clock.now() + STEP_LIMIT;
+    for member in &group.members {
+        let is_confirmed = async || {
+            let id = member.requests().status().await.ok()?.answered_by;
+            let standing = member.requests().request(typed::standing()).await.ok()?;
+            Some(standing.unconfirmed.is_none() && standing.in_sync.contains(&id))
+        };
+        while is_confirmed().await != Some(true) {
+            if Clock.now() >= end {
+                let what = format!("member {} is not in sync after {} s", member.name, STEP_LIMIT.as_secs());
+                return Err(CommandError::new(Exit::CheckFailed, what, ""));
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
 /// Step 1: creates the group. Returns the members' ids, ordered by name.
-async fn create_group(options: &Demo, group: &mut Group, report: &mut DemoReport) -> Result<Vec<MemberId>> {
+pub(super) async fn create_group(
+    options: &Demo,
+    group: &mut Group,
+    report: &mut DemoReport,
+) -> Result<Vec<MemberId>> {
     let so_pin = group.dir().join("so-pin").display().to_string();
     let token = ["--create-token", "--token-so-pin-file", &so_pin];
-    let pin = group.dir().join("pin").display().to_string();
+    let pin = group.pin_file().display().to_string();
     let pins = ["--group-pin-file", &pin, "--group-so-pin-file", &so_pin];
-    let arguments = [&["init", "--label", &options.label][..], &token, &pins].concat();
+    let mut arguments = [&["init", "--label", &options.label][..], &token, &pins].concat();
+    let recovery = group.recovery_dir().display().to_string();
+    let recovery_key = format!("{recovery}/recovery.pem");
+    if options.is_lasting() {
+        record(group, options, false)?;
+        group.run(0, &["recovery-key", "create", "--out", &recovery]).await?;
+        arguments.extend(["--recovery-key", &recovery_key]);
+    }
     let created = group.run(0, &arguments).await?;
     report.print_step(format!(
         "member a creates its token, the SMK in it, and group {}",
@@ -129,8 +161,8 @@ async fn create_group(options: &Demo, group: &mut Group, report: &mut DemoReport
         let path = group.dir().join(format!("invitation-{index}"));
         std::fs::write(&path, text(&invitation, "invitation"))
             .map_err(|e| CommandError::io("saving an invitation", &e))?;
-        let path = path.display().to_string();
-        group.run(index, &[&["join", &path][..], &token].concat()).await?;
+        group.run(index, &[&["join", &path.display().to_string()][..], &token].concat()).await?;
+        std::fs::remove_file(&path).map_err(|e| CommandError::io("deleting a used invitation", &e))?;
         group.start(index).await?;
         let joined = group_status(group, index).await?.answered_by;
         report.print_step(format!(
@@ -143,6 +175,9 @@ async fn create_group(options: &Demo, group: &mut Group, report: &mut DemoReport
     wait_in_sync(group, 0, count).await?;
     let distinct: BTreeSet<&MemberId> = members.iter().collect();
     report.check(distinct.len() == count, format!("{count} of {count} members are in sync"))?;
+    if options.is_lasting() {
+        record(group, options, true)?;
+    }
     Ok(members)
 }
 

@@ -1,0 +1,131 @@
+//! A group that outlives the command: `demo --start`, `demo --stop`, and the end of `demo --keep`.
+
+use super::group::{Group, Member, STEP_LIMIT, replace_private};
+use super::steps::{CHECK_INTERVAL, wait_until_confirmed};
+use crate::command::prelude::*;
+use crate::process::{children, is_alive};
+use crate::secret::shell_quote;
+use rustix::process::{Pid, Signal, kill_process};
+
+const MODULE: &str = "libkeyraft_pkcs11.so";
+
+/// Starts the members that are not running, and waits until all are in sync.
+pub(super) async fn resume(group: &mut Group) -> Result<()> {
+    let if_removed = |error: CommandError| CommandError {
+        help: "if you have removed a member from the group, delete its directory".into(),
+        ..error
+    };
+    for index in 0..group.members.len() {
+        let member = &group.members[index];
+        if member.supervisor().is_none() && member.socket.connect().await.is_err() {
+            group.start(index).await.map_err(if_removed)?;
+        }
+    }
+    wait_until_confirmed(group).await.map_err(if_removed)
+}
+
+/// Leaves the group to the user, and says how to reach it.
+pub(super) fn release(group: Group) -> Result<CommandOutput> {
+    let found = Running::new(&group, find_module());
+    // These two would take precedence, and send the user's commands to another group.
+    let mut lines = vec!["unset KEYRAFT_SOCKET KEYRAFT_OPERATOR".to_string()];
+    lines.extend(found.variables.iter().map(|(name, path)| format!("export {name}={}", shell_quote(path))));
+    replace_private(&found.environment, &(lines.join("\n") + "\n"))?;
+    group.release();
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "keyraft".into()));
+    let names = Vec::from_iter(found.members.iter().map(|member| member.name.as_str()));
+    let text = format!(
+        "The members {names} are running. Use this group only for trials and development.\n\n\
+         Commands and applications find it by these variables:\n  {variables}\n\n\
+         Set them in your shell:  . {environment}\n\
+         The user PIN is in:      {pin}\n\
+         The recovery key is in:  {recovery_key}\n\
+         Stop the group:          {program} demo --stop {dir}",
+        names = names.join(", "),
+        variables = lines.join("\n  "),
+        environment = shell_quote(&found.environment),
+        pin = found.pin_file.display(),
+        recovery_key = found.recovery_key.display(),
+        program = shell_quote(&program),
+        dir = shell_quote(&found.dir),
+    );
+    let no_module =
+        format!("applications need {MODULE}: install the package keyraft-pkcs11, or run 'make build'");
+    let warnings = Vec::from_iter(found.module.is_none().then_some(no_module));
+    Ok(CommandOutput::new(text, found).with_warnings(&warnings))
+}
+
+/// The module of the same build, or else the installed one.
+fn find_module() -> Option<PathBuf> {
+    let own = crate::process::own_path().ok().map(|program| program.with_file_name(MODULE));
+    let multiarch = format!("/usr/lib/{}-linux-gnu/pkcs11", std::env::consts::ARCH);
+    let installed =
+        [multiarch.as_str(), "/usr/lib64/pkcs11", "/usr/lib/pkcs11"].map(|dir| Path::new(dir).join(MODULE));
+    own.into_iter().chain(installed).find(|path| path.is_file())
+}
+
+/// Stops all members, and keeps their data.
+pub(super) async fn stop(dir: &Path) -> Result<CommandOutput> {
+    let group = super::record::open(dir)?;
+    let (mut stopped, mut processes) = (Vec::new(), Vec::new());
+    for (member, supervisor) in group.members.iter().filter_map(|it| Some((it, it.supervisor()?))) {
+        let own = Vec::from_iter(children(supervisor).into_iter().chain([supervisor]));
+        signal(supervisor, Signal::TERM);
+        // A user may have paused the member to see a failover.
+        own.iter().for_each(|process| signal(*process, Signal::CONT));
+        processes.extend(own);
+        stopped.push(member.name.clone());
+    }
+    let end = Clock.now() + STEP_LIMIT;
+    while let Some(process) = processes.iter().find(|process| is_alive(**process)) {
+        if Clock.now() >= end {
+            let what = format!(
+                "the member's process {process} has not ended {} s after SIGTERM",
+                STEP_LIMIT.as_secs()
+            );
+            return Err(CommandError::new(Exit::TryAgain, what, format!("run: kill -9 {process}")));
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    group.members.iter().for_each(Member::forget_process);
+    for member in &group.members {
+        if member.socket.connect().await.is_ok() {
+            let what =
+                format!("member {} still runs, because 'keyraft demo' has not started it", member.name);
+            return Err(CommandError::refused(what, "stop its 'keyraft serve' yourself"));
+        }
+    }
+    let text =
+        format!("The group is stopped. Its keys stay in {} until you delete it.", group.dir().display());
+    Ok(CommandOutput::new(text, Stopped { dir: group.dir().into(), stopped }))
+}
+
+fn signal(process: u32, signal: Signal) {
+    if let Some(process) = i32::try_from(process).ok().and_then(Pid::from_raw) {
+        // It may have ended meanwhile. The caller notices one that keeps running.
+        let _ = kill_process(process, signal);
+    }
+}
+
+fields! {
+    struct Running(group: &Group, module: Option<PathBuf>) {
+        dir: PathBuf = group.dir().into(),
+        environment: PathBuf = group.dir().join("env"),
+        variables: BTreeMap<&'static str, PathBuf> = [
+            ("KEYRAFT_MEMBER_CONFIG", group.members.first().map(Member::config)),
+            ("KEYRAFT_CONFIG", Some(group.client_config())),
+            // OpenSSL's engine reads this one.
+            ("PKCS11_MODULE_PATH", module.clone()),
+        ].into_iter().filter_map(|(name, path)| Some((name, path?))).collect(),
+        module: Option<PathBuf> = module,
+        pin_file: PathBuf = group.pin_file(),
+        recovery_key: PathBuf = group.recovery_dir().join("recovery.key"),
+        members: Vec<RunningMember> = group.members.iter().map(RunningMember::new).collect(),
+    }
+    struct RunningMember(member: &Member) {
+        name: String = member.name.clone(),
+        config: PathBuf = member.config(),
+        process: Option<u32> = member.supervisor(),
+    }
+    struct Stopped { dir: PathBuf, stopped: Vec<String> }
+}

@@ -1,0 +1,121 @@
+//! The lasting group of `demo --start`.
+
+use keyraft_node::process::is_alive;
+use serde_json::Value;
+use std::fs;
+use std::process::{Command, Output};
+
+/// A working directory. The group in `trial` is stopped when this is dropped.
+struct Trial(tempfile::TempDir);
+
+impl Trial {
+    fn new() -> Self {
+        Self(tempfile::tempdir().expect("creates a directory"))
+    }
+
+    fn shell(&self, script: &str) -> Output {
+        let mut command = Command::new("sh");
+        command.args(["-ec", &format!("keyraft() {{ \"$PROGRAM\" \"$@\"; }}\n{script}")]);
+        command
+            .env("PROGRAM", env!("CARGO_BIN_EXE_keyraft"))
+            .current_dir(self.0.path())
+            .output()
+            .expect("runs")
+    }
+
+    fn run(&self, script: &str) -> String {
+        let output = self.shell(script);
+        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).expect("is text")
+    }
+
+    fn json(&self, arguments: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("keyraft --json demo {arguments}"))).expect("is JSON")
+    }
+
+    /// The process of each member.
+    fn start(&self, arguments: &str) -> Vec<u32> {
+        let members = self.json(&format!("--start trial {arguments}"))["members"].clone();
+        let process = |member: &Value| member["process"].as_u64()?.try_into().ok();
+        members.as_array().expect("is a list").iter().map(|member| process(member).expect("runs")).collect()
+    }
+
+    fn refuses(&self, arguments: &str, code: i32, reason: &str) {
+        let output = self.shell(&format!("keyraft demo {arguments}"));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(code) && error.contains(reason), "{arguments}: {output:?}");
+    }
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        self.shell("keyraft demo --stop trial");
+    }
+}
+
+#[test]
+fn lasting_group_keeps_its_keys_through_kills_and_stops() {
+    let trial = Trial::new();
+    let first = trial.start("--label mine");
+    // Variables that name another group must not receive the commands.
+    trial.run(
+        "export KEYRAFT_SOCKET=$PWD/other KEYRAFT_OPERATOR=$PWD/other; . trial/env
+        keyraft key create ec:p256 --label kept; echo a > text; keyraft key sign kept --in text --out signature",
+    );
+    assert_eq!(trial.start("--label mine"), first);
+    trial.refuses("--start trial --members 5", 2, "created with another --members");
+
+    trial.run("kill -9 $(cat trial/b/pid)");
+    let second = trial.start("");
+    assert!(second[0] == first[0] && second[1] != first[1] && second[2] == first[2], "{first:?} {second:?}");
+
+    trial.run("cp -r trial copy");
+    trial.refuses("--start copy", 4, "was created in");
+    trial.refuses("--stop copy", 4, "was created in");
+
+    trial.run("kill -STOP $(cat trial/c/pid); ln -s trial link");
+    assert_eq!(trial.json("--stop link")["stopped"], serde_json::json!(["a", "b", "c"]));
+    assert!(!second.into_iter().any(is_alive));
+    assert_eq!(trial.json("--stop trial")["stopped"], serde_json::json!([]));
+
+    trial.start("");
+    trial.run("keyraft --config trial/c/keyraft.toml key verify kept --in text --signature signature --at c");
+}
+
+#[test]
+fn stop_ends_only_the_processes_of_the_demo() {
+    let trial = Trial::new();
+    trial.start("");
+    trial.json("--stop trial");
+
+    // After a reboot, another process may have the number.
+    let mut other = Command::new("sleep").arg("600").spawn().expect("starts");
+    fs::write(trial.0.path().join("trial/a/pid"), other.id().to_string()).expect("is written");
+    assert_eq!(trial.json("--stop trial")["stopped"], serde_json::json!([]));
+    assert_eq!(other.try_wait().expect("is a child"), None);
+    other.kill().and_then(|()| other.wait()).expect("ends");
+
+    let output = trial.shell(
+        "\"$PROGRAM\" --config trial/b/keyraft.toml serve > log 2>&1 &
+        trap 'kill $!; wait' EXIT
+        keyraft demo --start trial
+        keyraft demo --stop trial",
+    );
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(4) && error.contains("member b still runs"), "{output:?}");
+}
+
+#[test]
+fn other_directories_are_left_alone() {
+    let trial = Trial::new();
+    trial.run("mkdir mine broken; echo a > mine/file; echo '{' > broken/demo.json");
+    trial.refuses("--start mine", 2, "not empty");
+    trial.refuses("--stop mine", 5, "has no group");
+    trial.refuses("--start broken", 4, "is damaged");
+    trial.refuses("--start trial --stop trial", 2, "cannot be used with");
+    trial.refuses(&format!("--start {}", "x".repeat(120)), 3, "socket");
+    assert_eq!(
+        trial.run("find . -mindepth 1 | sort | xargs"),
+        "./broken ./broken/demo.json ./mine ./mine/file\n"
+    );
+}
