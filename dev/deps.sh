@@ -16,7 +16,7 @@ for group in "${@:-build}"; do
     case "$group" in
         build) packages+=(gcc libc6-dev make perl libclang-dev) ;;
         test)
-            packages+=(softhsm2 opensc openssl libengine-pkcs11-openssl e2fsprogs iproute2 shellcheck python3-venv)
+            packages+=(softhsm2 opensc openssl libengine-pkcs11-openssl curl e2fsprogs iproute2 shellcheck python3-venv)
             python+=(ruff==0.17.8)
             ;;
         test-rest)
@@ -32,7 +32,7 @@ for group in "${@:-build}"; do
             ;;
         test-long)
             # The recipes for servers. That for BIND installs its own packages, in its overlay.
-            packages+=(apache2 curl knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils git jq)
+            packages+=(apache2 knot-dnsutils pdns-server pdns-backend-sqlite3 sqlite3 bind9-dnsutils git jq)
             # Recipes for signatures and VPNs, and the programs that verify their results.
             packages+=(openssh-server osslsigncode gcab poppler-utils openvpn iputils-ping strongswan-charon strongswan-starter)
             packages+=(strongswan-swanctl libstrongswan-standard-plugins libstrongswan-extra-plugins libcharon-extra-plugins)

@@ -1,4 +1,4 @@
-//! Tests the setup by hand in docs/how-to/install.md, the ceremonies of docs/how-to/ceremonies.md, and the example configuration.
+//! Runs the tutorial, the setup by hand and the ceremonies from their pages, and tests the example configuration.
 
 use super::now;
 use keyraft_node::config::{self, Config};
@@ -11,6 +11,22 @@ use std::time::Duration;
 
 fn project() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// The code blocks of a page, each with its language. A block in a list loses its indentation.
+fn blocks(page: &str) -> Vec<(&str, String)> {
+    let (mut blocks, mut lines) = (Vec::new(), page.lines());
+    while let Some(fence) = lines.find(|line| line.trim_start().starts_with("```")) {
+        let (indentation, language) = fence.split_once("```").expect("is a fence");
+        let block = lines.by_ref().take_while(|line| line.trim() != "```");
+        let block = block.flat_map(|line| [line.strip_prefix(indentation).unwrap_or(line), "\n"]);
+        blocks.push((language, block.collect()));
+    }
+    blocks
+}
+
+fn commands(page: &str) -> impl Iterator<Item = String> {
+    blocks(page).into_iter().filter(|(language, _)| *language == "sh").map(|(_, block)| block)
 }
 
 #[test]
@@ -33,7 +49,10 @@ struct Script {
 impl Script {
     /// Runs it to its end. As root, a command after `$OFFLINE` has no network.
     fn run(block: &str) -> Self {
-        let dir = tempfile::tempdir().expect("creates a directory");
+        Self::run_in(tempfile::tempdir().expect("creates a directory"), block)
+    }
+
+    fn run_in(dir: tempfile::TempDir, block: &str) -> Self {
         let program = Path::new(PROGRAM);
         let path = format!(
             "{}:{}",
@@ -82,14 +101,14 @@ impl Drop for Script {
     }
 }
 
-/// The block, copied into an empty directory, creates a group of three that signs.
+/// The blocks, copied into an empty directory, create a group of three that signs.
 #[test]
 fn setup_by_hand_creates_a_group() {
-    let page = std::fs::read_to_string(project().join("docs/how-to/install.md")).expect("reads the page");
+    let page =
+        std::fs::read_to_string(project().join("docs/how-to/install-by-hand.md")).expect("reads the page");
     let (_, section) = page.split_once("## Set up a group by hand").expect("has the section");
-    let (_, block) = section.split_once("```sh\n").expect("has a block");
-    let (block, _) = block.split_once("```").expect("it ends");
-    let script = Script::run(block);
+    let script =
+        Script::run(&commands(section.split("\n## ").next().unwrap_or_default()).collect::<String>());
     let (status, start) = (script.status.expect("has ended"), now());
     // The last command is `status`, for which a member of a loaded machine may answer too late.
     assert!(
@@ -122,10 +141,9 @@ rmdir offline-tmp";
 #[test]
 fn ceremonies_of_the_page_work_on_softhsm() {
     let page = std::fs::read_to_string(project().join("docs/how-to/ceremonies.md")).expect("reads the page");
-    let blocks = page.split("```sh\n").skip(1).map(|rest| rest.split_once("```").expect("it ends").0);
-    let blocks = blocks.map(|block| match block.starts_with("# offline") {
+    let blocks = commands(&page).map(|block| match block.starts_with("# offline") {
         true => format!("TMPDIR=$PWD/offline-tmp $OFFLINE bash -ec '{}'\n", block.replace('\'', r"'\''")),
-        false => block.into(),
+        false => block,
     });
     let script = Script::run(&format!("mkdir offline-tmp\n{}{AFTER_CEREMONIES}", blocks.collect::<String>()));
     assert!(script.status.is_some_and(|status| status.success()), "{}", script.output());
@@ -140,5 +158,89 @@ fn ceremonies_of_the_page_work_on_softhsm() {
             "{lock:#}"
         );
         assert_eq!(lock["smk"], read("json")["new_smk"]);
+    }
+}
+
+/// The reader's home directory in the tutorial's output.
+const HOME: &str = "/home/ann";
+const SEPARATOR: &str = "-- next block --\n";
+
+/// A line without what the tutorial says differs between runs: ids, times, and which member is the primary.
+fn without_variable_parts(line: &str) -> String {
+    let line = line.split(", the primary is ").next().unwrap_or_default();
+    let line = line.split(" since ").next().unwrap_or_default();
+    let words = Vec::from_iter(line.split_whitespace());
+    let is_variable = |at: usize| {
+        let word = words[at].trim_start_matches("id:").trim_end_matches(')');
+        let is_time = word.starts_with("20") && word.ends_with('Z');
+        let is_count = matches!(words.get(at + 1), Some(&"of" | &"members" | &"objects"));
+        let is_id =
+            word.chars().all(|c| c.is_ascii_hexdigit()) && word.contains(|c: char| c.is_ascii_digit());
+        is_time || (is_id && !is_count)
+    };
+    Vec::from_iter((0..words.len()).map(|at| if is_variable(at) { "#" } else { words[at] })).join(" ")
+}
+
+/// In `shown`, the line `...` stands for any lines.
+fn is_shown(shown: &[String], printed: &[String]) -> bool {
+    match shown.split_first() {
+        None => printed.is_empty(),
+        Some((line, rest)) if line == "..." => {
+            (0..=printed.len()).any(|skip| is_shown(rest, &printed[skip..]))
+        }
+        Some((line, rest)) => printed.first() == Some(line) && is_shown(rest, &printed[1..]),
+    }
+}
+
+fn comparable(output: &str) -> Vec<String> {
+    output.lines().map(without_variable_parts).collect()
+}
+
+#[test]
+fn other_output_than_the_tutorial_shows_is_noticed() {
+    let shown = comparable("OK: 3 of 3 members in 59b53a60\n...\nend");
+    assert!(is_shown(&shown, &comparable("OK: 3 of 3 members in 0123abcd\nmore\nend")));
+    for printed in ["OK: 2 of 3 members in 0123abcd\nend", "OK: 3 of 3 members in 0123abcd\nend\nerror", ""] {
+        assert!(!is_shown(&shown, &comparable(printed)), "{printed}");
+    }
+}
+
+/// A user without root enters all steps into one shell. Each prints what the page shows below it, or else nothing.
+#[test]
+fn tutorial_prints_what_it_shows() {
+    let page = std::fs::read_to_string(project().join("docs/tutorial.md")).expect("reads the page");
+    let mut steps: Vec<(String, String)> = Vec::new();
+    for (language, block) in blocks(page.split_once("\n## 1. ").expect("has steps").1) {
+        match language {
+            "sh" => steps.push((block, String::new())),
+            _ => steps.last_mut().expect("follows commands").1 += &block,
+        }
+    }
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let script: String =
+        steps.iter().map(|(commands, _)| format!("{commands}printf -- '{SEPARATOR}'\n")).collect();
+    std::fs::write(dir.path().join("tutorial"), script).expect("is written");
+    let home = dir.path().display().to_string();
+    // As after `make build`, but in a directory that is open to the user.
+    let module = Path::new(PROGRAM).with_file_name("deps").join("libkeyraft_pkcs11.so");
+    let script = Script::run_in(
+        dir,
+        &format!(
+            "mkdir -p keyraft/target/debug; cp '{PROGRAM}' '{}' keyraft/target/debug
+            trap 'keyraft demo --stop keyraft-tutorial/trial >&2' EXIT
+            if [ $UID = 0 ]; then chown -R 65534 .; user='setpriv --reuid 65534 --regid 65534 --clear-groups'; fi
+            $user env -i HOME=$PWD PATH=$PWD/keyraft/target/debug:/usr/bin:/bin bash tutorial 2>&1",
+            module.display()
+        ),
+    );
+    let output = script.read("out").replace(&home, HOME);
+    let printed = Vec::from_iter(output.split_terminator(SEPARATOR));
+    assert!(printed.len() == steps.len() && steps.len() > 10, "{}", script.output());
+    for ((commands, shown), printed) in steps.iter().zip(printed) {
+        let is_same = is_shown(&comparable(shown), &comparable(printed));
+        assert!(
+            is_same,
+            "{commands}\nThe page shows:\n{shown}\nThe commands print:\n{printed}\nAll output:\n{output}"
+        );
     }
 }

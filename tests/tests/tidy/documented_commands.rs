@@ -37,9 +37,13 @@ fn commands(program: &str, line: &str) -> Vec<Vec<String>> {
                 || BEFORE_COMMAND.iter().any(|end| before.ends_with(end)))
     };
     let starts = line.match_indices(program).map(|(at, _)| at).filter(is_start);
+    let up_to_its_quote = |at: usize| match line[..at].ends_with('\'') {
+        true => line[at..].split('\'').next().unwrap_or_default(),
+        false => &line[at..],
+    };
     // Configuration files have keys and sections of that name.
     starts
-        .map(|at| words(&line[at..]))
+        .map(|at| words(up_to_its_quote(at)))
         .filter(|words| words.get(1).is_some_and(|word| word != "=" && word != "{"))
         .collect()
 }
@@ -49,6 +53,7 @@ fn commands_are_found_within_shell_syntax() {
     let line = "PIN=$(keyraft a 'b c' 2>x) | runuser -u keyraft -- keyraft d # then; keyraft e";
     assert_eq!(commands("keyraft ", line), [&["keyraft", "a", "b c"][..], &["keyraft", "d"]]);
     assert_eq!(commands("make ", "A=1 B=2 make c"), [["make", "c"]]);
+    assert_eq!(commands("keyraft ", "help: 'keyraft a' shows it"), [["keyraft", "a"]]);
 }
 
 /// A sentence may name a command or a flag without its arguments.
