@@ -8,6 +8,8 @@ mod builds; // release builds
 mod code; // source code
 #[path = "tidy/command_line.rs"]
 mod command_line; // names, help and durations of the commands
+#[path = "tidy/command_reference.rs"]
+mod command_reference; // the reference of commands
 #[path = "tidy/configuration.rs"]
 mod configuration; // the reference of keys and options
 #[path = "tidy/docs.rs"]
@@ -24,6 +26,8 @@ mod interface_listing; // reads the library's interface
 mod library_interface; // the library of earlier releases
 #[path = "tidy/licences.rs"]
 mod licences; // licences of dependencies
+#[path = "tidy/manual.rs"]
+mod manual; // the structure of the manual
 #[path = "tidy/released_commands.rs"]
 mod released_commands; // the command line of earlier releases
 #[path = "tidy/source.rs"]

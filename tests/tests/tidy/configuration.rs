@@ -1,11 +1,10 @@
 //! docs/reference/configuration.md is generated from the code, and the other pages name only keys and options that exist.
 
-use super::source::{files, inline_code, production, quoted, root, split_fences, text};
+use super::source::{assert_generated, files, inline_code, production, quoted, split_fences, text};
 use keyraft_core::domain::{OPTIONS, Options};
 use std::collections::BTreeSet;
 
 const PAGE: &str = "docs/reference/configuration.md";
-const UPDATE: &str = "KEYRAFT_UPDATE_SCRIPTS";
 
 /// The fields of a struct in a source file, with their comments.
 fn fields(path: &str, name: &str) -> Vec<(String, String)> {
@@ -49,10 +48,7 @@ fn reference_is_current() {
         .replace("{member}\n\n", &keyraft_node::config::reference())
         .replace("{client}\n", &client_rows())
         .replace("{options}\n", &option_rows());
-    if std::env::var_os(UPDATE).is_some() {
-        std::fs::write(root().join(PAGE), &page).expect("is written");
-    }
-    assert!(text(PAGE) == page, "{PAGE} differs from the code: run this test with {UPDATE}=1");
+    assert_generated(PAGE, &page);
 }
 
 /// The first column of the reference's tables.
@@ -94,8 +90,11 @@ fn unknown_settings(page: &str, known: &BTreeSet<String>) -> Vec<String> {
     };
     let is_wrong = |code: &String| {
         let words: Vec<&str> = code.split_whitespace().filter(|word| *word != "--").collect();
-        let is_wrong_command =
-            |words: &[&str]| words[..2] == ["option", "set"] && accepts(words[2], words[3]) != Some(true);
+        let is_wrong_command = |words: &[&str]| {
+            words[..2] == ["option", "set"]
+                && words[2] != "[OPTIONS]"
+                && accepts(words[2], words[3]) != Some(true)
+        };
         words.first().is_some_and(|word| is_unknown_key(word))
             || words.windows(4).any(is_wrong_command)
             || matches!(words[..], [name, "=", value] | [name, value] if accepts(name, value) == Some(false))
@@ -128,7 +127,9 @@ fn manual_names_only_words_of_the_code() {
     let words: BTreeSet<&str> =
         sources.iter().flat_map(|(_, code)| code.split(|c: char| !c.is_alphanumeric() && c != '_')).collect();
     let mut unknown = Vec::new();
-    for path in files(&[".md"]).into_iter().filter(|path| path.matches('/').count() < 2) {
+    let is_manual =
+        |path: &String| !["tests/", "/recipes/", "/decisions/"].iter().any(|dir| path.contains(dir));
+    for path in files(&[".md"]).into_iter().filter(is_manual) {
         for code in inline_code(&text(&path)) {
             // The registry of the metrics adds this prefix and suffix.
             let name = code.split(' ').next().unwrap_or_default();

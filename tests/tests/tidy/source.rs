@@ -39,6 +39,15 @@ pub fn text(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
+/// Compares a generated page with its file, or replaces the file on request.
+pub fn assert_generated(path: &str, page: &str) {
+    const UPDATE: &str = "KEYRAFT_UPDATE_SCRIPTS";
+    if std::env::var_os(UPDATE).is_some() {
+        fs::write(root().join(path), page).expect("is written");
+    }
+    assert!(text(path) == page, "{path} differs from the code: run this test with {UPDATE}=1");
+}
+
 /// The code in the `src` directories of these crates, by path: without comment lines and unit tests.
 pub fn production(crates: &[&str]) -> Vec<(String, String)> {
     let in_crates =

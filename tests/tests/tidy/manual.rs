@@ -1,0 +1,100 @@
+//! The structure of the manual.
+
+use super::source::{assert_none, files, production, text};
+
+/// What release 0.2.0 names in its messages, its dashboard and its unit: each page, with the headings on it.
+const RELEASED_LINKS: [(&str, &[&str]); 11] = [
+    ("APPLICATIONS", &[]),
+    ("AUDIT", &["If verify finds a problem"]),
+    ("INSTALL", &["Without packages", "Remove a member"]),
+    ("KEY_PROTECTION", &["After a member was removed", "Cloning domains", "Renewal"]),
+    ("KMIP_CERTIFICATES", &["TLS"]),
+    ("OPERATING", &["A copy of a member"]),
+    ("RECOVERY", &["A data directory is lost", "A token failed", "An old member returns"]),
+    ("SITES", &["Replaced members"]),
+    ("THREAT_MODEL", &["Playbooks"]),
+    ("TOKENS", &["Post-quantum keys"]),
+    ("UPGRADING", &[]),
+];
+
+fn is_released_link(path: &str) -> bool {
+    RELEASED_LINKS.iter().any(|(name, _)| path == format!("docs/{name}.md"))
+}
+
+fn pages() -> Vec<String> {
+    files(&[".md"]).into_iter().filter(|path| path.starts_with("docs/") && !is_released_link(path)).collect()
+}
+
+/// The text between this heading and the next one.
+fn below(page: &str, heading: &str) -> Option<String> {
+    let (_, rest) = page.split_once(&format!("# {heading}\n"))?;
+    rest.split("\n#").next().map(String::from)
+}
+
+#[test]
+fn links_of_releases_lead_to_the_present_pages() {
+    for (name, headings) in RELEASED_LINKS {
+        let page = text(&format!("docs/{name}.md"));
+        let introduction = page.split("\n#").next().map(String::from);
+        for section in headings.iter().map(|heading| below(&page, heading)).chain([introduction]) {
+            assert!(section.is_some_and(|text| text.contains("](")), "{name} needs links below {headings:?}");
+        }
+    }
+}
+
+#[test]
+fn nothing_else_leads_to_the_names_of_releases() {
+    let mut problems = Vec::new();
+    for path in files(&[".md", ".rs", ".toml", ".sh", ".service", ".yml", "Makefile"]) {
+        let content = text(&path);
+        let named = RELEASED_LINKS.iter().filter(|(name, _)| content.contains(&format!("{name}.md")));
+        problems.extend(named.map(|(name, _)| format!("{path}: {name}")));
+    }
+    assert_none(&problems, "these pages only forward to others:");
+}
+
+/// A message says: see 'HEADING' in PAGE.
+#[test]
+fn messages_name_existing_headings() {
+    let mut count = 0;
+    for (path, code) in production(&["engine/", "storage/", "node/", "pkcs11/"]) {
+        let code = code.replace("\\\n", " ").split_whitespace().collect::<Vec<_>>().join(" ");
+        for (at, separator) in code.match_indices("' in docs/") {
+            let heading = code[..at].rsplit('\'').next().unwrap_or_default();
+            let page = code[at + separator.len()..].split(".md").next().unwrap_or_default();
+            assert!(below(&text(&format!("docs/{page}.md")), heading).is_some(), "{path}: {heading}");
+            count += 1;
+        }
+    }
+    assert!(count >= 4, "{count}");
+}
+
+#[test]
+fn index_leads_to_every_page() {
+    let indexes =
+        ["docs/README.md", "docs/how-to/recipes/README.md", "docs/internals/decisions/0000-index.md"];
+    let is_listed = |path: &String| {
+        indexes.iter().any(|index| {
+            let (dir, _) = index.rsplit_once('/').expect("is in a directory");
+            path.strip_prefix(&format!("{dir}/"))
+                .is_some_and(|link| text(index).contains(&format!("]({link}")))
+        })
+    };
+    let unlisted = Vec::from_iter(pages().into_iter().filter(|path| path != indexes[0] && !is_listed(path)));
+    assert_none(&unlisted, "pages that the index lacks:");
+}
+
+/// A new user has one release, and must not have to read about others.
+#[test]
+fn feature_levels_and_older_releases_are_on_one_page() {
+    // Events and commands that exist for upgrades have to say so.
+    let exempt = ["internals/", "reference/compatibility.md", "reference/events.md", "reference/commands.md"];
+    let mut phrases = Vec::from_iter((1..=9).map(|level| format!(" level {level}")));
+    phrases.extend(["older release", "earlier release", " 0.1.0", " 0.2.0", "b75852a"].map(String::from));
+    let mut problems = Vec::new();
+    for path in pages().iter().filter(|path| !exempt.iter().any(|page| path.contains(page))) {
+        let page = text(path).replace('\n', " ").to_lowercase();
+        problems.extend(phrases.iter().filter(|it| page.contains(*it)).map(|it| format!("{path}: {it}")));
+    }
+    assert_none(&problems, "this belongs in docs/reference/compatibility.md:");
+}
