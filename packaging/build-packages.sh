@@ -27,7 +27,7 @@ install -D --target-directory "$built/lib/$(dpkg-architecture --query DEB_HOST_M
 gzip -9n "$built"/manuals/*.1
 gzip -9n <CHANGELOG.md >"$built/changelog.gz"
 # The module's package does not have the other pages, so its links lead to those of the package keyraft.
-sed 's|](\.\./|](../keyraft/|g' docs/reference/pkcs11.md >"$built/FEATURES.md"
+sed -E 's|\]\(([^#)])|](../keyraft/docs/reference/\1|g' docs/reference/pkcs11.md >"$built/FEATURES.md"
 
 export CARGO_TARGET_DIR=$stage
 "$cargo_deb" --no-build --dbgsym --output "$out/" --package keyraft-node "$@"

@@ -41,6 +41,20 @@ packages_follow_debian_policy() {
     done
 }
 
+links_of_the_packaged_manual_work() {
+    local package page link count=0
+    for package in "$packages"/*.deb; do dpkg-deb --extract "$package" "$work/manual"; done
+    while read -r page; do
+        while read -r link; do
+            [[ -e "$(dirname "$page")/$link" ]] || { echo "$page links to $link, which is not packaged" >&2; return 1; }
+            count=$((count + 1))
+        done < <(grep -oP '\]\(\K(?!https?://)[^#)]+' "$page")
+    done < <(find "$work/manual" -name '*.md')
+    ((count > 500))
+    test -f "$work/manual$(grep -oP '^Documentation=.*file://\K\S+' packaging/keyraft.service)"
+    rm -r "$work/manual"
+}
+
 boot_machines() {
     local host
     wait "$base_job" || fail "no minimal system was created: $(cat "$work/base.log")"

@@ -99,6 +99,7 @@ trap report EXIT
 
 step build_packages
 step packages_follow_debian_policy
+step links_of_the_packaged_manual_work
 step boot_machines
 step readme_leads_to_a_signature
 step member_is_confined
