@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # 0.2.0
-commit=42b3cc891850aa16ba83d185eb8fd6f9011505fb
+commit=fdd1f6702a2fd73dd08fa6c8550f6b09875ee5de
 git cat-file -e "$commit^{commit}" || { echo "commit $commit is missing: run 'git fetch --unshallow'" >&2; exit 1; }
 
 source=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commit")
