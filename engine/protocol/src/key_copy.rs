@@ -1,4 +1,4 @@
-//! `key copy`: an operator of two groups carries these messages between them (docs/concepts/master-keys.md).
+//! `key copy`: an operator of two groups carries these messages between them (docs/how-to/copy-key.md).
 
 use super::slot::Change;
 use keyraft_core::clock::UnixMillis;

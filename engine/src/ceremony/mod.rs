@@ -1,5 +1,5 @@
-//! The ceremonies that hand on the locked SMK (docs/how-to/ceremonies.md). The replicated state says which one runs, and
-//! each receiver has its own part in memory. The primary keeps nothing, so another one can repeat any step.
+//! The ceremonies that hand on the locked SMK (docs/how-to/ceremonies.md). The replicated state says which one runs,
+//! and each receiver has its own part in memory. The primary keeps nothing, so another one can repeat any step.
 
 mod conduct; // the primary begins, applies and ends a ceremony
 mod own_token; // every member reports its token, and destroys what is obsolete in it

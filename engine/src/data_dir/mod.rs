@@ -105,7 +105,7 @@ pub enum DataDirError {
     },
     /// It has the format of commit b75852a, or its migration is not finished.
     #[error("{} was written by a build from before 0.1.0, and is not migrated yet: run 'keyraft migrate'. For a \
-             group of several members, see docs/how-to/upgrade.md first. Nothing was changed", .0.display())]
+             group of several members, see docs/reference/compatibility.md first. Nothing was changed", .0.display())]
     NeedsMigration(PathBuf),
 }
 

@@ -1,5 +1,5 @@
-//! Replaces the SMK and the envelope key (docs/concepts/master-keys.md). Every step follows from the replicated state, so a
-//! member or a new primary continues after a crash without knowing what was in progress.
+//! Replaces the SMK and the envelope key (docs/reference/rotation.md). Every step follows from the replicated state,
+//! so a member or a new primary continues after a crash without knowing what was in progress.
 
 mod install; // the primary installs and delivers a generation
 mod local_keys; // every member imports, confirms and destroys generations

@@ -1,5 +1,5 @@
-//! Ends all faults, and does what docs/how-to/recover.md says until `status` says OK. Then it gets back every acknowledged
-//! key of which a copy is left.
+//! Ends all faults, and does what docs/how-to/recover.md says until `status` says OK. Then it gets back every
+//! acknowledged key of which a copy is left.
 
 use super::checks::rows;
 use super::model::Outcome;

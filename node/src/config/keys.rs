@@ -46,15 +46,15 @@ const OPTIONAL: (bool, bool) = (false, false);
 
 /// The sections in the order of the example.
 pub(super) const SECTIONS: &[(&str, &str)] = &[
-    ("member", "This member."),
+    ("member", "The member's name, files and ports."),
     (
         "token",
-        "Its token. Use exactly one of pin_file, pin_env, pin_credential and pin_key, or none if login is \
+        "The member's token. Use exactly one of pin_file, pin_env, pin_credential and pin_key, or none if login is \
          \"protected\".",
     ),
     (
         "token.dialect",
-        "Overrides what the member finds out about its token. 'keyraft token check' shows that.",
+        "Overrides what the member finds out about its token. 'keyraft token check' shows what it has found.",
     ),
     (
         "domain",
@@ -244,7 +244,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         OPTIONAL,
         r#""pin""#,
         "How the member logs in: with the PIN (the default), or \"protected\" for the token's protected authentication \
-         path (a PIN pad, or a quorum of cards). No PIN is configured for the latter.",
+         path (a PIN pad, or a quorum of cards). With \"protected\", configure no PIN.",
     ),
     key(
         "token",
@@ -253,7 +253,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         OPTIONAL,
         r#""session""#,
         "Where the token keeps keys: as token objects (the default for a library), as session objects (the \
-         default for the embedded token), or \"on-demand\" only those that were used last.",
+         default for the embedded token), or \"on-demand\", which keeps only the keys that were used last.",
     ),
     key(
         "token",
@@ -261,7 +261,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Count(ON_DEMAND_KEYS_MIN as i64, ON_DEMAND_KEYS_MAX as i64),
         OPTIONAL,
         "64",
-        "With residency \"on-demand\": the most keys in the token, by default 64. Leave space for 30 more objects.",
+        "With residency \"on-demand\": the largest number of keys in the token, by default 64. Leave space for 30 more objects.",
     ),
     key(
         "token",

@@ -41,7 +41,8 @@ fn name_documents(text: &str) -> String {
     let link = text.split_once('[').and_then(|(before, rest)| {
         let (title, rest) = rest.split_once("](")?;
         let (target, after) = rest.split_once(')')?;
-        Some(format!("{before}{title} (docs/{target}){}", name_documents(after)))
+        let path = target.strip_prefix("../").map_or_else(|| format!("reference/{target}"), String::from);
+        Some(format!("{before}{title} (docs/{path}){}", name_documents(after)))
     });
     link.unwrap_or_else(|| text.into())
 }
@@ -74,9 +75,9 @@ mod tests {
     #[test]
     fn markdown_is_converted_and_escaped() {
         assert_eq!(
-            html("Run `a <b>` (KR1001, KR13xx). See [Sites](SITES.md) & CKR_OK."),
+            html("Run `a <b>` (KR1001, KR13xx). See [Sites](../how-to/sites.md) & [Scrub](scrub.md)."),
             "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Sites (docs/how-to/sites.md) \
-             &amp; CKR_OK."
+             &amp; Scrub (docs/reference/scrub.md)."
         );
     }
 }

@@ -165,7 +165,7 @@ fn report(is_member: bool, token_existed: bool, had_clear_pin: bool) -> String {
         (true, true) => "'keyraft serve'",
     };
     let old_copies = "The old PINs no longer work: delete their files. Earlier copies of the token, also in the disk's \
-                      free blocks, are not protected: see docs/reference/tokens.md\n";
+                      free blocks, are not protected: see docs/how-to/seal-pin.md\n";
     format!(
         "sealed the token's PIN and the domain's secret. This protects the disk, not the running machine\n\
          Keep the domain's secret elsewhere, and remove its file and any private recovery key from this machine\n\

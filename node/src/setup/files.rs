@@ -322,7 +322,7 @@ pub(super) fn file_error(doing: &str, path: &Path, error: &io::Error) -> Command
 fn accounts() -> Result<Accounts> {
     let read = |file: &str| fs::read_to_string(file).map_err(|e| file_error("reading", Path::new(file), &e));
     let missing = |file: &str, name: &str| {
-        let help = "install the package keyraft, or see 'Without packages' in docs/how-to/install.md";
+        let help = "install the package keyraft, or see 'Without packages' in docs/how-to/install-by-hand.md";
         CommandError::new(Exit::Config, format!("{file} does not contain '{name}'"), help)
     };
     let (users, groups) = (read(passwd::USERS)?, read(passwd::GROUPS)?);

@@ -21,56 +21,58 @@ pub(super) struct GroupTable {
     /// A list of the sockets of members on this machine, as absolute paths. They are asked before `members`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sockets: Vec<PathBuf>,
-    /// A list of members that are reached over TLS, each as `"host:port"`. It needs `certificate`, `key` and
-    /// `authority`. Together with `sockets`, there are 1 to 32.
+    /// A list of members that are reached over TLS, each as `"host:port"`. TLS needs `certificate`, `key` and
+    /// `authority`. The lists `members` and `sockets` together must have 1 to 32 entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
     /// The PEM file with the application's certificate.
     pub certificate: Option<PathBuf>,
-    /// The PEM file with its private key. It is refused if every user has access to it.
+    /// The PEM file with the application's private key. The module refuses a file to which every user has access.
     pub key: Option<PathBuf>,
     /// The PEM file by which the application recognizes the group and its members.
     pub authority: Option<PathBuf>,
-    /// The name of the host configuration to follow. By default the one that the client is bound to. Not with
-    /// `sockets`.
+    /// The name of the host configuration to follow. The default is the one that the client is bound to. This key
+    /// cannot be combined with `sockets`.
     pub host_config: Option<Name>,
     /// The slot's number. By default it is derived from the first member in the section, so set it if a program
     /// refers to the slot by number.
     pub slot: Option<u64>,
-    /// The deadline of a call with all its attempts: 100 to 600000 milliseconds, or a duration like "5s". By default
-    /// that of the host configuration, or 20000.
+    /// The deadline of a call with all its attempts: 100 to 600000 milliseconds, or a duration like "5s". The default
+    /// is the deadline of the host configuration, or else 20000.
     #[serde(default, deserialize_with = "keyraft_core::duration::millis")]
     pub timeout_ms: Option<u64>,
-    /// Which member gets a call. Frequent changes go to the primary instead. `"least-busy"` (the default):
-    /// by response time and waiting calls. `"round-robin"`: each in turn. `"fewest-sessions"`: the one with the
-    /// fewest open calls of this application. `"response-time"`: in inverse proportion to response times.
-    /// `"source-affinity"`: one member for each process, selected by weight.
+    /// How the module chooses the member for a call. `"least-busy"` (the default) compares response times and waiting
+    /// calls. `"round-robin"` takes each member in turn. `"fewest-sessions"` takes the member with the fewest open calls of
+    /// this application. `"response-time"` gives faster members proportionally more calls. `"source-affinity"` keeps each
+    /// process at one member, which is selected by weight. An application that makes changes frequently sends them to the
+    /// primary, whatever this key says.
     pub ranking: Option<String>,
-    /// Weights from 0 to 1000, by default 1: `{ "/run/keyraft/a.sock" = 40, "b.example.net:7400" = 20 }`. A
+    /// Each member's share of the calls, from 0 to 1000, by default 1: `{ "/run/keyraft/a.sock" = 40, "b.example.net:7400" = 20 }`. A
     /// member with weight 0 is used only when no other one of its cluster is healthy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub weights: BTreeMap<String, u32>,
-    /// An operation with more data, not counting a tag or padding, is not repeated on another member, and returns
-    /// CKR_DEVICE_ERROR when its member is lost. The module keeps up to this much of each long MAC or
-    /// AES-GCM in memory. The default is 1048576, and the maximum 268435456.
+    /// How many bytes of a long MAC or AES-GCM operation the module keeps in memory, so that it can repeat the operation at
+    /// another member. An operation with more data, not counting a tag or padding, returns CKR_DEVICE_ERROR when its member
+    /// is lost. The default is 1048576, and the maximum 268435456.
     pub replay_bytes_max: Option<usize>,
     /// With `false`, each member also has a slot of its own. The default is `true`.
     pub ha_only: Option<bool>,
     /// With `true`, the module replaces an IV of 12 zero bytes for encryption by CKM_AES_GCM with a fresh one, and
     /// writes it to the application's `pIv`. The default is `false`.
     pub generate_ivs: Option<bool>,
-    /// With `true`, a search for all private or all public keys finds only those of type RSA and EC. libp11 0.4.12 finds
-    /// no key beside one of another type. Searches by label, id or type find all. The default is `false`.
+    /// With `true`, a search for all private or all public keys finds only those of type RSA and EC. This helps libp11
+    /// 0.4.12, which finds no key at all if the search returns a key of another type. Searches by label, id or type still
+    /// find every key. The default is `false`.
     pub list_rsa_and_ec_only: Option<bool>,
     /// With `true`, only the members in this file are used, and none that the group or a host configuration
     /// names. The default is `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed_members: bool,
-    /// The percentage of a cluster's members that must be available, rounded up. Below it, the next cluster is
-    /// used. By default that of the host configuration, or 0, with which one member is enough.
+    /// The percentage of a cluster's members that must be available, rounded up. With fewer members, the module uses
+    /// the next cluster. The default is the threshold of the host configuration, or else 0, with which one member is enough.
     pub failover_threshold: Option<u8>,
     /// `[[group.cluster]]` sections in the order of preference, for example one for each site. They replace the
-    /// group's `sockets` and `members`, and all have the same one of these two keys.
+    /// group's `sockets` and `members`, and must either all have `sockets` or all have `members`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cluster: Vec<ClusterTable>,
 }

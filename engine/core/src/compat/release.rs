@@ -1,4 +1,4 @@
-//! Releases of keyraft, and which of them work together. docs/how-to/upgrade.md has the rules.
+//! Releases of keyraft, and which of them work together. docs/reference/compatibility.md has the rules.
 
 use super::features::{Feature, FeatureLevel};
 use derive_more::Display;

@@ -1,4 +1,4 @@
-//! Replication without a shared SMK: each key is wrapped under an object key of its own (docs/concepts/master-keys.md).
+//! Replication without a shared SMK: each key is wrapped under an object key of its own (docs/reference/cloning.md).
 
 use super::object::{WrapAlgorithm, WrappedKey};
 use crate::codec::{self, CodecError};

@@ -18,7 +18,7 @@ keys. Run 'keyraft token check', and ask your vendor:
   - Does every derivation respect CKA_DERIVE?
   - Does one of the vendor's own functions, or the security officer, export keys?";
 
-/// Lock the group for good, so that a stolen host yields no locked key. Begins a ceremony
+/// Lock the group for good, so that locked keys cannot be taken from a suitable HSM. Begins a ceremony
 #[derive(Debug, Args)]
 #[command(after_help = WHAT_IS_KNOWN)]
 pub struct Lock {

@@ -17,7 +17,7 @@ use keyraft_custody::ceremony_file::AnswerFile;
 use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, LockStatus};
 use request::{RequestOptions, begin_ceremony, plan_ceremony};
 
-/// Hand on or replace the SMK of a locked group, with the offline recovery key
+/// Give the SMK of a locked group to new members, or replace it, with the offline recovery key
 #[derive(Debug, Subcommand)]
 pub enum CeremonyCommand {
     /// Begin a ceremony for all running members whose tokens lack the locked SMK, and write its request

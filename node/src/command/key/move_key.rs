@@ -5,7 +5,7 @@ use super::selection::ids_of;
 use crate::command::prelude::*;
 use keyraft_core::domain::PartitionChange;
 
-/// Move a key to another partition. It keeps its object id and its protection
+/// Move a key to another partition. It keeps its object id. A protected key cannot be moved
 #[derive(Debug, Args)]
 pub struct KeyMove {
     /// Object id, or a label, which selects a pair with its certificates

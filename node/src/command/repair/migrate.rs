@@ -49,7 +49,7 @@ impl Action for Migrate {
                     "the group has other members, which may have later changes. Nothing was changed\n{contents}"
                 ),
                 "stop all members, and run 'keyraft migrate --dry-run' on each. On the one with the highest epoch, then \
-             term, then index, run 'keyraft migrate --discard-other-members'. See docs/how-to/upgrade.md",
+             term, then index, run 'keyraft migrate --discard-other-members'. See docs/reference/compatibility.md",
             ));
         }
         runtime(true)?.block_on(migration.run(&member_config(config)?)).map_err(migrate_error)?;
