@@ -2,19 +2,22 @@
 
 use super::source::{assert_none, files, production, text};
 
-/// What release 0.2.0 names in its messages, its dashboard and its unit: each page, with the headings on it.
-const RELEASED_LINKS: [(&str, &[&str]); 11] = [
-    ("APPLICATIONS", &[]),
+/// What release 0.2.0 names in its messages, its dashboard and its packages: each page, with the headings on it.
+const RELEASED_LINKS: [(&str, &[&str]); 14] = [
+    ("APPLICATIONS", &["Changes need a login", "Key templates", "Login by certificate", "Quotas"]),
     ("AUDIT", &["If verify finds a problem"]),
+    ("CONFIGURATION", &["client.toml"]),
     ("INSTALL", &["Without packages", "Remove a member"]),
     ("KEY_PROTECTION", &["After a member was removed", "Cloning domains", "Renewal"]),
+    ("KMIP", &["Registered keys"]),
     ("KMIP_CERTIFICATES", &["TLS"]),
-    ("OPERATING", &["A copy of a member"]),
+    ("OPERATING", &["A copy of a member", "Searches and logins without a quorum"]),
+    ("PARTITIONS", &[]),
     ("RECOVERY", &["A data directory is lost", "A token failed", "An old member returns"]),
     ("SITES", &["Replaced members"]),
     ("THREAT_MODEL", &["Playbooks"]),
-    ("TOKENS", &["Post-quantum keys"]),
-    ("UPGRADING", &[]),
+    ("TOKENS", &["Key types", "Post-quantum keys"]),
+    ("UPGRADING", &["Feature levels"]),
 ];
 
 fn is_released_link(path: &str) -> bool {
