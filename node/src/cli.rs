@@ -78,6 +78,9 @@ impl Cli {
             cli.global.config = default_config(Path::new(DEFAULT_CONFIG), Path::new(LOCAL_CONFIG)).into();
         }
         cli.global.has_explicit_deadline = is_explicit("deadline");
+        if let (Command::Demo(demo), Some((_, own))) = (&mut cli.command, matches.subcommand()) {
+            demo.note_given(own);
+        }
         // The search for such primes can take minutes.
         if let Command::Key(KeyCommand { action: Key::Create(key), .. }) = &cli.command
             && matches!(key.algorithm, KeyAlgorithm::Rsa { bits: 4097.. })

@@ -2,15 +2,11 @@
 
 use crate::cli::values;
 use crate::exit::Result;
-use clap::Args;
-use std::collections::BTreeMap;
+use crate::output::to_json;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
-
-const MEMBERS: u8 = 3;
-const TOKEN: &str = "embedded";
-const LABEL: &str = "demo";
-const PIN: &str = "1234-demo";
-const SO_PIN: &str = "5678-demo";
 
 /// Run a group on this machine, to demonstrate a failover or for your own trials
 #[derive(Debug, Args)]
@@ -23,47 +19,58 @@ pub struct Demo {
     #[arg(long, value_name = "DIR")]
     #[arg(conflicts_with_all = ["start", "dir", "keep", "members", "token", "label", "pin", "so_pin"])]
     pub stop: Option<PathBuf>,
-    /// Number of members
-    #[arg(long, default_value_t = MEMBERS, value_parser = clap::value_parser!(u8).range(3..=7))]
-    pub members: u8,
     /// Working directory of the demonstration. It must be empty or not exist
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// Keep the group running after the demonstration, and print how to reach it
     #[arg(long)]
     pub keep: bool,
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// The ids of the arguments on the command line, because a setting's value does not show whether it is the default.
+    #[arg(skip)]
+    given: Vec<String>,
+}
+
+/// What a group is created with.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
+pub(super) struct Settings {
+    /// Number of members
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]
+    pub members: u8,
     /// "embedded", or the path or name of a PKCS#11 library, such as libsofthsm2.so
-    #[arg(long, default_value = TOKEN, value_name = "FILE")]
+    #[arg(long, default_value = "embedded", value_name = "FILE")]
     pub token: String,
-    /// Label of the group's virtual token
-    #[arg(long, default_value = LABEL, value_parser = values::label)]
+    /// Label of the token that applications see
+    #[arg(long, default_value = "demo", value_parser = values::label)]
     pub label: String,
-    /// User PIN of the members' tokens and of the group's virtual token
-    #[arg(long, default_value = PIN, value_parser = pin)]
+    /// User PIN of the group and of the members' tokens
+    #[arg(long, default_value = "1234-demo", value_parser = pin)]
     pub pin: String,
-    /// Security officer's PIN of the members' tokens and of the group's virtual token
-    #[arg(long, default_value = SO_PIN, value_parser = pin)]
+    /// Security officer's PIN of the group and of the members' tokens
+    #[arg(long, default_value = "5678-demo", value_parser = pin)]
     pub so_pin: String,
 }
 
 impl Demo {
+    /// Notes which arguments the user has given.
+    pub(crate) fn note_given(&mut self, matches: &ArgMatches) {
+        let is_given = |id: &String| matches.value_source(id) == Some(ValueSource::CommandLine);
+        self.given = matches.ids().map(ToString::to_string).filter(is_given).collect();
+    }
+
     /// True if the group outlives the command.
-    pub fn is_lasting(&self) -> bool {
+    pub(super) fn is_lasting(&self) -> bool {
         self.keep || self.start.is_some()
     }
 
-    /// The options of the group that differ from their defaults, by flag.
-    pub fn chosen(&self) -> BTreeMap<String, String> {
-        let (members, usual_members) = (self.members.to_string(), MEMBERS.to_string());
-        let options = [
-            ("--members", &members, usual_members.as_str()),
-            ("--token", &self.token, TOKEN),
-            ("--label", &self.label, LABEL),
-            ("--pin", &self.pin, PIN),
-            ("--so-pin", &self.so_pin, SO_PIN),
-        ];
-        let chosen = options.into_iter().filter(|(_, value, default)| value != default);
-        chosen.map(|(flag, value, _)| (flag.into(), value.clone())).collect()
+    /// A given flag whose value differs from the setting of an existing group.
+    pub(super) fn contradiction(&self, existing: &Settings) -> Option<String> {
+        let (wanted, existing) = (to_json(&self.settings), to_json(existing));
+        self.given
+            .iter()
+            .find(|id| wanted[id] != existing[id])
+            .map(|id| format!("--{}", id.replace('_', "-")))
     }
 }
 

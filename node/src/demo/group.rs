@@ -1,6 +1,6 @@
 //! The members of the demo: processes of this program, each with a directory, a token and a socket.
 
-use super::arguments::Demo;
+use super::arguments::{Demo, Settings};
 use super::token::TokenKind;
 use crate::command::client::client_config;
 use crate::encoding::hex;
@@ -54,7 +54,13 @@ impl Member {
         self.dir.join("keyraft.toml")
     }
 
-    fn log(&self) -> PathBuf {
+    /// Its directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Its log file.
+    pub fn log(&self) -> PathBuf {
         self.dir.join("log")
     }
 
@@ -83,12 +89,20 @@ impl Member {
     }
 }
 
+/// What is deleted at the end.
+#[derive(Clone, Copy)]
+enum Cleanup {
+    Nothing,
+    /// The user has made the directory, which was empty.
+    Contents,
+    Directory,
+}
+
 /// All members. Dropping this ends their processes and deletes the directory, unless they were released.
 pub struct Group {
     program: PathBuf,
     dir: PathBuf,
-    /// True if the directory is deleted at the end.
-    remove: bool,
+    cleanup: Cleanup,
     /// True if the members outlive this process.
     is_lasting: bool,
     /// Keeps a second demo out of the directory.
@@ -105,9 +119,12 @@ impl Group {
             .unwrap_or_else(|| std::env::temp_dir().join(format!("keyraft-demo-{}", std::process::id())));
         let dir =
             std::path::absolute(&dir).map_err(|e| CommandError::io("finding the working directory", &e))?;
+        let cleanup = if dir.exists() { Cleanup::Contents } else { Cleanup::Directory };
         create_dir(&dir)?;
         let mut group = Self::lock(dir)?;
-        (group.remove, group.is_lasting) = (!options.keep, options.is_lasting());
+        group.cleanup = if options.keep { Cleanup::Nothing } else { cleanup };
+        group.is_lasting = options.is_lasting();
+        let options = &options.settings;
         let secret = group.dir.join("domain-secret");
         let mut random = [0; 32];
         fill_random(&mut random)?;
@@ -141,7 +158,14 @@ impl Group {
             return Err(CommandError::new(Exit::TryAgain, what, "wait until it has finished"));
         }
         let program = crate::process::own_path()?;
-        Ok(Self { program, dir, remove: false, is_lasting: true, _lock: lock, members: Vec::new() })
+        Ok(Self {
+            program,
+            dir,
+            cleanup: Cleanup::Nothing,
+            is_lasting: true,
+            _lock: lock,
+            members: Vec::new(),
+        })
     }
 
     /// The file with the user PIN.
@@ -220,6 +244,7 @@ impl Group {
             let ended = member.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
             if let Some(status) = ended {
                 member.child = None;
+                member.forget_process();
                 return Err(CommandError::unexpected(format!("member {} exited: {status}", member.name)));
             }
             if Clock.now() >= end {
@@ -241,6 +266,7 @@ impl Group {
     pub fn kill(&mut self, index: usize) {
         if let Some(child) = self.members[index].child.take() {
             kill_member(child);
+            self.members[index].forget_process();
         }
     }
 
@@ -262,7 +288,7 @@ impl Group {
 
     /// Leaves the processes and the directory to the user.
     pub fn release(mut self) {
-        self.remove = false;
+        self.cleanup = Cleanup::Nothing;
         self.members.iter_mut().for_each(|member| member.child = None);
     }
 }
@@ -284,10 +310,17 @@ const LOG_LINES_MAX: usize = 8;
 
 impl Drop for Group {
     fn drop(&mut self) {
-        self.members.iter_mut().filter_map(|member| member.child.take()).for_each(kill_member);
-        if self.remove
-            && let Err(error) = fs::remove_dir_all(&self.dir)
-        {
+        (0..self.members.len()).for_each(|index| self.kill(index));
+        let remove = |entry: std::io::Result<fs::DirEntry>| {
+            let path = entry?.path();
+            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
+        };
+        let result = match self.cleanup {
+            Cleanup::Nothing => Ok(()),
+            Cleanup::Contents => fs::read_dir(&self.dir).and_then(|mut entries| entries.try_for_each(remove)),
+            Cleanup::Directory => fs::remove_dir_all(&self.dir),
+        };
+        if let Err(error) = result {
             eprintln!("warning: {} could not be removed: {error}", self.dir.display());
         }
     }
@@ -303,11 +336,11 @@ fn create_dir(dir: &Path) -> Result<()> {
                 return Ok(());
             }
             let what = format!("{} is not empty", dir.display());
-            Err(CommandError::usage(what, "use a directory that does not exist yet, or remove it first"))
+            Err(CommandError::usage(what, "name a directory that does not exist yet"))
         }
         Err(e) => Err(CommandError::usage(
             format!("cannot create the directory {}: {e}", dir.display()),
-            "use --dir with a directory whose parent exists and that you can write to",
+            "name a directory whose parent exists and that you can write to",
         )),
     }
 }
@@ -338,7 +371,7 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     ports.map_err(|e| CommandError::io("looking for free ports on 127.0.0.1", &e))
 }
 
-fn prepare_member(dir: &Path, name: &str, port: u16, options: &Demo, kind: &TokenKind) -> Result<Member> {
+fn prepare_member(dir: &Path, name: &str, port: u16, options: &Settings, kind: &TokenKind) -> Result<Member> {
     let member_dir = dir.join(name);
     create_dir(&member_dir)?;
     write_private(&member_dir.join("pin"), &options.pin)?;
@@ -394,6 +427,8 @@ mod tests {
         assert_eq!(create_dir(&dir.path().join("new")), Ok(()));
         assert_eq!(create_dir(&dir.path().join("new")), Ok(()));
         assert_eq!(create_dir(dir.path()).expect_err("is refused").exit, Exit::Usage);
-        assert!(create_dir(&dir.path().join("a/b")).expect_err("is refused").help.contains("--dir"));
+        assert!(
+            create_dir(&dir.path().join("a/b")).expect_err("is refused").help.contains("whose parent exists")
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! A group that outlives the command: `demo --start`, `demo --stop`, and the end of `demo --keep`.
 
 use super::group::{Group, Member, STEP_LIMIT, replace_private};
-use super::steps::{CHECK_INTERVAL, wait_until_confirmed};
+use super::steps::CHECK_INTERVAL;
 use crate::command::prelude::*;
 use crate::process::{children, is_alive};
 use crate::secret::shell_quote;
@@ -11,17 +11,51 @@ const MODULE: &str = "libkeyraft_pkcs11.so";
 
 /// Starts the members that are not running, and waits until all are in sync.
 pub(super) async fn resume(group: &mut Group) -> Result<()> {
-    let if_removed = |error: CommandError| CommandError {
-        help: "if you have removed a member from the group, delete its directory".into(),
-        ..error
-    };
-    for index in 0..group.members.len() {
-        let member = &group.members[index];
-        if member.supervisor().is_none() && member.socket.connect().await.is_err() {
-            group.start(index).await.map_err(if_removed)?;
+    let end = Clock.now() + STEP_LIMIT;
+    loop {
+        // A member that was killed a moment ago may look alive in the first round.
+        for index in 0..group.members.len() {
+            if !group.members[index].is_running() && !runs_elsewhere(&group.members[index]).await {
+                group.start(index).await.map_err(|error| with_help(error, &group.members[index]))?;
+            }
+        }
+        let Some(member) = first_unconfirmed(group).await else { return Ok(()) };
+        if Clock.now() >= end {
+            let what = format!("member {} is not in sync after {} s", member.name, STEP_LIMIT.as_secs());
+            return Err(with_help(CommandError::new(Exit::CheckFailed, what, ""), member));
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// True if an earlier command or the user has started it.
+async fn runs_elsewhere(member: &Member) -> bool {
+    member.supervisor().is_some() || member.socket.connect().await.is_ok()
+}
+
+/// A member that no primary confirms as in sync. After a restart, the member's own status may be outdated.
+async fn first_unconfirmed(group: &Group) -> Option<&Member> {
+    for member in &group.members {
+        let is_confirmed = async {
+            let id = member.requests().status().await.ok()?.answered_by;
+            let standing = member.requests().request(typed::standing()).await.ok()?;
+            Some(standing.unconfirmed.is_none() && standing.in_sync.contains(&id))
+        };
+        if is_confirmed.await != Some(true) {
+            return Some(member);
         }
     }
-    wait_until_confirmed(group).await.map_err(if_removed)
+    None
+}
+
+fn with_help(error: CommandError, member: &Member) -> CommandError {
+    let help = format!(
+        "{} says why. Only if you have removed {} from the group, delete {}",
+        member.log().display(),
+        member.name,
+        member.dir().display()
+    );
+    CommandError { help, ..error }
 }
 
 /// Leaves the group to the user, and says how to reach it.

@@ -43,7 +43,7 @@ async fn start(options: &Demo, dir: &Path) -> Result<CommandOutput> {
     let existing = record::existing(dir, options)?;
     let is_new = existing.is_none();
     let mut group =
-        existing.map_or_else(|| Group::prepare(options, &TokenKind::find(&options.token)?), Ok)?;
+        existing.map_or_else(|| Group::prepare(options, &TokenKind::find(&options.settings.token)?), Ok)?;
     let result = until_signal(async {
         if is_new {
             steps::create_group(options, &mut group, &mut DemoReport::new(None)).await?;
@@ -57,7 +57,7 @@ async fn start(options: &Demo, dir: &Path) -> Result<CommandOutput> {
 /// Runs the demonstration. After an error or Ctrl-C, all processes are ended and the directory is deleted, unless the
 /// user wants to keep it.
 async fn demonstrate(options: &Demo, json: bool) -> Result<()> {
-    let kind = TokenKind::find(&options.token)?;
+    let kind = TokenKind::find(&options.settings.token)?;
     let mut group = Group::prepare(options, &kind)?;
     let mut report = DemoReport::new(Some(if json { Stream::Error } else { Stream::Output }));
     if let Err(problem) = until_signal(steps::run_steps(options, &kind, &mut group, &mut report)).await {

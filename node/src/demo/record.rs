@@ -1,6 +1,6 @@
 //! The file by which a later command recognizes the directory of a lasting group.
 
-use super::arguments::Demo;
+use super::arguments::{Demo, Settings};
 use super::group::{Group, replace_private};
 use crate::command::prelude::*;
 use crate::secret::shell_quote;
@@ -13,8 +13,7 @@ const RECORD: &str = "demo.json";
 struct Record {
     /// The configurations contain this path, so a copy of the directory would reach the original's members.
     dir: PathBuf,
-    /// The options of the creation that differ from their defaults.
-    options: BTreeMap<String, String>,
+    settings: Settings,
     /// False until all members have joined.
     is_formed: bool,
 }
@@ -43,7 +42,7 @@ impl Record {
 
 /// Marks the group's directory, so that `--start` and `--stop` accept it.
 pub(super) fn record(group: &Group, options: &Demo, is_formed: bool) -> Result<()> {
-    let record = Record { dir: group.dir().into(), options: options.chosen(), is_formed };
+    let record = Record { dir: group.dir().into(), settings: options.settings.clone(), is_formed };
     replace_private(&group.dir().join(RECORD), &output::to_json(record).to_string())
 }
 
@@ -63,8 +62,8 @@ pub(super) fn existing(dir: &Path, options: &Demo) -> Result<Option<Group>> {
         let what = format!("the directories of all members in {} were deleted", dir.display());
         return Err(CommandError::refused(what, "use a new directory"));
     }
-    match options.chosen().into_iter().find(|(flag, value)| record.options.get(flag) != Some(value)) {
-        Some((flag, _)) => Err(CommandError::usage(
+    match options.contradiction(&record.settings) {
+        Some(flag) => Err(CommandError::usage(
             format!("the group in {} exists, and was created with another {flag}", dir.display()),
             format!("leave out {flag}, or use a new directory"),
         )),

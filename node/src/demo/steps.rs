@@ -16,7 +16,7 @@ use keyraft_client::objects::Purpose;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, UseKind};
 use keyraft_core::limits;
-use keyraft_protocol::{CoverageState, GroupStatus, typed};
+use keyraft_protocol::{CoverageState, GroupStatus};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -111,26 +111,6 @@ async fn wait_in_sync(group: &Group, index: usize, count: usize) -> Result<()> {
     }
 }
 
-/// Waits until a primary has confirmed each member as in sync. After a restart, a member's own status may be outdated.
-pub(super) async fn wait_until_confirmed(group: &Group) -> Result<()> {
-    let end = Clock.now() + STEP_LIMIT;
-    for member in &group.members {
-        let is_confirmed = async || {
-            let id = member.requests().status().await.ok()?.answered_by;
-            let standing = member.requests().request(typed::standing()).await.ok()?;
-            Some(standing.unconfirmed.is_none() && standing.in_sync.contains(&id))
-        };
-        while is_confirmed().await != Some(true) {
-            if Clock.now() >= end {
-                let what = format!("member {} is not in sync after {} s", member.name, STEP_LIMIT.as_secs());
-                return Err(CommandError::new(Exit::CheckFailed, what, ""));
-            }
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
-    }
-    Ok(())
-}
-
 /// Step 1: creates the group. Returns the members' ids, ordered by name.
 pub(super) async fn create_group(
     options: &Demo,
@@ -141,7 +121,7 @@ pub(super) async fn create_group(
     let token = ["--create-token", "--token-so-pin-file", &so_pin];
     let pin = group.pin_file().display().to_string();
     let pins = ["--group-pin-file", &pin, "--group-so-pin-file", &so_pin];
-    let mut arguments = [&["init", "--label", &options.label][..], &token, &pins].concat();
+    let mut arguments = [&["init", "--label", &options.settings.label][..], &token, &pins].concat();
     let recovery = group.recovery_dir().display().to_string();
     let recovery_key = format!("{recovery}/recovery.pem");
     if options.is_lasting() {

@@ -64,6 +64,7 @@ fn lasting_group_keeps_its_keys_through_kills_and_stops() {
     );
     assert_eq!(trial.start("--label mine"), first);
     trial.refuses("--start trial --members 5", 2, "created with another --members");
+    trial.refuses("--start trial --label demo", 2, "created with another --label");
 
     trial.run("kill -9 $(cat trial/b/pid)");
     let second = trial.start("");
@@ -98,6 +99,7 @@ fn stop_ends_only_the_processes_of_the_demo() {
     let output = trial.shell(
         "\"$PROGRAM\" --config trial/b/keyraft.toml serve > log 2>&1 &
         trap 'kill $!; wait' EXIT
+        until grep -q KR1702 log; do kill -0 $!; sleep 0.1; done
         keyraft demo --start trial
         keyraft demo --stop trial",
     );
@@ -106,16 +108,33 @@ fn stop_ends_only_the_processes_of_the_demo() {
 }
 
 #[test]
+fn failed_start_keeps_the_group() {
+    let trial = Trial::new();
+    trial.start("");
+    trial.json("--stop trial");
+    trial.run("cp trial/b/pin saved; chmod 644 trial/b/pin");
+    trial.refuses("--start trial", 1, "trial/b/log says why");
+    assert_eq!(trial.run("find trial -name pid"), "");
+    trial.run("mv saved trial/b/pin");
+    assert_eq!(trial.start("").len(), 3);
+}
+
+#[test]
 fn other_directories_are_left_alone() {
     let trial = Trial::new();
-    trial.run("mkdir mine broken; echo a > mine/file; echo '{' > broken/demo.json");
+    trial.run("mkdir mine broken empty; echo a > mine/file; echo '{' > broken/demo.json");
     trial.refuses("--start mine", 2, "not empty");
     trial.refuses("--stop mine", 5, "has no group");
     trial.refuses("--start broken", 4, "is damaged");
     trial.refuses("--start trial --stop trial", 2, "cannot be used with");
-    trial.refuses(&format!("--start {}", "x".repeat(120)), 3, "socket");
+    // These fail after they have written files.
+    let long = "x".repeat(120);
+    trial.refuses(&format!("--start {long}"), 3, "socket");
+    trial.run(&format!("ln -s empty {long}"));
+    trial.refuses(&format!("--start {long}"), 3, "socket");
+    trial.run(&format!("rm {long}"));
     assert_eq!(
         trial.run("find . -mindepth 1 | sort | xargs"),
-        "./broken ./broken/demo.json ./mine ./mine/file\n"
+        "./broken ./broken/demo.json ./empty ./mine ./mine/file\n"
     );
 }

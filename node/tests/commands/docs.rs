@@ -223,13 +223,14 @@ fn tutorial_prints_what_it_shows() {
     let home = dir.path().display().to_string();
     // As after `make build`, but in a directory that is open to the user.
     let module = Path::new(PROGRAM).with_file_name("deps").join("libkeyraft_pkcs11.so");
+    assert!(module.is_file(), "'cargo test --workspace' builds {}", module.display());
     let script = Script::run_in(
         dir,
         &format!(
             "mkdir -p keyraft/target/debug; cp '{PROGRAM}' '{}' keyraft/target/debug
             trap 'keyraft demo --stop keyraft-tutorial/trial >&2' EXIT
             if [ $UID = 0 ]; then chown -R 65534 .; user='setpriv --reuid 65534 --regid 65534 --clear-groups'; fi
-            $user env -i HOME=$PWD PATH=$PWD/keyraft/target/debug:/usr/bin:/bin bash tutorial 2>&1",
+            $user env -i HOME=$PWD PATH=$PWD/keyraft/target/debug:/usr/bin:/bin timeout 240 bash tutorial 2>&1",
             module.display()
         ),
     );
