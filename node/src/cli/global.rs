@@ -21,7 +21,8 @@ pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Configuration file. If the default does not exist, your keyraft.toml in the working directory
+    /// Configuration file. If the default file does not exist, keyraft.toml in the working directory is used,
+    /// provided that you or root own it
     #[arg(
         long,
         global = true,
@@ -43,7 +44,7 @@ pub struct Global {
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,
-    /// How long the command waits. A change that exceeds it may still happen
+    /// How long the command waits. A change may still happen after the command has timed out
     #[arg(long = "timeout", alias = "deadline", global = true, value_name = "DURATION",
         default_value_t = limits::OVERALL.as_secs(), value_parser = values::seconds::<u64>(1..=3600))]
     pub deadline: u64,

@@ -30,22 +30,24 @@ pub struct AddressAdd {
     /// Network interface of the members
     #[arg(long, value_name = "NAME")]
     interface: String,
-    /// Names or ids of the members that may hold it, in order of preference, such as m2,m3,m1. All members by default
+    /// Names or ids of the members that may hold the address, in order of preference, such as m2,m3,m1. All members
+    /// by default
     #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
     pub order: Vec<MemberName>,
-    /// Leave it with its holder when an earlier member of the order returns
+    /// Leave the address with its current holder when a more preferred member returns
     #[arg(long)]
     no_preempt: bool,
-    /// What members do that reach no quorum
+    /// What a member does with the address while it reaches no quorum
     #[arg(long, value_enum, value_name = "ACTION", default_value = "release")]
     without_quorum: QuorumLoss,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum QuorumLoss {
-    /// Give the address up. Two members never hold it
+    /// Give the address up, so that two members never hold it at once
     Release,
-    /// Hold it on a surviving member. In a network partition, two members may hold it
+    /// Keep the address, or take it over from a failed holder. If the network is split, two members may hold it at
+    /// once
     Take,
 }
 

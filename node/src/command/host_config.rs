@@ -43,7 +43,7 @@ pub enum HostConfigCommand {
         name: Name,
         /// Name of the cluster
         cluster: Name,
-        /// Its new position: 1 for the preferred cluster
+        /// New position of the cluster: 1 for the preferred cluster
         position: usize,
     },
     /// Remove a cluster with its servers
@@ -53,7 +53,7 @@ pub enum HostConfigCommand {
         /// Name of the cluster
         cluster: Name,
     },
-    /// Add a server to a cluster, or at the end of the servers without a cluster
+    /// Add a server to a cluster, or append it to the servers that belong to no cluster
     AddServer(HostServer),
     /// Remove a server
     RemoveServer(HostServer),
@@ -63,7 +63,7 @@ pub enum HostConfigCommand {
         /// Name of the host configuration
         name: Name,
     },
-    /// Remove all servers without a cluster
+    /// Remove all servers that belong to no cluster
     #[command(alias = "remove-servers")]
     ClearServers {
         /// Name of the host configuration
@@ -79,8 +79,8 @@ pub struct HostServer {
     /// Cluster of the server
     #[arg(long)]
     pub cluster: Option<Name>,
-    /// Name or id of a member, HOST:PORT, or HOST:AZ,AUTH,ACCT with separate ports for work with objects, for
-    /// logins, and for the status
+    /// Name or id of a member, HOST:PORT, or HOST:AZ,AUTH,ACCT. The last form has three ports: AZ for work with
+    /// objects, AUTH for logins, and ACCT for the status
     pub server: String,
 }
 
@@ -89,13 +89,14 @@ pub struct HostServer {
 pub struct HostSettingsArgs {
     /// Name of the host configuration: 1 to 64 characters of a-z, 0-9 and '-'
     pub name: Name,
-    /// A text for people
+    /// Free text that describes the host configuration
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Share of a cluster's servers that must be available. Initially 60
+    /// Percentage of a cluster's servers that must be available for applications to choose that cluster. Initially 60
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     failover_threshold: Option<u8>,
-    /// For servers without a cluster. on: the first available one serves. off: all share the calls. Initially on
+    /// How servers that belong to no cluster are used. With on, the first available server gets all calls. With off,
+    /// all available servers share the calls. Initially on
     #[arg(long, value_name = "on|off", value_parser = PossibleValuesParser::new(["on", "off"]).map(|word| word == "on"))]
     enable_failover: Option<bool>,
     /// How long a server may be silent before a call moves to the next one. Initially 2s
@@ -104,7 +105,8 @@ pub struct HostSettingsArgs {
     /// Total timeout of an application's call. Initially 20s
     #[arg(long, alias = "deadline", value_name = "DURATION", value_parser = values::timeout)]
     call_deadline: Option<Duration>,
-    /// How long an earlier cluster must have reached its threshold before it serves again. Initially 0s
+    /// How long a preferred cluster must have been back at its failover threshold before applications return to it.
+    /// Initially 0s
     #[arg(long, value_name = "DURATION", value_parser = values::timeout)]
     failback_delay: Option<Duration>,
     /// Maximum number of connections of a process to a server. Initially 20

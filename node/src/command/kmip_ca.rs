@@ -11,9 +11,9 @@ use keyraft_protocol::{ExpiryKind, KmipAuthorityRequest as Request};
 pub enum KmipCaCommand {
     /// Show the current CA, and the next one if there is one
     Show,
-    /// Create the next CA, so that clients can get it in advance. The ports keep the current one
+    /// Create the next CA, so that clients can get it in advance. The KMIP ports keep using the current CA
     Create,
-    /// Switch all KMIP ports to the next CA. Clients that lack it can no longer connect
+    /// Switch all KMIP ports to the next CA. Clients that do not trust that CA can no longer connect
     Activate,
 }
 

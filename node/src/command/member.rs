@@ -28,22 +28,23 @@ pub enum Member {
     /// Readmit a member to the in-sync set
     #[command(alias = "recover")]
     Readmit(OneMember),
-    /// Remove a member permanently. Its id is never used again. Its places in host configurations and address
-    /// orders, and its weight, go to the next member that joins with its name
+    /// Remove a member permanently. Its id is never used again. The next member that joins with the same name
+    /// inherits its weight, and its places in host configurations and in the orders of virtual addresses
     Remove {
         /// Name or id of the member
         member: MemberName,
     },
-    /// Drop the vacant places of a removed member, so that no later member takes them
+    /// Drop a removed member's places in host configurations and virtual addresses. A later member with the same name
+    /// then does not inherit them
     Forget {
         /// Name or id of the removed member
         member: MemberName,
     },
-    /// Tell this member where another one is, after all members have moved. It needs no quorum
+    /// Tell this member the new address of another member, after all members have moved. Needs no quorum
     SetAddress {
         /// Name or id of the member that has moved
         member: MemberName,
-        /// Its new address
+        /// New address of that member
         #[arg(value_name = "HOST:PORT")]
         address: String,
     },
@@ -55,12 +56,12 @@ pub enum Member {
         /// 0 to 255. The lowest value is preferred. The default is 128
         priority: u8,
     },
-    /// Set a member's share of new processes in service mode 'distributed'
+    /// Set a member's share of new application processes in the service mode 'distributed'
     #[command(alias = "weight")]
     SetWeight {
         /// Name or id of the member
         member: MemberName,
-        /// 0 to 1000. The default is 1. With 0, it gets calls only while no other member is healthy
+        /// 0 to 1000. The default is 1. With 0, the member gets calls only while no other member is healthy
         #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(limits::WEIGHT_MAX)))]
         weight: u32,
     },

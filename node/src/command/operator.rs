@@ -19,11 +19,12 @@ pub enum OperatorCommand {
         /// Permit only the status, the dashboard and lists: no change, no use of a key, no secret value
         #[arg(long)]
         read_only: bool,
-        /// Give an existing operator a new key with the same permissions. Its old folder and open invitations end
+        /// Give an existing operator a new key with the same permissions. The old folder stops working, and all open
+        /// invitations are revoked
         #[arg(long, conflicts_with = "read_only")]
         replace: bool,
     },
-    /// Update the members in the folder of --operator. Run it after the address of a member has changed
+    /// Update the members' addresses in the folder of --operator. Run this after the address of a member has changed
     Refresh,
     /// List operators with a certificate
     List,

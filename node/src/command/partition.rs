@@ -33,11 +33,11 @@ pub enum PartitionCommand {
         /// Name of the partition
         name: Name,
     },
-    /// Change a partition's quotas, how long it keeps deleted keys, or whether it takes unlocked keys
+    /// Change a partition's quotas, how long it keeps deleted keys, or whether it accepts new unlocked keys
     Set {
         /// Name of the partition
         name: Name,
-        /// In a locked group: whether further keys that are not locked may enter it
+        /// In a locked group: whether the partition accepts new keys that are not locked
         #[arg(long, value_name = "RULE", value_parser = ["allow", "refuse"])]
         unlocked_keys: Option<String>,
         /// The settings that change.
@@ -54,11 +54,11 @@ pub enum PartitionCommand {
 /// The settings of a partition.
 #[derive(Debug, Args)]
 pub struct PartitionOptions {
-    /// How long keys that are deleted from now on can be restored, such as 30d, or 'off'. A new partition has the
-    /// time of 'default'
+    /// How long keys that are deleted from now on can be restored, such as 30d, or 'off'. A new partition starts with
+    /// the setting of the partition 'default'
     #[arg(long, value_name = "DURATION", value_parser = parse_keep_deleted)]
     pub keep_deleted: Option<u64>,
-    /// Token objects in it, or 'unlimited'. A key pair is two objects
+    /// Maximum number of token objects in the partition, or 'unlimited'. A key pair is two objects
     #[arg(long, value_name = "N", value_parser = |text: &str| values::parse_quota(Resource::Objects, text))]
     pub objects: Option<u64>,
     /// Total size of these objects, or 'unlimited'

@@ -9,7 +9,8 @@ use keyraft_core::domain::Role;
 /// Set the PINs that applications use to log in to the group
 #[derive(Debug, Subcommand)]
 pub enum PinCommand {
-    /// Set a PIN. All clients are unlocked. Without --keep-old, all logins with the old PIN end
+    /// Set a PIN. This also unlocks clients that were locked out after wrong PINs. Without --keep-old, all logins
+    /// with the old PIN end
     Set(PinSet),
 }
 

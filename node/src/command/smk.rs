@@ -17,7 +17,7 @@ pub enum SmkCommand {
         #[arg(long, value_name = "FILE", conflicts_with = "wait")]
         out: Option<PathBuf>,
     },
-    /// Show the generations, the progress of a rotation, and the dates of the last and the next one
+    /// Show the SMK's generations, the progress of a rotation, and the dates of the last and the next rotation
     #[command(alias = "status")]
     Show,
 }

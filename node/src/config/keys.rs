@@ -54,12 +54,13 @@ pub(super) const SECTIONS: &[(&str, &str)] = &[
     ),
     (
         "token.dialect",
-        "Overrides what the member finds out about its token. 'keyraft token check' shows what it has found.",
+        "Overrides the token's dialect: the form of the PKCS#11 calls that the token accepts. The member \
+         detects the dialect itself, and 'keyraft token check' shows it.",
     ),
     (
         "domain",
-        "The cloning domain: a secret shared with other members of the group. Use exactly one of the secret_ \
-         keys, or none with token.pin_key.",
+        "The cloning domain: a secret shared with other members of the group. Use exactly one of \
+         secret_file, secret_env and secret_credential, or none if token.pin_key is set.",
     ),
     ("log", "Logging, on standard error."),
     (
@@ -93,7 +94,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Text,
         RECOMMENDED,
         r#""a.example.net:7400""#,
-        "The host:port that other members use for this one. By default the listen address.",
+        "The host:port at which other members and applications reach this member. By default the listen \
+         address.",
     ),
     key(
         "member",
@@ -101,7 +103,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Path,
         OPTIONAL,
         r#""data/keyraft.sock""#,
-        "Unix socket for local commands. By default keyraft.sock in the data directory.",
+        "Unix socket for commands and applications on this machine. By default keyraft.sock in the data \
+         directory.",
     ),
     key(
         "member",
@@ -117,8 +120,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Path,
         OPTIONAL,
         r#""client""#,
-        "A folder from 'keyraft client add' for this machine's applications. The member keeps the members in \
-         its client.toml and authority.pem up to date.",
+        "A folder from 'keyraft client add' for this machine's applications. The member keeps two things in \
+         the folder up to date: authority.pem, and the list of members in client.toml.",
     ),
     key(
         "member",
@@ -152,7 +155,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::HostNames,
         OPTIONAL,
         r#"["kms.example.com"]"#,
-        "Further host names and IP addresses under which clients reach the KMIP port, for its certificate.",
+        "Further host names and IP addresses under which clients reach the KMIP port. They are added to the \
+         port's certificate.",
     ),
     key(
         "member",
@@ -176,7 +180,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Path,
         OPTIONAL,
         r#""kmip-key.pem""#,
-        "PEM file with the key of that certificate.",
+        "PEM file with the private key of kmip_certificate.",
     ),
     key(
         "token",
@@ -234,8 +238,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Text,
         OPTIONAL,
         r#""pkcs11:token=tpm;object=keyraft?module-path=/usr/lib/device.so&pin-source=file:tpm-pin""#,
-        "PKCS#11 URI of a device's RSA key that seals the embedded token's PIN and the domain's secret, instead \
-         of all other pin_ and secret_ keys. See 'keyraft token seal-pin'.",
+        "PKCS#11 URI of a device's RSA key that seals the embedded token's PIN and the domain's secret. It \
+         replaces all other settings that begin with pin_ or secret_. See 'keyraft token seal-pin'.",
     ),
     key(
         "token",
@@ -261,7 +265,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Count(ON_DEMAND_KEYS_MIN as i64, ON_DEMAND_KEYS_MAX as i64),
         OPTIONAL,
         "64",
-        "With residency \"on-demand\": the largest number of keys in the token, by default 64. Leave space for 30 more objects.",
+        "With residency \"on-demand\": the maximum number of keys in the token, by default 64. The token \
+         needs space for 30 more objects.",
     ),
     key(
         "token",
@@ -269,7 +274,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::OneOf(&["auto", "on", "off"]),
         OPTIONAL,
         r#""auto""#,
-        "FIPS mode: the token gets only approved keys and mechanisms. \"auto\" (the default) asks the token.",
+        "FIPS mode, in which the member gives its token only approved keys and mechanisms. With \"auto\" \
+         (the default), the member asks the token whether it is in FIPS mode.",
     ),
     key(
         "token",
@@ -293,8 +299,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Count(*TokenSettings::SESSIONS.start() as i64, *TokenSettings::SESSIONS.end() as i64),
         OPTIONAL,
         "9",
-        "The most sessions that stay open, by default 9. Each call that fails opens one more for a moment. \
-         Each MAC or AES-GCM of more than 1 MiB opens one while it lasts.",
+        "The maximum number of sessions that the member keeps open, by default 9. Each call that fails \
+         opens one more session for a moment. Each MAC or AES-GCM operation on more than 1 MiB opens one \
+         more while it lasts.",
     ),
     key(
         "token",
@@ -302,7 +309,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Flag,
         OPTIONAL,
         "true",
-        "Whether operations use session copies of stored keys (the default). A used key then takes twice the space.",
+        "Whether the member copies a stored key to a session object at the key's first use, and then uses \
+         the copy. By default true. A key that was used then takes twice the space in the token.",
     ),
     key(
         "token",
@@ -319,7 +327,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TIMEOUT,
         OPTIONAL,
         "2000",
-        "The time for an operation with a key, by default 2000.",
+        "The token's time limit for an operation with a key, by default 2000.",
     ),
     key(
         "token",
@@ -327,7 +335,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TIMEOUT,
         OPTIONAL,
         "5000",
-        "The time to create, import or delete a key, by default 5000.",
+        "The token's time limit for creating, importing or deleting a key, by default 5000.",
     ),
     key(
         "token",
@@ -335,7 +343,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TIMEOUT,
         OPTIONAL,
         "15000",
-        "The time to generate an RSA or SLH-DSA key, by default 15000.",
+        "The token's time limit for generating an RSA or SLH-DSA key, by default 15000.",
     ),
     key(
         "token",
@@ -343,7 +351,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         TIMEOUT,
         OPTIONAL,
         "120000",
-        "The time to open the token at a start, by default 120000.",
+        "The time limit for opening the token when the member starts, by default 120000.",
     ),
     key(
         "token",
@@ -359,7 +367,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Number,
         OPTIONAL,
         "0x210B",
-        "The mechanism of AES key wrap with padding (RFC 5649). It has to give the known answers.",
+        "The token's mechanism number for AES key wrap with padding (RFC 5649). The member still tests the \
+         mechanism.",
     ),
     key(
         "token.dialect",
@@ -375,7 +384,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Adaptations,
         OPTIONAL,
         r#"["value-len"]"#,
-        "Adaptations that every call gets.",
+        "Adaptations (departures from the usual form of a PKCS#11 call) that the member always applies.",
     ),
     key(
         "token.dialect",
@@ -383,7 +392,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Adaptations,
         OPTIONAL,
         r#"["raw-points"]"#,
-        "Adaptations that are never tried.",
+        "Adaptations that the member never tries.",
     ),
     key("domain", "name", ValueKind::Text, REQUIRED, r#""production""#, "The cloning domain's name."),
     key(
@@ -432,7 +441,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         ValueKind::Millis(10, 10_000),
         OPTIONAL,
         "50",
-        "Raft's heartbeat interval. A member that answers gets only every second heartbeat, if this is at most a third of `election_min_ms` and a sixth of `election_max_ms`.",
+        "Raft's heartbeat interval. If the interval is at most a third of `election_min_ms` and a sixth of \
+         `election_max_ms`, a member that answers gets only every second heartbeat.",
     ),
     key(
         "timings",
@@ -547,7 +557,7 @@ pub fn reference() -> String {
                 ValueKind::Text | ValueKind::Path | ValueKind::TextTable | ValueKind::UserIds => {
                     String::new()
                 }
-                kind => format!(" It is {}.", kind.description()),
+                kind => format!(" The value is {}.", kind.description()),
             };
             out.push_str(&format!("| `{section}.{name}` | `{example}` | {required}{description}{range} |\n"));
         }

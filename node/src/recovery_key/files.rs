@@ -16,7 +16,7 @@ pub(crate) const PRIVATE: &str = "recovery.key";
 /// The name of the file with the public key.
 pub(crate) const PUBLIC: &str = "recovery.pem";
 
-/// Create a recovery key, or share it among several holders. Needs no member
+/// Create a recovery key, or split it into shares for several holders. Needs no member
 #[derive(Debug, Subcommand)]
 pub enum RecoveryKeyCommand {
     /// Create a recovery key (RSA-3072): the public recovery.pem, and either recovery.key or shares
@@ -42,7 +42,7 @@ pub struct KeyFiles {
     /// Number of shares, one for each holder
     #[arg(long, value_name = "N", requires = "threshold", value_parser = clap::value_parser!(u8).range(2..))]
     pub shares: Option<u8>,
-    /// Number of shares that give the key
+    /// Number of shares that are needed to use the key
     #[arg(long, value_name = "N", requires = "shares", value_parser = clap::value_parser!(u8).range(2..))]
     pub threshold: Option<u8>,
 }

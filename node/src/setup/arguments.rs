@@ -6,8 +6,9 @@ use clap::builder::BoolishValueParser;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Make this machine a member of a new, an existing or a restored group. Writes its configuration and secrets, starts
-/// it, and configures the machine's applications. Asks on a terminal without --new-group, --join and --restore
+/// Make this machine a member of a new, an existing or a restored group. Writes the member's configuration and
+/// secrets, starts the member, and configures the machine's applications. If none of --new-group, --join and
+/// --restore is given, asks questions on the terminal
 #[derive(Clone, Debug, Args)]
 pub struct Setup {
     /// Create a group with this machine as its first member
@@ -31,7 +32,7 @@ pub struct Setup {
     /// Address to listen on. By default all addresses, and the advertised port
     #[arg(long, env = "KEYRAFT_LISTEN", value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
-    /// Address for /metrics, /healthz and /ready. Disabled by default
+    /// Address for /metrics, /healthz, /ready and /in-sync. Disabled by default
     #[arg(long, env = "KEYRAFT_METRICS", value_name = "IP:PORT")]
     pub metrics: Option<SocketAddr>,
     /// Address for KMIP clients, usually with port 5696. Disabled by default
@@ -50,13 +51,15 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_LABEL", value_parser = values::label)]
     pub label: Option<String>,
     /// File or pkcs11: URI of the public recovery key of a new group. By default setup creates a key pair. With
-    /// --restore, the private key: a file (mode 600), a URI or, repeated, the files of its shares
+    /// --restore, give the private key: a file (mode 600) or a URI. For a split key, repeat the option with the file
+    /// of each share
     #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "KEY")]
     pub recovery_key: Vec<PathBuf>,
-    /// Create a locked group, whose keys cannot be taken from a member's token. Needs --recovery-key
+    /// Create a locked group, whose locked keys cannot be taken from a suitable HSM. Needs --recovery-key
     #[arg(long, env = "KEYRAFT_LOCKED", value_parser = BoolishValueParser::new())]
     pub locked: bool,
-    /// With --locked or --restore, this member's name: accept its token even if keys can be taken from it
+    /// With --locked or --restore: accept this member's token even if keys can be taken from it. NAME is the member's
+    /// name
     #[arg(long, env = "KEYRAFT_ACCEPT_TOKEN", value_name = "NAME")]
     pub accept_token: Option<String>,
     /// Create a group without a recovery key. It cannot be backed up, and its keys are lost with its tokens
@@ -89,7 +92,7 @@ pub struct Setup {
     /// File with a string for the library's C_Initialize
     #[arg(long, env = "KEYRAFT_TOKEN_INITIALIZE_ARGS_FILE", value_name = "FILE", requires = "module")]
     pub token_initialize_args_file: Option<PathBuf>,
-    /// File (mode 600) with the user PIN of that token, if it exists. By default setup creates the token
+    /// File (mode 600) with the user PIN of an existing token. Without this option, setup creates the token
     #[arg(long, env = "KEYRAFT_TOKEN_PIN_FILE", value_name = "FILE", requires = "module")]
     pub token_pin_file: Option<PathBuf>,
     /// Name of the cloning domain. By default that in the invitation, or keyraft
@@ -103,8 +106,8 @@ pub struct Setup {
     /// new group
     #[arg(long, env = "KEYRAFT_GROUP_PIN_FILE", value_name = "FILE")]
     pub group_pin_file: Option<PathBuf>,
-    /// Run the member in the foreground instead of starting keyraft.service. If it was set up before, only
-    /// run it
+    /// Run the member in the foreground instead of starting keyraft.service. If the member is already set up, skip
+    /// the setup
     #[arg(long)]
     pub serve: bool,
 }

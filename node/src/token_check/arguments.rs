@@ -6,7 +6,8 @@ use std::path::PathBuf;
 /// Options of `token check`.
 #[derive(Debug, Args)]
 pub struct TokenCheck {
-    /// PKCS#11 library, or "embedded". By default the token of the configuration file, which needs only its token section
+    /// PKCS#11 library, or "embedded". By default the command checks the token in the configuration file. That file
+    /// needs only its token section
     #[arg(long, value_name = "FILE")]
     pub module: Option<String>,
     /// Label of the token, if the library has several
@@ -37,7 +38,8 @@ pub struct TokenCheck {
     /// objects
     #[arg(long)]
     pub write: bool,
-    /// Afterwards run a member's health checks until Ctrl-C, while you restart the device or leave it idle
+    /// After the test, run a member's health checks until Ctrl-C. Meanwhile you can restart the device or leave it
+    /// idle
     #[arg(long)]
     pub watch: bool,
 }

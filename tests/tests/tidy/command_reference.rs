@@ -45,7 +45,9 @@ fn argument_row(argument: &Arg) -> String {
             true => duration.strip_suffix(']'),
             false => argument.get_default_values().first().and_then(|value| value.to_str()),
         };
-        sentences.extend(default.map(|default| format!("Default: `{default}`.")));
+        sentences.extend(
+            default.filter(|default| !default.is_empty()).map(|default| format!("Default: `{default}`.")),
+        );
     }
     sentences.extend(argument.get_env().map(|name| format!("Environment: `{}`.", name.display())));
     format!("| `{}` | {} |\n", argument.to_string().replace('|', "\\|"), sentences.join(" "))

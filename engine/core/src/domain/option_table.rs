@@ -93,16 +93,16 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "auto_recovery",
-        meaning: "How often a member that has returned tries to get back in sync. After the last attempt it \
-                  waits for `keyraft member readmit`.",
-        values: "the number of attempts (0 for none, -1 for no limit), and the time between two: 5,60s",
+        meaning: "How many attempts a member that has returned makes to get back in sync. After the last attempt, \
+                  the member waits for `keyraft member readmit`.",
+        values: "the number of attempts (0 for none, -1 for no limit), and the time between attempts, such as 5,60s",
         parse: |text| AutoRecovery::parse(text).map(GroupOption::AutoRecovery),
         value: |options| OptionValue::Recovery(options.auto_recovery),
     },
     OptionInfo {
         name: "primary_override",
-        meaning: "Compares priority before uptime when the primary is selected, so a preferred member \
-                  becomes primary again when it returns.",
+        meaning: "Whether the members' priorities count more than their uptimes when the group selects its \
+                  primary. With `true`, a preferred member becomes the primary again when it returns.",
         values: "true or false",
         parse: |text| text.parse().ok().map(GroupOption::PrimaryOverride),
         value: |options| OptionValue::Flag(options.primary_override),
@@ -237,8 +237,8 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "session_pickup",
-        meaning: "With distribution by source, members tell each other which process they send where, so \
-                  that it keeps its member when an address or the leadership moves.",
+        meaning: "With distribution by source: whether members tell each other which member they have assigned to \
+                  each process. A process then keeps its member when a virtual address moves or the primary changes.",
         values: "true or false",
         parse: |text| match text {
             "true" | "on" => Some(GroupOption::SessionPickup(true)),

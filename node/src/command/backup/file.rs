@@ -19,7 +19,8 @@ use std::sync::Arc;
 pub struct BackupFile {
     /// File written by 'keyraft backup create', or - for standard input
     pub file: PathBuf,
-    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
+    /// of each share
     #[arg(long, value_name = "KEY", required = true)]
     pub recovery_key: Vec<PathBuf>,
 }
@@ -29,13 +30,15 @@ pub struct BackupFile {
 pub struct BackupRestore {
     /// File written by 'keyraft backup create', or - for standard input
     pub file: PathBuf,
-    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
+    /// of each share
     #[arg(long, value_name = "KEY", required = true)]
     pub recovery_key: Vec<PathBuf>,
-    /// For a locked group, this member's name: accept its token even if keys can be taken from it
+    /// In a locked group: accept this member's token even if keys can be taken from it. NAME is the member's name
     #[arg(long, value_name = "NAME", conflicts_with = "keys")]
     pub accept_token: Option<String>,
-    /// With --key: the fingerprint of the group's current locked SMK, which is needed if that was rotated since the backup
+    /// With --key: the fingerprint of the group's current locked SMK. Required if the locked SMK was rotated after
+    /// the backup
     #[arg(long, value_name = "FINGERPRINT", requires = "keys")]
     pub confirm: Option<String>,
     /// Creation of the token.

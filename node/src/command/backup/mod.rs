@@ -32,12 +32,12 @@ pub enum BackupCommand {
         /// The backup.
         #[command(flatten)]
         options: BackupFile,
-        /// List only what a member in conflict knows: the differences from this backup of the group
+        /// List only how FILE, the backup of a member in conflict, differs from this backup of the rest of the group
         #[arg(long, value_name = "GROUP_FILE")]
         compare: Option<PathBuf>,
     },
-    /// Restore chosen keys into the running group. Without --key, create a group from the backup, with this machine's
-    /// token as its only member
+    /// Restore chosen keys, or a whole group. With --key, the keys go into the running group. Without --key, the
+    /// command creates a group from the backup, with this machine as its only member
     Restore {
         /// The backup.
         #[command(flatten)]

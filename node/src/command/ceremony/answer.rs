@@ -20,14 +20,16 @@ use std::sync::Arc;
 pub struct AnswerOptions {
     /// File with the request
     pub request: PathBuf,
-    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares
+    /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
+    /// of each share
     #[arg(long, value_name = "KEY", required = true)]
     pub recovery_key: Vec<PathBuf>,
     /// File for the answer, which must not exist
     #[arg(long, value_name = "FILE")]
     pub out: PathBuf,
-    /// What 'keyraft ceremony show' prints on a receiving member's machine, or its first 32 digits. Repeat it for
-    /// each. Missing ones are asked for on a terminal. --yes confirms none
+    /// The fingerprint that 'keyraft ceremony show' prints on a receiving member's machine, or its first 32 digits.
+    /// Repeat the option for each receiving member. On a terminal, the command asks for missing fingerprints. --yes
+    /// confirms no fingerprint
     #[arg(long, value_name = "FINGERPRINT", value_delimiter = ',')]
     pub confirm: Vec<String>,
 }

@@ -25,7 +25,7 @@ pub struct Lock {
     /// The request.
     #[command(flatten)]
     pub request: RequestOptions,
-    /// A member's name: accept its token even if keys can be taken from it. Can be repeated
+    /// Accept the token of the member with this name, even if keys can be taken from that token. Can be repeated
     #[arg(long, value_name = "NAME")]
     pub accept_token: Vec<String>,
 }

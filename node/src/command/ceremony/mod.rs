@@ -17,7 +17,7 @@ use keyraft_custody::ceremony_file::AnswerFile;
 use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, LockStatus};
 use request::{RequestOptions, begin_ceremony, plan_ceremony};
 
-/// Give the SMK of a locked group to new members, or replace it, with the offline recovery key
+/// Use the offline recovery key to give a locked group's SMK to new members, or to replace that SMK
 #[derive(Debug, Subcommand)]
 pub enum CeremonyCommand {
     /// Begin a ceremony for all running members whose tokens lack the locked SMK, and write its request
@@ -29,7 +29,7 @@ pub enum CeremonyCommand {
         #[arg(long)]
         rotate: bool,
     },
-    /// Show the running ceremony with this member's own fingerprint, or what a file contains
+    /// Show the running ceremony and this member's fingerprint, or the contents of a ceremony's file
     Show {
         /// A request, an answer or a share. Needs no member
         file: Option<PathBuf>,
@@ -39,7 +39,7 @@ pub enum CeremonyCommand {
     },
     /// Answer a request with the recovery key. Needs no member, network or configuration
     Answer(AnswerOptions),
-    /// Give an answer to the members
+    /// Deliver the file from 'keyraft ceremony answer' to the members
     Apply {
         /// File written by 'keyraft ceremony answer'
         answer: PathBuf,
@@ -47,7 +47,7 @@ pub enum CeremonyCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// End the running ceremony. The members destroy their transport keys, which makes its answer useless
+    /// End the running ceremony. The members destroy their transport keys, which makes the ceremony's answer useless
     Cancel,
 }
 

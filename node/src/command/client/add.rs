@@ -18,26 +18,29 @@ use keyraft_protocol::EnrollmentPurpose;
 pub struct ClientAdd {
     /// Name of the application: 1 to 64 characters of a-z, 0-9 and '-'
     pub name: ApplicationName,
-    /// Directory for the new files key.pem, certificate.pem, authority.pem and, for the module, client.toml. With
-    /// --kmip or --certificate by default ./NAME
+    /// Directory for the new files key.pem, certificate.pem, authority.pem and, for the PKCS#11 module, client.toml.
+    /// With --kmip or --certificate, the default is ./NAME
     #[arg(long, value_name = "DIR", required_unless_present_any = ["kmip", "certificate"])]
     pub out: Option<PathBuf>,
-    /// For a KMIP client: a new partition NAME, login by certificate, readable keys, and a certificate for ten years
+    /// Use the defaults for a KMIP client: a new partition NAME, login by certificate, readable keys, and a
+    /// certificate for ten years
     #[arg(long, conflicts_with = "host_config")]
     pub kmip: bool,
     /// Bind the application to this host configuration
     #[arg(long, value_name = "NAME")]
     pub host_config: Option<Name>,
-    /// Give it this existing partition only. Without this and --kmip, it is an officer of 'default'
+    /// Give the client access to this existing partition only. With neither --partition nor --kmip, the client is an
+    /// officer of the partition 'default'
     #[arg(long, value_name = "NAME")]
     pub partition: Option<Name>,
-    /// Its role in that partition. By default user, with --kmip officer
+    /// The client's role in the partition of --partition. By default user, or officer with --kmip
     #[arg(long, value_name = "user|officer", requires = "partition", value_parser = values::parse_role)]
     pub role: Option<ClientRole>,
-    /// Whether it can fetch the keys that it creates by KMIP. By default protected, with --kmip readable
+    /// Whether the client can fetch the values of the keys that it creates by KMIP. By default protected, or readable
+    /// with --kmip
     #[arg(long, value_name = "readable|protected", value_parser = values::parse_keys)]
     pub keys: Option<KeyDefaults>,
-    /// Give an existing application a new key. Its old folder stops working, and everything else stays
+    /// Give an existing application a new TLS key. Its old folder stops working. Its roles, settings and objects stay
     #[arg(long, conflicts_with_all = ["host_config", "partition", "role", "keys"])]
     pub replace: bool,
     /// Its certificate.

@@ -24,20 +24,21 @@ pub struct CertificateOptions {
     /// Sign this certificate request, with its subject, instead of creating a key
     #[arg(long, value_name = "FILE", conflicts_with = "key_type")]
     pub csr: Option<PathBuf>,
-    /// Accept this certificate, from any issuer, at the KMIP port. The file may have its chain
+    /// Accept this certificate, from any issuer, at the KMIP port. The file may also contain the certificate's chain
     #[arg(long, value_name = "FILE", conflicts_with_all = ["key_type", "days"])]
     pub certificate: Option<PathBuf>,
-    /// Type of the new key, such as rsa:2048. By default that of its present key, or ec:p256
+    /// Type of the new TLS key, such as rsa:2048. By default the type of the client's present key, or else ec:p256
     #[arg(long, value_name = "TYPE", value_parser = parse_key_type)]
     pub key_type: Option<KeyAlgorithm>,
-    /// Lifetime of the certificate. 'status' warns 30 days before it ends
+    /// Lifetime of the certificate in days. 'keyraft status' warns 30 days before the certificate expires
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub days: Option<u16>,
     /// Also write key and certificates to client.p12. Unless you give a password, a new one is written to
     /// client.p12.password
     #[arg(long)]
     pub pkcs12: bool,
-    /// File with the password for --pkcs12, or of an encrypted input. Otherwise KEYRAFT_KEY_PASSWORD
+    /// File with the password for --pkcs12, or for an encrypted --csr or --certificate file. By default the password
+    /// comes from KEYRAFT_KEY_PASSWORD
     #[arg(long, value_name = "FILE", requires = "encrypted")]
     pub password_file: Option<PathBuf>,
 }

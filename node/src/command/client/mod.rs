@@ -38,7 +38,7 @@ pub enum ClientCommand {
         /// Directory for the new files
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
-        /// How long its old key stays valid
+        /// How long the client's old TLS key stays valid
         #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = parse_overlap)]
         overlap: u32,
         /// Write only the files for KMIP from now on, as for a client that was added with --kmip
@@ -48,7 +48,7 @@ pub enum ClientCommand {
         #[command(flatten)]
         options: CertificateOptions,
     },
-    /// Give a client a role in a partition, or change that role. It keeps its other partitions
+    /// Give a client a role in a partition, or change that role. The client keeps its roles in other partitions
     Grant {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
         #[arg(value_parser = names::client)]
@@ -69,28 +69,31 @@ pub enum ClientCommand {
         #[arg(long, value_name = "NAME")]
         partition: Name,
     },
-    /// Change an application's host configuration, its login, or the defaults of its keys. Its processes need no restart
+    /// Change an application's host configuration, its login method, or whether its new KMIP keys are readable. The
+    /// application needs no restart
     #[command(group = clap::ArgGroup::new("binding").required(true))]
     Set {
         /// Name of the application
         name: ApplicationName,
-        /// Its host configuration from now on
+        /// Bind the application to this host configuration
         #[arg(long, value_name = "NAME", group = "binding")]
         host_config: Option<Name>,
-        /// Bind it to no host configuration
+        /// Bind the application to no host configuration
         #[arg(long, group = "binding")]
         no_host_config: bool,
-        /// With 'certificate' it logs in as the user without a PIN. 'pin' ends these logins
+        /// With 'certificate', the application is logged in as the user without a PIN. 'pin' ends these logins, and
+        /// requires the PIN again
         #[arg(long, value_name = "METHOD", group = "binding", value_parser = parse_login)]
         login: Option<LoginMethod>,
-        /// Whether it can fetch the keys that it creates by KMIP from now on
+        /// Whether the client can fetch the values of the keys that it creates by KMIP from now on
         #[arg(long, value_name = "readable|protected", group = "binding", value_parser = values::parse_keys)]
         keys: Option<KeyDefaults>,
-        /// Accept only its newest folder, and no longer those from before 'client renew' or 'keyraft setup --restore'
+        /// Accept only the client's newest TLS key, and revoke its keys from before 'keyraft client renew' or
+        /// 'keyraft setup --restore'
         #[arg(long, group = "binding")]
         revoke_old_keys: bool,
     },
-    /// Print the current authority.pem, for applications that cannot store what they learn from the members
+    /// Print the current authority.pem, for applications that cannot keep a cache of the list of members
     Authority {
         /// Print only the CA of the KMIP port
         #[arg(long)]

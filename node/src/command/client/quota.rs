@@ -33,7 +33,7 @@ pub enum QuotaCommand {
         #[arg(value_parser = |text: &str| values::parse_quota(Resource::Calls, text))]
         calls: Option<u64>,
     },
-    /// Return a client to the default quotas, or the defaults to their initial values
+    /// Reset a client's quotas to the default quotas, or reset the default quotas to their initial values
     Reset(QuotaTarget),
 }
 
@@ -44,7 +44,7 @@ pub struct QuotaTarget {
     /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
     #[arg(value_parser = names::client)]
     pub client: Option<Principal>,
-    /// The defaults, for every client without a value of its own
+    /// Change the default quotas, which apply to every client without a quota of its own
     #[arg(long)]
     pub default: bool,
 }

@@ -12,8 +12,8 @@ use std::io::IsTerminal;
 /// Verify or export the record of logins, changes and uses of keys
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
-    /// Check that no record of this member's audit log was removed, reordered or edited. If the member is stopped, name
-    /// another one with --socket or --operator
+    /// Check that no record of this member's audit log was removed, reordered or edited. If this member is stopped,
+    /// name a running member with --socket or --operator
     Verify(AuditVerify),
     /// Print the records of this member's audit log, one on each line
     Export(AuditExport),
@@ -25,10 +25,11 @@ pub struct AuditVerify {
     /// Directory with a copy of an audit log, instead of the one in the data directory
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Name or id of the member that wrote the copy. A removed member has only its id
+    /// Name or id of the member that wrote the log in --dir. For a removed member, use the id
     #[arg(long, value_name = "MEMBER", requires = "dir")]
     pub member: Option<MemberName>,
-    /// Ask no member. This does not find a log whose ends were cut, or whose hashes were computed again
+    /// Check only the chain of hashes, and ask no member. This does not detect a log that was cut off at an end, or
+    /// whose hashes were computed again
     #[arg(long, conflicts_with = "member")]
     pub offline: bool,
 }

@@ -11,11 +11,11 @@ use keyraft_protocol::{Damage, DamagedPart, ScrubReport};
 /// Test the capabilities of the token with temporary keys, and look for problems
 #[derive(Debug, Args)]
 pub struct Check {
-    /// Also let the running member read every envelope from its disk, compare every key in its token with it, and
-    /// repair what is damaged
+    /// Also let the running member read every envelope from its disk, compare each key in its token with that key's
+    /// envelope, and repair what is damaged
     #[arg(long)]
     pub deep: bool,
-    /// Only begin that, at the slow pace of the daily scrub
+    /// With --deep: run the check in the background, at the slow pace of the daily scrub, and do not wait for it
     #[arg(long, requires = "deep")]
     pub background: bool,
 }

@@ -18,7 +18,7 @@ pub struct Status {
     #[arg(long, value_name = "DURATION", default_value_t = 2, requires = "watch",
         value_parser = values::seconds::<u64>(1..=3600))]
     pub interval: u64,
-    /// Also list up to 1,000 keys of each partition. In a locked group, this says for each whether it is locked
+    /// Also list up to 1,000 keys of each partition. In a locked group, the list shows which keys are locked
     #[arg(long, conflicts_with = "watch")]
     pub keys: bool,
 }

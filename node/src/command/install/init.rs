@@ -19,8 +19,8 @@ pub struct Init {
     /// of the group
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
-    /// How keys reach the other tokens: smk (under a key that all of them have) or cloning (each under a key of its
-    /// own). It cannot be changed later
+    /// How keys reach the other tokens: smk (wrapped with a master key that all tokens share) or cloning (the tokens
+    /// share no wrapping key). The choice cannot be changed later
     #[arg(long, default_value_t, value_name = "smk|cloning")]
     pub replication: Replication,
     /// Whether the group is locked.
@@ -37,11 +37,12 @@ pub struct Init {
 /// The options of `init` for a locked group.
 #[derive(Debug, Args)]
 pub struct InitLock {
-    /// Create a locked group, whose keys cannot be taken from a member's token. New members and tokens then need a
-    /// ceremony with the recovery key. It cannot be changed later
+    /// Create a locked group, whose locked keys cannot be taken from a suitable HSM. New members and tokens then need
+    /// a ceremony with the recovery key. The group cannot be unlocked later
     #[arg(long, requires = "recovery_key")]
     pub locked: bool,
-    /// This member's name: accept its token even if keys can be taken from it, as from the embedded token
+    /// Accept this member's token even if keys can be taken from it, as from the embedded token. NAME is the member's
+    /// name
     #[arg(long, value_name = "NAME", requires = "locked")]
     pub accept_token: Option<String>,
 }

@@ -17,7 +17,7 @@ pub struct Invite {
     /// gives access to all keys
     #[arg(long)]
     with_secrets: bool,
-    /// The new member's name: let it join a locked group even if keys can be taken from its token
+    /// Let the new member with this name join a locked group, even if keys can be taken from its token
     #[arg(long, value_name = "NAME")]
     accept_token: Option<String>,
 }

@@ -5,17 +5,17 @@ use crate::engine::seal_pin::{self, SealPin};
 use crate::token_check;
 use crate::token_check::arguments::TokenCheck;
 
-/// Check, seal or accept a token
+/// Check a token, seal its PIN, or accept it in a locked group
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Rehearse a member's life on a token with test keys, and print its role and configuration. Needs no group, and
-    /// tries the PIN once. Exits with 0 if the token can be a member, and with 9 if it cannot
+    /// Test with temporary keys whether a token can be a member's token, and print its role and configuration. Needs
+    /// no group, and tries the PIN once. Exits with 0 if the token is suitable, and with 9 if it is not
     Check(TokenCheck),
     /// Give the embedded token a random PIN that only the device of token.pin_key decrypts. Creates the token if there
     /// is none. The member must be stopped
     SealPin(SealPin),
-    /// Let a member join or recover in a locked group even if keys can be taken from its token. The group's promise
-    /// then does not hold
+    /// Let a member join or recover in a locked group even if keys can be taken from its token. An attacker who takes
+    /// over that member's machine can then get the locked keys
     Accept {
         /// The member's name
         name: String,

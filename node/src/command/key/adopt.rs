@@ -3,8 +3,8 @@
 use crate::command::prelude::*;
 use keyraft_protocol::{AdoptionOutcome, AdoptionRow};
 
-/// Take the keys and certificates that this member's token already holds into the group. The originals are
-/// not changed. Keys that cannot leave the token become usable in the member's own slot
+/// Copy into the group the keys and certificates that this member's token already holds. The originals are not
+/// changed. Keys that cannot leave the token become usable in the member's own slot
 #[derive(Debug, Args)]
 pub struct KeyAdopt {
     /// Only objects with this label

@@ -8,12 +8,13 @@ use crate::output::{describe_object, describe_objects};
 use futures::future::join_all;
 use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, PartitionChange};
 
-/// Delete a key. A label selects a pair and the certificate imported with it, an id only one object
+/// Delete a key. A label selects both keys of a pair, and the certificate that was imported with them. An object id
+/// selects only one object
 #[derive(Debug, Args)]
 pub struct KeyDelete {
-    /// Object id, or a label that is unique. The prefix id: or label: says which
+    /// Object id, or a label that is unique. Write id:N or label:TEXT if the value could be both
     pub key: String,
-    /// Also the pair's certificates with this label that were stored separately
+    /// Also delete the pair's certificates that have this label but were stored separately
     #[arg(long)]
     pub with_certificates: bool,
     /// Only show what would be deleted
@@ -22,7 +23,7 @@ pub struct KeyDelete {
     /// Do not ask on a terminal
     #[arg(long)]
     pub yes: bool,
-    /// Even if the key is protected, or has CKA_DESTROYABLE=false
+    /// Delete the key even if it is protected, or has CKA_DESTROYABLE=false
     #[arg(long)]
     pub force: bool,
 }
@@ -81,7 +82,7 @@ pub struct KeyRestore {
     /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
-    /// Even if another key has its label
+    /// Restore a key even if another key has the same label
     #[arg(long)]
     allow_duplicate: bool,
 }
@@ -113,7 +114,7 @@ impl Action for KeyRestore {
     }
 }
 
-/// Drop deleted keys, so that they cannot be restored
+/// Erase deleted keys, so that they cannot be restored
 #[derive(Debug, Args)]
 pub struct KeyPurge {
     /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them

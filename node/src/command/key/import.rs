@@ -18,14 +18,14 @@ use zeroize::Zeroizing;
 /// Import the keys and certificates of a file, completely or not at all
 #[derive(Debug, Args)]
 pub struct KeyImport {
-    /// The file, or - for standard input: PKCS#8, PKCS#1, SEC1, PKCS#12, OpenSSH, JWK, public keys, certificates
-    /// or PKCS#7, at most 1 MiB. A type may come before it, as with --type
+    /// The file, or - for standard input: PKCS#8, PKCS#1, SEC1, PKCS#12, OpenSSH, JWK, public keys, certificates or
+    /// PKCS#7, at most 1 MiB. Instead of using --type, you may write the type before the file
     #[arg(value_name = "FILE|TYPE", value_parser = PathBufValueParser::new().try_map(file_or_kind), required_unless_present_any = ["input", "kind"])]
     first: Option<FileOrKind>,
-    /// The file, after a type. Standard input by default
+    /// The file, if the first argument is a type. Standard input by default
     file: Option<PathBuf>,
-    /// What the file must contain: a key type as for create, certificate, or data. Only data and the bare bytes
-    /// of a secret need it
+    /// What the file must contain: a key type as for 'keyraft key create', 'certificate' or 'data'. Required only for
+    /// data and for the bare bytes of a secret key
     #[arg(long = "type", value_name = "TYPE", value_parser = import_kind)]
     kind: Option<ImportKind>,
     /// File with the password of an encrypted key. By default $KEYRAFT_KEY_PASSWORD, or else the terminal is asked
@@ -40,8 +40,8 @@ pub struct KeyImport {
     /// The same as FILE
     #[arg(long = "in", value_name = "FILE", conflicts_with = "file")]
     input: Option<PathBuf>,
-    /// Encoding of the value, unless it is PEM. By default raw, but a secret that looks like hexadecimal or
-    /// base64 text is then refused
+    /// Encoding of the file, unless it is PEM. By default raw. Without this option, a secret that looks like
+    /// hexadecimal or base64 text is refused
     #[arg(long, value_enum)]
     pub encoding: Option<Encoding>,
 }

@@ -17,13 +17,15 @@ const ERASURE_WAIT: Duration = Duration::from_secs(15);
 
 const ERASURE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Lock keys of a locked group. They can never derive or be extracted again, except from an older backup
+/// Lock keys of a locked group. A locked key can never again derive other keys, and cannot be extracted except from a
+/// backup from before it was locked
 #[derive(Debug, Args)]
 pub struct KeysToLock {
     /// Object ids, or labels that are unique
     #[arg(required_unless_present = "all", value_name = "KEY")]
     pub keys: Vec<String>,
-    /// All keys of the partition that can be locked, except extractable ones and those that only derive
+    /// Lock all keys of the partition that can be locked, except extractable keys and keys whose only usage is to
+    /// derive
     #[arg(long, conflicts_with = "keys")]
     pub all: bool,
     /// Only show what would be locked

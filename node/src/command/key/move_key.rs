@@ -10,10 +10,10 @@ use keyraft_core::domain::PartitionChange;
 pub struct KeyMove {
     /// Object id, or a label, which selects a pair with its certificates
     key: String,
-    /// Its new partition
+    /// The key's new partition
     #[arg(long, value_name = "PARTITION")]
     to: Name,
-    /// Even if another key there has its label
+    /// Move the key even if another key in the new partition has the same label
     #[arg(long)]
     allow_duplicate: bool,
 }

@@ -33,8 +33,9 @@ fn mechanism_name() -> impl TypedValueParser<Value = NamedMechanism> {
 pub struct KeyUse {
     /// Object id, or a label that is unique
     pub key: String,
-    /// Mechanism. By default ecdsa-sha256, -384 or -512 depending on the curve, eddsa, rsa-pkcs-sha256,
-    /// ml-dsa, slh-dsa, hmac-sha256 or an HMAC key's own hash, aes-gcm or rsa-oaep
+    /// Mechanism. The default depends on the key. For signatures, it is ecdsa-sha256, -384 or -512 according to the
+    /// curve, eddsa, rsa-pkcs-sha256, ml-dsa, slh-dsa, the HMAC with an HMAC key's own hash, or hmac-sha256 for a
+    /// generic secret. For encryption, it is aes-gcm or rsa-oaep
     #[arg(long, value_parser = mechanism_name())]
     pub mechanism: Option<NamedMechanism>,
     /// Execute the operation on this member only (name or id)

@@ -4,7 +4,8 @@ use super::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
 use keyraft_core::domain::ApplicationName;
 
-/// Let one client, and no other, fetch a key that was registered by KMIP
+/// Let one client, and no other, fetch the value of a KMIP key. The key must come from KMIP's Register, or have been
+/// created through KMIP by a client with '--keys readable'
 #[derive(Debug, Args)]
 pub struct KeyRelease {
     /// Object id, or a label that is unique

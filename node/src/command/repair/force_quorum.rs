@@ -9,7 +9,7 @@ use std::io::BufRead;
 /// member must be stopped
 #[derive(Debug, Args)]
 pub struct ForceQuorum {
-    /// Do not ask for the group's id, which --yes does not skip. The other members are removed, and data that only
+    /// Confirm without typing the group's id (--yes is not enough). The other members are removed, and data that only
     /// they have is lost
     #[arg(long, alias = "yes-this-loses-the-others")]
     pub discard_other_members: bool,

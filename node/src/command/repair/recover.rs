@@ -19,21 +19,21 @@ use tokio::runtime::Runtime;
 #[derive(Debug, Args)]
 #[command(
     mut_arg("so_pin_file", |arg| arg.requires(Resettable::<clap::Id>::Reset).help(
-        "File (mode 600) with the PIN of the token's security officer. Without --create-token, it unlocks the token"
+        "File (mode 600) with the PIN of the token's security officer. Without --create-token, the command \
+         unlocks the token with this PIN"
     )),
-    mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("The same in an environment variable")),
+    mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("Environment variable with that PIN")),
 )]
 pub struct Recover {
-    /// The private recovery key: a file (mode 600), a pkcs11: URI or, repeated, the files of its shares.
-    /// Use it if the group has lost all of its tokens: a
-    /// new token receives all keys from this member's data directory. The other members must be stopped, and
-    /// have to join again
+    /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
+    /// of each share. A new token receives all keys from this member's data directory. The other members must be
+    /// stopped, and have to join again
     #[arg(long, value_name = "KEY", hide = true)]
     pub recovery_key: Vec<PathBuf>,
     /// Restore even if other members are running. The restored group continues without them
     #[arg(long, alias = "yes-this-loses-the-others", requires = "recovery_key", hide = true)]
     pub discard_other_members: bool,
-    /// For a locked group, this member's name: accept its token even if keys can be taken from it
+    /// In a locked group: accept this member's token even if keys can be taken from it. NAME is the member's name
     #[arg(long, value_name = "NAME", requires = "recovery_key", hide = true)]
     pub accept_token: Option<String>,
     /// Creation of the token.
@@ -41,7 +41,8 @@ pub struct Recover {
     pub token: CreateToken,
 }
 
-/// Continue with this member alone and the recovery key, after all tokens are lost. All members must be stopped
+/// Restore the group from this member's data directory and the recovery key, after all tokens are lost. All members
+/// must be stopped, and only this member stays in the group
 #[derive(Debug, Args)]
 #[command(
     mut_arg("recovery_key", |arg| arg.hide(false).required(true)),

@@ -16,7 +16,7 @@ use report::DrillReport;
 use std::io::IsTerminal;
 use std::time::Instant;
 
-/// Test a failover: make another member the primary under a small load, and show the effect on the load
+/// Test a failover: make another member the primary under a small load, and show how the calls were affected
 #[derive(Debug, Args)]
 pub struct Drill {
     /// Duration of the load. The primary changes after a third of it
