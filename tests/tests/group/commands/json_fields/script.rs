@@ -8,6 +8,7 @@
 //! | `a: status \| /lock /pending=0` | repeats it until these JSON pointers are not null, or have these values |
 //! | `a first: dashboard` | ends the command after its first output |
 //! | `setup DIR: ARGUMENTS` | runs `setup` in this directory, without the rights of root |
+//! | `install` | the following commands use a copy of the program that has the module beside it, as after `make build` |
 //! | `start a`, `kill a` | starts or kills a member |
 //! | `faults a RULE` | sets the faults of a member's shim |
 //! | `device a` | configures a device that seals the member's PIN |
@@ -18,7 +19,7 @@
 use super::fields::{Printed, STANDARD_ERROR};
 use clap::CommandFactory;
 use keyraft_node::cli::Cli;
-use keyraft_tests::clients::{finish, tool};
+use keyraft_tests::clients::{finish, module, tool};
 use keyraft_tests::group::{CommandOutput, SOFTHSM, free_port};
 use keyraft_tests::pin_key::Device;
 use keyraft_tests::test_application::{TestApplication, log_in};
@@ -92,6 +93,7 @@ impl Runner<'_> {
                 self.set(name, text.unwrap_or_else(|| panic!("{}: not in {}", self.place, self.last_output)));
             }
             "sh" => self.shell(rest),
+            "install" => self.install(),
             "start" => self.group.start(self.member(name)).await,
             "kill" => self.group.kill(self.member(name)),
             "faults" => self.group.members[self.member(name)].set_token_faults(argument),
@@ -120,6 +122,13 @@ impl Runner<'_> {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("umask 077; {line}")]).current_dir(self.group.path(""));
         self.finish(shell);
+    }
+
+    fn install(&mut self) {
+        let program = self.group.path("keyraft");
+        fs::copy(&self.group.program, &program).expect("is copied");
+        fs::copy(module(), self.group.path("libkeyraft_pkcs11.so")).expect("is copied");
+        self.group.program = program;
     }
 
     fn set_up(&mut self, dir: &str, arguments: &str) {
