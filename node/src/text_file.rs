@@ -17,6 +17,8 @@ pub(crate) struct Access {
 impl Access {
     /// For a file without secrets.
     pub const PUBLIC: Self = Self { user: None, group: None, mode: 0o644 };
+    /// For a file that only its owner may read.
+    pub const PRIVATE: Self = Self { mode: 0o600, ..Self::PUBLIC };
 }
 
 /// Creates or replaces a file atomically. It follows no link at `path`, whose directory another user may own.

@@ -9,9 +9,9 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::Requests;
 use crate::process::kill_member;
 use crate::secret::fill_random;
+use crate::text_file::{Access, create_file, replace_file};
 use keyraft_core::clock::Clock;
 use std::fs::{self, File};
-use std::io::Write;
 use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
@@ -128,16 +128,16 @@ impl Group {
         let secret = group.dir.join("domain-secret");
         let mut random = [0; 32];
         fill_random(&mut random)?;
-        write_private(&secret, &hex(&random))?;
-        write_private(&group.dir.join("so-pin"), &options.so_pin)?;
-        write_private(&group.pin_file(), &options.pin)?;
+        create_file(&secret, &hex(&random))?;
+        create_file(&group.dir.join("so-pin"), &options.so_pin)?;
+        create_file(&group.pin_file(), &options.pin)?;
         let ports = free_ports(usize::from(options.members))?;
         for (name, port) in NAMES.into_iter().zip(ports) {
             let member = prepare_member(&group.dir, name, port, options, kind)?;
             group.members.push(member);
         }
         let sockets: Vec<PathBuf> = group.members.iter().map(|m| m.socket.path().to_path_buf()).collect();
-        write_private(&group.client_config(), &(client_config(&sockets).text + "\n"))?;
+        create_file(&group.client_config(), &(client_config(&sockets).text + "\n"))?;
         Ok(group)
     }
 
@@ -230,7 +230,7 @@ impl Group {
         }
         let child = command.spawn().map_err(|e| CommandError::io("starting a member", &e))?;
         let process = self.members[index].child.insert(child).id();
-        replace_private(&self.members[index].pid_file(), &format!("{process}\n"))?;
+        replace_file(&self.members[index].pid_file(), &format!("{process}\n"), Access::PRIVATE)?;
         self.wait_until_ready(index).await
     }
 
@@ -345,24 +345,6 @@ fn create_dir(dir: &Path) -> Result<()> {
     }
 }
 
-fn write_private(path: &Path, text: &str) -> Result<()> {
-    let mut options = File::options();
-    options.write(true).create_new(true).mode(0o600);
-    options
-        .open(path)
-        .and_then(|mut file| file.write_all(text.as_bytes()))
-        .map_err(|e| CommandError::io(format!("writing {}", path.display()), &e))
-}
-
-/// The same for a file that may exist. A reader sees the old text or the new one.
-pub(super) fn replace_private(path: &Path, text: &str) -> Result<()> {
-    let new = path.with_extension("new");
-    // An interrupted command may have left it.
-    let _ = fs::remove_file(&new);
-    write_private(&new, text)?;
-    fs::rename(&new, path).map_err(|e| CommandError::io(format!("writing {}", path.display()), &e))
-}
-
 /// Free ports. All of them are bound until the last one is found, so that they differ.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let listeners: Result<Vec<TcpListener>, _> =
@@ -374,7 +356,7 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
 fn prepare_member(dir: &Path, name: &str, port: u16, options: &Settings, kind: &TokenKind) -> Result<Member> {
     let member_dir = dir.join(name);
     create_dir(&member_dir)?;
-    write_private(&member_dir.join("pin"), &options.pin)?;
+    create_file(&member_dir.join("pin"), &options.pin)?;
     let mut token = toml::Table::new();
     token.insert("module".into(), kind.module().into());
     token.insert("label".into(), format!("demo-{name}").into());
@@ -395,7 +377,7 @@ fn prepare_member(dir: &Path, name: &str, port: u16, options: &Settings, kind: &
     file.insert("member".into(), member.into());
     file.insert("token".into(), token.into());
     file.insert("domain".into(), domain.into());
-    write_private(&member_dir.join("keyraft.toml"), &file.to_string())?;
+    create_file(&member_dir.join("keyraft.toml"), &file.to_string())?;
     Member::open(name, member_dir)
 }
 
@@ -405,7 +387,7 @@ pub fn softhsm_conf(home: &Path) -> Result<PathBuf> {
     create_dir(&tokens)?;
     let tokens = tokens.display();
     let text = format!("directories.tokendir = {tokens}\nobjectstore.backend = file\nlog.level = ERROR\n");
-    write_private(&conf, &text)?;
+    create_file(&conf, &text)?;
     Ok(conf)
 }
 

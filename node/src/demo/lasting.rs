@@ -1,10 +1,11 @@
 //! A group that outlives the command: `demo --start`, `demo --stop`, and the end of `demo --keep`.
 
-use super::group::{Group, Member, STEP_LIMIT, replace_private};
+use super::group::{Group, Member, STEP_LIMIT};
 use super::steps::CHECK_INTERVAL;
 use crate::command::prelude::*;
 use crate::process::{children, is_alive};
 use crate::secret::shell_quote;
+use crate::text_file::{Access, replace_file};
 use rustix::process::{Pid, Signal, kill_process};
 
 const MODULE: &str = "libkeyraft_pkcs11.so";
@@ -64,7 +65,7 @@ pub(super) fn release(group: Group) -> Result<CommandOutput> {
     // These two would take precedence, and send the user's commands to another group.
     let mut lines = vec!["unset KEYRAFT_SOCKET KEYRAFT_OPERATOR".to_string()];
     lines.extend(found.variables.iter().map(|(name, path)| format!("export {name}={}", shell_quote(path))));
-    replace_private(&found.environment, &(lines.join("\n") + "\n"))?;
+    replace_file(&found.environment, &(lines.join("\n") + "\n"), Access::PRIVATE)?;
     group.release();
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "keyraft".into()));
     let names = Vec::from_iter(found.members.iter().map(|member| member.name.as_str()));

@@ -1,9 +1,10 @@
 //! The file by which a later command recognizes the directory of a lasting group.
 
 use super::arguments::{Demo, Settings};
-use super::group::{Group, replace_private};
+use super::group::Group;
 use crate::command::prelude::*;
 use crate::secret::shell_quote;
+use crate::text_file::{Access, replace_file};
 use serde::{Deserialize, Serialize};
 use std::fs;
 
@@ -43,7 +44,7 @@ impl Record {
 /// Marks the group's directory, so that `--start` and `--stop` accept it.
 pub(super) fn record(group: &Group, options: &Demo, is_formed: bool) -> Result<()> {
     let record = Record { dir: group.dir().into(), settings: options.settings.clone(), is_formed };
-    replace_private(&group.dir().join(RECORD), &output::to_json(record).to_string())
+    replace_file(&group.dir().join(RECORD), &output::to_json(record).to_string(), Access::PRIVATE)
 }
 
 /// The group that an earlier command has created in this directory, if there is one.
