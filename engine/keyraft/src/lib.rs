@@ -92,10 +92,12 @@
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 pub mod blocking; // the interface without async functions
+mod ciphers; // the async interface to encryption
 mod connect_options; // members, login and timeout
 mod error; // why a call failed
-mod group; // the async interface
+mod group; // the async interface to the keys of a group
 mod host_config; // the async interface to host configurations
+mod key; // the async interface to a key
 mod key_spec; // descriptions of new keys
 mod link; // how requests reach the group
 #[cfg(feature = "member")]
@@ -110,14 +112,16 @@ mod runtime; // the threads of this library
 mod server; // the servers of host configurations
 #[cfg(feature = "member")]
 pub mod setup; // creates members
+mod signatures; // the async interface to signatures
 mod signing_key; // keys for other libraries
 #[cfg(feature = "member")]
 mod supervisor; // restarts the member in this process
 
 pub use connect_options::ConnectOptions;
 pub use error::Error;
-pub use group::{Group, Key};
+pub use group::Group;
 pub use host_config::{Cluster, HostConfig};
+pub use key::Key;
 pub use key_spec::KeySpec;
 pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};

@@ -7,6 +7,7 @@ use keyraft_client::failover::GroupClient;
 use keyraft_client::objects::ObjectClient;
 use keyraft_client::protocol::SecretBytes;
 use keyraft_client::run_blocking;
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 use zeroize::Zeroizing;
 
@@ -20,6 +21,13 @@ pub(crate) struct PartitionClient {
     name: Option<Name>,
     objects: OnceLock<Objects>,
     protecting: OnceLock<Objects>,
+}
+
+/// Without connections and credentials.
+impl fmt::Debug for PartitionClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PartitionClient").field("name", &self.name).finish_non_exhaustive()
+    }
 }
 
 impl PartitionClient {

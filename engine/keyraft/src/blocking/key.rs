@@ -1,0 +1,130 @@
+//! A key of a group: its names, its deletion, and the call that uses it.
+
+use crate::Error;
+use crate::partition::PartitionClient;
+use keyraft_client::domain::{
+    AttributeType, AttributeValue, KeyAlgorithm, Mechanism as TokenMechanism, ObjectId, UseKind,
+};
+use keyraft_client::objects::{NamedMechanism, Purpose, pair};
+use keyraft_client::protocol::SecretBytes;
+use keyraft_client::run_blocking;
+use std::sync::Arc;
+use zeroize::Zeroizing;
+
+/// A secret key or a key pair of a group. It stays in the tokens.
+///
+/// ```no_run
+/// use keyraft::{KeySpec, Mechanism, blocking::Group};
+///
+/// # fn example(group: &Group, sha256_of_a_large_file: &[u8]) -> Result<(), keyraft::Error> {
+/// let signer = group.generate(KeySpec::rsa(3072).label("releases").sign_only())?;
+/// let signature = signer.sign_with(Mechanism::RsaPkcsSha256, b"message")?;
+/// signer.verify_with(Mechanism::RsaPkcsSha256, b"message", &signature)?;
+/// let signature = signer.sign_digest(Mechanism::RsaPssSha256, sha256_of_a_large_file)?;
+/// signer.verify_digest(Mechanism::RsaPssSha256, sha256_of_a_large_file, &signature)?;
+/// println!("{}: {} bytes of SubjectPublicKeyInfo", signer.label(), signer.public_key().map_or(0, <[u8]>::len));
+///
+/// let cipher = group.generate(KeySpec::aes(256))?;
+/// let encrypted = cipher.encrypt(b"secret")?;
+/// assert_eq!(**cipher.decrypt(&encrypted)?, *b"secret");
+/// println!("deleting the key with CKA_ID {:?}", cipher.id());
+/// cipher.delete()?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Key {
+    pub(super) partition: Arc<PartitionClient>,
+    pub(super) data: Arc<KeyData>,
+}
+
+#[derive(Debug)]
+pub(super) struct KeyData {
+    pub object: ObjectId,
+    pub public: Option<ObjectId>,
+    pub key_type: KeyAlgorithm,
+    pub label: String,
+    pub id: Vec<u8>,
+    pub spki: Option<Vec<u8>>,
+}
+
+impl Key {
+    /// Its CKA_ID.
+    pub fn id(&self) -> &[u8] {
+        &self.data.id
+    }
+
+    /// Its label.
+    pub fn label(&self) -> &str {
+        &self.data.label
+    }
+
+    /// Its type and size, by the name that [`KeySpec`] parses, such as `ec:p256` or `aes:256`.
+    pub fn algorithm(&self) -> String {
+        self.data.key_type.to_string()
+    }
+
+    /// Deletes the key in all tokens. A public key is deleted with it if it has the key's id or label, and belongs to no
+    /// other key.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn delete(self) -> Result<(), Error> {
+        for object in std::iter::once(self.data.object).chain(self.own_public_key()?) {
+            run_blocking(self.partition.objects()?.delete(object))?;
+        }
+        Ok(())
+    }
+
+    /// Asks the group, because the search that found this key may have left out other keys with its value.
+    fn own_public_key(&self) -> Result<Option<ObjectId>, Error> {
+        let Some(spki) = self.data.spki.clone() else { return Ok(None) };
+        let template = [(AttributeType::PUBLIC_KEY_INFO, AttributeValue::Bytes(spki))].into();
+        let (rows, _) = run_blocking(self.partition.objects()?.list(&template, usize::MAX))?;
+        let private = rows.iter().find(|row| row.object == self.data.object);
+        Ok(private.and_then(|private| pair::own_public_key(private, &rows)).map(|public| public.object))
+    }
+
+    /// Deletes a key that was never handed out.
+    pub(super) fn discard(self, is_protected: bool) -> Result<(), Error> {
+        let objects = self.partition.objects()?;
+        for object in std::iter::once(self.data.object).chain(self.data.public) {
+            if is_protected {
+                run_blocking(objects.force_delete(object))?;
+            } else {
+                run_blocking(objects.delete(object))?;
+            }
+            run_blocking(objects.purge_if_kept(object))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn key_type(&self) -> KeyAlgorithm {
+        self.data.key_type
+    }
+
+    pub(super) fn mechanism(&self, purpose: Purpose) -> Result<NamedMechanism, Error> {
+        let found = NamedMechanism::default_for(self.data.key_type, purpose);
+        found.ok_or_else(|| Error::Refused(format!("a key of type {} cannot do this", self.data.key_type)))
+    }
+
+    /// The object that verifies, encrypts and encapsulates.
+    pub(super) fn public_object(&self) -> Result<ObjectId, Error> {
+        if !self.data.key_type.is_pair() {
+            return Ok(self.data.object);
+        }
+        let gone = || Error::NotFound(format!("the group has no public key of '{}'", self.data.label));
+        self.data.public.ok_or_else(gone)
+    }
+
+    pub(super) fn operate(
+        &self,
+        object: ObjectId,
+        kind: UseKind,
+        mechanism: TokenMechanism,
+        data: Vec<u8>,
+    ) -> Result<Zeroizing<Vec<u8>>, Error> {
+        let data = SecretBytes(Zeroizing::new(data));
+        Ok(run_blocking(self.partition.objects()?.use_key(object, kind, mechanism, data))?.0.0)
+    }
+}
