@@ -29,6 +29,13 @@ impl Key {
     }
 
     /// Its label.
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web")).await?;
+    /// assert_eq!(key.label(), "web");
+    /// # Ok(()) });
+    /// ```
     pub fn label(&self) -> &str {
         self.0.label()
     }

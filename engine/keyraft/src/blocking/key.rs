@@ -55,6 +55,13 @@ impl Key {
     }
 
     /// Its label.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
+    /// assert_eq!(key.label(), "web");
+    /// # Ok(()) });
+    /// ```
     pub fn label(&self) -> &str {
         &self.data.label
     }
