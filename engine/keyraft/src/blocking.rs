@@ -10,12 +10,14 @@
 //! # Ok::<(), keyraft::Error>(())
 //! ```
 
+mod admin; // the handle for operators
 mod ciphers; // encryption and encapsulation with a key
 mod group; // creates and finds keys
 mod host_config; // host configurations
 mod key; // a key of the group
 mod signatures; // signatures and public keys
 
+pub use admin::Admin;
 pub use group::Group;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;

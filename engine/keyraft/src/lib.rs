@@ -91,6 +91,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod admin; // the async interface for operators
 pub mod blocking; // the interface without async functions
 mod ciphers; // the async interface to encryption
 mod connect_options; // members, login and timeout
@@ -105,6 +106,8 @@ mod local_member; // requests to the member in this process
 mod mechanism; // mechanisms by name
 #[cfg(feature = "member")]
 mod member; // a member in this process
+#[doc(hidden)]
+pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
 #[cfg(feature = "member")]
 mod recovery_key; // the key for backups
@@ -117,6 +120,7 @@ mod signing_key; // keys for other libraries
 #[cfg(feature = "member")]
 mod supervisor; // restarts the member in this process
 
+pub use admin::Admin;
 pub use connect_options::ConnectOptions;
 pub use error::Error;
 pub use group::Group;

@@ -21,6 +21,7 @@ pub(crate) struct PartitionClient {
     name: Option<Name>,
     objects: OnceLock<Objects>,
     protecting: OnceLock<Objects>,
+    operator: OnceLock<Objects>,
 }
 
 /// Without connections and credentials.
@@ -38,7 +39,14 @@ impl PartitionClient {
     ) -> Result<Self, Error> {
         let name = name.map(str::parse::<Name>).transpose();
         let name = name.map_err(|why| Error::Refused(format!("the partition's name is invalid: {why}")))?;
-        Ok(Self { group, pin, name, objects: OnceLock::new(), protecting: OnceLock::new() })
+        Ok(Self {
+            group,
+            pin,
+            name,
+            objects: OnceLock::new(),
+            protecting: OnceLock::new(),
+            operator: OnceLock::new(),
+        })
     }
 
     /// The partition's objects. No lock is held while the group is asked, so each caller has its own timeout.
@@ -63,6 +71,17 @@ impl PartitionClient {
         }
         let objects = self.new_client()?.in_partition(self.objects()?.partition()).protecting(true);
         Ok(self.protecting.get_or_init(|| objects))
+    }
+
+    /// A client for the management of the whole group. It works even if the partition does not exist.
+    pub fn operator(&self) -> Result<&Objects, Error> {
+        if self.pin.is_some() {
+            let text = "a user PIN does not permit managing the group: connect without a PIN, as root or the members' \
+                        user at a socket, or with ConnectOptions::operator";
+            return Err(Error::Refused(text.into()));
+        }
+        let objects = self.new_client()?;
+        Ok(self.operator.get_or_init(|| objects))
     }
 
     fn new_client(&self) -> Result<Objects, Error> {

@@ -10,6 +10,8 @@ use syn::{Attribute, Fields, FnArg, ImplItem, Item, ItemImpl, Signature, Type, U
 pub const EXHAUSTIVE: &str = "exhaustive ";
 
 const LIBRARY: &str = "engine/keyraft/src/";
+/// The hidden module that only the commands use. It is not promised.
+const FOR_COMMANDS: &str = "operations";
 /// Where the types of each crate are defined. All of them also export some of `engine/core`.
 const CRATES: [(&str, &str); 4] = [
     ("keyraft_client", "engine/client/src/"),
@@ -24,7 +26,7 @@ pub fn listing() -> BTreeSet<String> {
     for module in ["", "blocking", "setup"] {
         let is_in_module = |path: &str| {
             let first = path[LIBRARY.len()..].split(['/', '.']).next().unwrap_or_default();
-            module == if ["blocking", "setup"].contains(&first) { first } else { "" }
+            module == if ["blocking", "setup", FOR_COMMANDS].contains(&first) { first } else { "" }
         };
         let items = items_in(&[LIBRARY], is_in_module);
         let mut own: Vec<String> = items.iter().flat_map(|item| describe_own(item, &mut exports)).collect();
@@ -63,7 +65,7 @@ fn describe_own(item: &Item, exports: &mut Vec<(String, String)>) -> Vec<String>
             exports.extend(names.iter().map(|name| (from.clone(), name.clone())));
             names.iter().map(|name| format!("{}use {name}", conditions(&item.attrs))).collect()
         }
-        Item::Mod(item) if is_public(&item.vis) => {
+        Item::Mod(item) if is_public(&item.vis) && item.ident != FOR_COMMANDS => {
             vec![format!("{}mod {}", conditions(&item.attrs), item.ident)]
         }
         Item::Fn(item) if is_public(&item.vis) => vec![conditions(&item.attrs) + &signature(&item.sig)],

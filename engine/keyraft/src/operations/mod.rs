@@ -1,0 +1,16 @@
+//! The one implementation of what an operator does, for `Admin` and for the commands of the program `keyraft`.
+//!
+//! This module is public only for that program, and is no part of the library's interface: it changes with any release.
+//! Its functions take the caller's way to the group as a [`SendRequest`], need no async runtime, and fail with the
+//! group's own errors, from which the commands derive their exit codes.
+
+#![allow(clippy::missing_errors_doc, reason = "the methods of Admin document the errors")]
+
+use keyraft_client::objects::SendRequest;
+use keyraft_client::protocol::ApiError;
+use keyraft_client::protocol::typed::TypedRequest;
+
+/// Sends a request, and returns its result.
+pub async fn request<T>(group: &impl SendRequest, typed: TypedRequest<T>) -> Result<T, ApiError> {
+    (typed.read)(group.send(typed.request).await?)
+}
