@@ -3,7 +3,7 @@
 use crate::exit::{CommandError, Result};
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use keyraft_core::text;
-use pem_rfc7468::LineEnding;
+pub use keyraft_core::text::to_pem;
 
 /// The encoding of bytes in a file or on the terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -73,11 +73,6 @@ pub fn looks_encoded(file: &[u8]) -> bool {
 /// Encodes bytes in lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(bytes)
-}
-
-/// Encodes DER as PEM with this label.
-pub fn to_pem(label: &str, der: &[u8]) -> String {
-    pem_rfc7468::encode_string(label, LineEnding::LF, der).expect("labels are constants of RFC 7468")
 }
 
 /// The content of authority.pem: the certificate of the CA, and the keys of the members.

@@ -1,7 +1,7 @@
 //! Text files as editors and tools save them, and the PEM blocks in them. Everything that reads a key, a certificate
 //! or a secret from a person's file uses this module.
 
-use data_encoding::BASE64_NOPAD;
+use data_encoding::{BASE64, BASE64_NOPAD};
 use zeroize::Zeroizing;
 
 const BEGIN: &str = "-----BEGIN";
@@ -11,6 +11,8 @@ const DASHES: &str = "-----";
 const KEY_MARKS: [&str; 2] = [" AAAA", "\"kty\""];
 /// Longer text is not a label, and must not appear in an error: it could be a part of a key.
 const LABEL_MAX_BYTES: usize = 40;
+/// These bytes fill a line of 64 characters (RFC 7468).
+const PEM_LINE_BYTES: usize = 48;
 
 /// The text of a file in UTF-16, which needs no byte order mark if it is all ASCII. None for other files.
 pub fn decode_utf16(file: &[u8]) -> Option<Zeroizing<String>> {
@@ -151,6 +153,20 @@ impl<'a> PemBlock<'a> {
         base64(&collect(self.body.len(), lines.flat_map(str::chars)))
             .ok_or_else(|| PemError::NotBase64(self.label.into()))
     }
+}
+
+/// Encodes DER as PEM with this label. It leaves no other copy in memory, because the DER may be a private key.
+pub fn to_pem(label: &str, der: &[u8]) -> String {
+    let (first, last) = (format!("{BEGIN} {label}{DASHES}\n"), format!("{END} {label}{DASHES}\n"));
+    let lines = der.chunks(PEM_LINE_BYTES);
+    let mut pem =
+        String::with_capacity(first.len() + BASE64.encode_len(der.len()) + lines.len() + last.len());
+    pem.push_str(&first);
+    for line in lines {
+        BASE64.encode_append(line, &mut pem);
+        pem.push('\n');
+    }
+    pem + &last
 }
 
 fn split_label(text: &str) -> Option<(&str, &str)> {
