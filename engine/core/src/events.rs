@@ -357,6 +357,10 @@ events! {
     AuditHeadNotStored = "2605";
     /// An old file of the audit log cannot be deleted.
     AuditNotDeleted = "2606";
+
+    // 27: the library
+    /// A key of the group could not sign for rustls or rcgen.
+    SignatureFailed = "2701";
 }
 
 #[cfg(test)]
