@@ -14,7 +14,6 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
-use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
 /// The DNS name in every member's certificate, which clients use as server name. No other certificate has it.
@@ -38,7 +37,7 @@ pub fn public_key(certificate: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>
 
 /// The fingerprint of the key in a certificate (DER), read by the parser that verifies the handshake.
 pub fn fingerprint(certificate: &[u8]) -> Result<Fingerprint, Error> {
-    Ok(Fingerprint(Sha256::digest(public_key(certificate)?).into()))
+    Ok(Fingerprint::of(&public_key(certificate)?))
 }
 
 /// The configuration of a client. It does not check whose key the server has.

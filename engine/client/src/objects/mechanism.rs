@@ -1,6 +1,7 @@
 //! Mechanisms by name, the default for each key type, and the processing outside of the token: hashes for
 //! ECDSA, nonces for AES.
 
+use aws_lc_rs::digest::{self, SHA256, SHA384, SHA512};
 use const_oid::db::rfc5912::{ID_SHA_256, ID_SHA_384, ID_SHA_512};
 use cryptoki_sys::{
     CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKG_MGF1_SHA384, CKG_MGF1_SHA512, CKH_HEDGE_PREFERRED, CKM_AES_CBC_PAD,
@@ -12,7 +13,6 @@ use cryptoki_sys::{
 use keyraft_core::domain::{Curve, HmacHash, KeyAlgorithm, Mechanism, Parameters, digest_info};
 use keyraft_core::limits::SIGNATURE_CONTEXT_MAX_BYTES;
 use keyraft_protocol::{ApiError, FailureKind};
-use sha2::{Digest, Sha256, Sha384, Sha512};
 use std::str::FromStr;
 
 /// The purpose of a mechanism.
@@ -147,9 +147,9 @@ impl NamedMechanism {
     /// The data for the token: a hash for ECDSA, otherwise the data itself.
     pub fn token_input(self, data: Vec<u8>) -> Vec<u8> {
         match self {
-            Self::EcdsaSha256 => Sha256::digest(&data).to_vec(),
-            Self::EcdsaSha384 => Sha384::digest(&data).to_vec(),
-            Self::EcdsaSha512 => Sha512::digest(&data).to_vec(),
+            Self::EcdsaSha256 => digest::digest(&SHA256, &data).as_ref().to_vec(),
+            Self::EcdsaSha384 => digest::digest(&SHA384, &data).as_ref().to_vec(),
+            Self::EcdsaSha512 => digest::digest(&SHA512, &data).as_ref().to_vec(),
             _ => data,
         }
     }

@@ -1,9 +1,9 @@
 //! Facts about the ceremonies of a locked group that requests and the replicated state share.
 
 use super::{Fingerprint, LockedSmkId, MemberId, WayOut};
+use aws_lc_rs::digest::{SHA256, digest};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
 /// Names a ceremony. It is random.
@@ -63,7 +63,7 @@ impl Receiver {
 impl Fingerprint {
     /// The SHA-256 of these bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        Self(Sha256::digest(bytes).into())
+        Self(digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The locked SMK, which unwraps only keys that cannot leave their token (decision 27).
 
+use super::Fingerprint;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::fmt;
 
 /// Names a locked SMK. It is not a counter, because a restore would use a number twice.
@@ -23,7 +23,7 @@ impl LockedSmk {
     /// The fingerprint that operators compare.
     pub fn id(&self) -> LockedSmkId {
         let length = (self.check.len() as u64).to_be_bytes();
-        let hash = Sha256::digest([&length[..], &self.check, &self.recovery].concat());
+        let Fingerprint(hash) = Fingerprint::of(&[&length[..], &self.check, &self.recovery].concat());
         LockedSmkId(std::array::from_fn(|at| hash[at]))
     }
 }
