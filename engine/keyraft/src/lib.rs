@@ -101,23 +101,23 @@ mod host_config; // the async interface to host configurations
 mod key; // the async interface to a key
 mod key_spec; // descriptions of new keys
 mod link; // how requests reach the group
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 mod local_member; // requests to the member in this process
 mod mechanism; // mechanisms by name
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 mod member; // a member in this process
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 mod recovery_key; // the key for backups
 mod runtime; // the threads of this library
 mod server; // the servers of host configurations
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 pub mod setup; // creates members
 mod signatures; // the async interface to signatures
 mod signing_key; // keys for other libraries
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
 
 pub use admin::Admin;
@@ -129,13 +129,19 @@ pub use key::Key;
 pub use key_spec::KeySpec;
 pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 pub use keyraft_token::{Adaptation, DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
 pub use mechanism::Mechanism;
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 pub use member::{Member, MemberOptions};
+#[cfg(feature = "rcgen")]
+pub use rcgen;
+#[cfg(feature = "rustls")]
+pub use rustls;
 pub use server::Server;
+pub use signature;
 pub use signing_key::{Signature, SigningKey};
+pub use zeroize;
 
 /// Compiles the program in the recipe for Rust as a documentation test.
 #[cfg(doctest)]

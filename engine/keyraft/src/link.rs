@@ -1,6 +1,6 @@
 //! How requests reach the group: over sockets, or directly if a member runs in this process.
 
-#[cfg(feature = "member")]
+#[cfg(feature = "hsm-member")]
 use crate::local_member::LocalMember;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_client::topology::ServerList;
@@ -13,7 +13,7 @@ pub(crate) enum Link {
     /// To members in other processes.
     Sockets(Sockets),
     /// To the member in this process, which forwards what it cannot execute.
-    #[cfg(feature = "member")]
+    #[cfg(feature = "hsm-member")]
     Member(LocalMember),
 }
 
@@ -21,7 +21,7 @@ impl Link {
     fn sockets(&self) -> Option<&Sockets> {
         match self {
             Self::Sockets(sockets) => Some(sockets),
-            #[cfg(feature = "member")]
+            #[cfg(feature = "hsm-member")]
             Self::Member(_) => None,
         }
     }
@@ -31,7 +31,7 @@ impl Io for Link {
     async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
         match self {
             Self::Sockets(sockets) => sockets.attempt(attempt).await,
-            #[cfg(feature = "member")]
+            #[cfg(feature = "hsm-member")]
             Self::Member(member) => {
                 let answer = member.call_blocking(attempt.request.clone());
                 AttemptResult::done(answer.map_err(CallError::Failed))

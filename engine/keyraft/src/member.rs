@@ -185,6 +185,11 @@ impl MemberOptions {
         let listen = self.address.parse().unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
         let (source, slot) = match &self.library {
             Some((path, slot)) => (ModuleSource::Library { path: path.clone() }, slot.clone()),
+            None if !cfg!(feature = "embedded-token") => {
+                let why = "this program has no embedded token: name a token with MemberOptions::token_library, \
+                           or enable keyraft's feature 'embedded-token'";
+                return Err(Error::Refused(why.into()));
+            }
             None => (ModuleSource::Embedded { dir: self.dir.join("token") }, SlotChoice::Only),
         };
         self.settings.check().map_err(|(name, valid)| {

@@ -1,4 +1,4 @@
-//! Computations with classical key pairs outside of a token. They use the embedded token's OpenSSL, because aws-lc
+//! Computations with classical key pairs outside of a token. They use OpenSSL, because aws-lc
 //! lacks the brainpool curves, Ed448, X448 and large RSA exponents.
 //!
 //! Imported numbers are untrusted. Their sizes are checked before any arithmetic, so that an input cannot occupy a
@@ -23,8 +23,8 @@ use openssl::sign::Verifier;
 use spki::der::{Decode, asn1::AnyRef};
 use zeroize::Zeroizing;
 
-/// Tells OpenSSL not to read its configuration file, which could load other libraries into this process. Call it
-/// before any use of the `openssl` crate.
+/// Tells the embedded token's OpenSSL not to read its configuration file, which could load other libraries into this
+/// process. Call it before any use of the `openssl` crate.
 pub fn init() {
     // If it fails, so does every later call.
     crate::device::ffi::init_openssl();

@@ -198,9 +198,10 @@ fn signature(function: &Signature) -> String {
     format!("{head}({}) {}", parameters.join(", "), code(&quote::quote!(#output #bounds))).trim_end().into()
 }
 
-/// The features that an item needs.
+/// The features that an item needs. The released feature `member` enables `hsm-member`, and stands for it here.
 fn conditions(attrs: &[Attribute]) -> String {
-    attrs.iter().filter(|attr| attr.path().is_ident("cfg")).map(|attr| code(&attr.meta) + " ").collect()
+    let conditions = attrs.iter().filter(|attr| attr.path().is_ident("cfg"));
+    conditions.map(|attr| code(&attr.meta).replace("hsm-member", "member") + " ").collect()
 }
 
 fn is_public(visibility: &Visibility) -> bool {
