@@ -91,3 +91,8 @@ impl Rng {
         (z ^ (z >> 31)) % bound
     }
 }
+
+/// Compiles the program in the recipe for Rust as a documentation test.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/how-to/recipes/rust.md")]
+struct Recipe;

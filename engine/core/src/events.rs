@@ -373,24 +373,4 @@ mod tests {
         assert!(codes.windows(2).all(|pair| pair[0] < pair[1]), "{codes:?}");
         assert!(codes.iter().all(|code| code.len() == 6), "{codes:?}");
     }
-
-    /// docs/reference/events.md and the enum contain the same codes and names, and every event has an explanation and
-    /// an advice.
-    #[test]
-    fn event_documentation_matches_the_enum() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/events.md");
-        let text = std::fs::read_to_string(&path).expect("reads docs/reference/events.md");
-        let rows: Vec<Vec<&str>> = text
-            .lines()
-            .filter(|line| line.starts_with("| KR"))
-            .map(|line| line.trim_matches('|').split('|').map(str::trim).collect())
-            .collect();
-        let listed: Vec<(&str, &str)> = rows.iter().map(|row| (row[0], row[1])).collect();
-        let known: Vec<(&str, &str)> = Event::ALL.iter().map(|e| (e.code(), e.name())).collect();
-        assert_eq!(listed, known, "left: docs/reference/events.md; right: the enum");
-        for row in rows {
-            assert_eq!(row.len(), 4, "{row:?} has code, name, meaning and remedy");
-            assert!(row.iter().all(|cell| !cell.is_empty()), "{row:?}");
-        }
-    }
 }

@@ -142,8 +142,3 @@ pub use server::Server;
 pub use signature;
 pub use signing_key::{Signature, SigningKey};
 pub use zeroize;
-
-/// Compiles the program in the recipe for Rust as a documentation test.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/how-to/recipes/rust.md")]
-struct Recipe;

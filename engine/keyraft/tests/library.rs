@@ -2,8 +2,6 @@
 
 #[path = "library/key_identity.rs"]
 mod key_identity;
-#[path = "../../../tests/launcher/src/ports.rs"]
-mod ports;
 #[cfg(feature = "post-quantum")]
 #[path = "library/post_quantum.rs"]
 mod post_quantum;
@@ -12,6 +10,7 @@ mod recovery_key;
 #[path = "library/released_callers.rs"]
 mod released_callers;
 
+use doc_group::ports;
 use keyraft::{
     ConnectOptions, Error, Group, HostSettings, KeySpec, Mechanism, Member, MemberOptions, Signature,
     SigningKey,

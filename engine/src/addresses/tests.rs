@@ -147,7 +147,7 @@ fn matches_virtual_address_vectors() {
         events: Vec<(String, usize)>,
         owner: usize,
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/vectors/virtual_address.json");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/vectors/virtual_address.json");
     let text = std::fs::read_to_string(path).expect("reads the vectors");
     let mut vectors: serde_json::Value = serde_json::from_str(&text).expect("is JSON");
     let cases: Vec<Case> = serde_json::from_value(vectors["cases"].take()).expect("has cases");

@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn matches_domain_overlap_vectors() {
-        let text = include_str!("../../../tests/vectors/domain_overlap.json");
+        let text = include_str!("../../vectors/domain_overlap.json");
         let vectors: Vectors = serde_json::from_str(text).expect("parses the vectors");
         assert!(vectors.cases.len() >= 5);
         for case in vectors.cases {

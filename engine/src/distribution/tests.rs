@@ -58,7 +58,7 @@ fn number(value: &Value) -> u32 {
 
 #[test]
 fn new_sources_match_source_affinity_vectors() {
-    for case in cases(include_str!("../../../tests/vectors/source_affinity.json")) {
+    for case in cases(include_str!("../../vectors/source_affinity.json")) {
         let by_member = |key: &str| -> Vec<(MemberId, u32)> {
             (1..).map(MemberId).zip(case[key].as_object().expect("is a table").values().map(number)).collect()
         };
@@ -116,7 +116,7 @@ fn client_that_invents_processes_displaces_only_its_own() {
 #[test]
 fn takeover_matches_session_pickup_vectors() {
     let id = |name: &Value| u64::from(name.as_str().expect("is a name").as_bytes()[0]);
-    for case in cases(include_str!("../../../tests/vectors/session_pickup.json")) {
+    for case in cases(include_str!("../../vectors/session_pickup.json")) {
         for session in case["sessions"].as_array().expect("has sessions") {
             let (mut leader, mut next, start) = (SourceTable::default(), Receiver::default(), Clock.now());
             let (source, member) = (web(number(&session["id"]).into()), id(&session["member"]));

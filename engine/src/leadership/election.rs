@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn matches_primary_election_vectors() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/vectors/primary_election.json");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/vectors/primary_election.json");
         let text = std::fs::read_to_string(path).expect("reads the vectors");
         let vectors: Vectors = serde_json::from_str(&text).expect("parses the vectors");
         assert!(vectors.cases.len() >= 5);

@@ -2,7 +2,7 @@
 //! of its own. Its working directory is new, and has the recovery key as `recovery.pem` and `recovery.key`.
 
 #[path = "../../launcher/src/ports.rs"]
-mod ports;
+pub mod ports;
 
 use keyraft::{Group, Member, MemberOptions, blocking};
 use std::fs::File;

@@ -2,6 +2,7 @@
 
 use super::builds::table;
 use super::source::{assert_none, files, quoted, root, split_fences, text};
+use keyraft_core::events::Event;
 use serde_json::Value;
 
 fn documents() -> Vec<String> {
@@ -156,5 +157,24 @@ fn vector_files_are_listed_and_valid() {
         let vector: Value = serde_json::from_str(&text(&path)).unwrap_or_else(|e| panic!("{path}: {e}"));
         assert!(vector["rule"].is_string(), "{path} has no rule");
         assert!(vector["cases"].as_array().is_some_and(|cases| !cases.is_empty()), "{path} has no cases");
+    }
+}
+
+/// docs/reference/events.md and the enum contain the same codes and names, and every event has an explanation and
+/// an advice.
+#[test]
+fn event_documentation_matches_the_enum() {
+    let page = text("docs/reference/events.md");
+    let rows: Vec<Vec<&str>> = page
+        .lines()
+        .filter(|line| line.starts_with("| KR"))
+        .map(|line| line.trim_matches('|').split('|').map(str::trim).collect())
+        .collect();
+    let listed: Vec<(&str, &str)> = rows.iter().map(|row| (row[0], row[1])).collect();
+    let known: Vec<(&str, &str)> = Event::ALL.iter().map(|e| (e.code(), e.name())).collect();
+    assert_eq!(listed, known, "left: docs/reference/events.md; right: the enum");
+    for row in rows {
+        assert_eq!(row.len(), 4, "{row:?} has code, name, meaning and remedy");
+        assert!(row.iter().all(|cell| !cell.is_empty()), "{row:?}");
     }
 }

@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn matches_failover_threshold_vectors() {
-        for case in cases(include_str!("../../../../tests/vectors/failover_threshold.json")) {
+        for case in cases(include_str!("../../vectors/failover_threshold.json")) {
             assert_eq!(
                 required_members(number(&case, "servers"), percent(&case)),
                 number(&case, "required"),
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn matches_cluster_choice_vectors() {
-        for case in cases(include_str!("../../../../tests/vectors/cluster_choice.json")) {
+        for case in cases(include_str!("../../vectors/cluster_choice.json")) {
             let clusters = case["clusters"].as_array().expect("is a list").iter();
             let clusters: Vec<_> = clusters
                 .map(|cluster| Availability {

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn matches_peak_ewma_vectors() {
-        for case in cases(include_str!("../../../../tests/vectors/peak_ewma.json")) {
+        for case in cases(include_str!("../../vectors/peak_ewma.json")) {
             let number = |key: &str| case[key].as_f64();
             let seconds = |key: &str| Duration::from_secs_f64(number(key).expect("is a number"));
             let at = Clock.now();

@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn matches_response_time_vectors() {
-        for case in cases(include_str!("../../../../tests/vectors/response_time_balancer.json")) {
+        for case in cases(include_str!("../../vectors/response_time_balancer.json")) {
             let numbers = |list: &serde_json::Value| -> Vec<i64> {
                 list.as_array().expect("a list").iter().map(|n| n.as_i64().expect("a number")).collect()
             };

@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn matches_source_affinity_vectors() {
-        for case in cases(include_str!("../../../../tests/vectors/source_affinity.json")) {
+        for case in cases(include_str!("../../vectors/source_affinity.json")) {
             let table = |key: &str| case[key].as_object().expect("a table").clone();
             let names: Vec<String> = table("weights").keys().cloned().collect();
             let number =

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn matches_failure_detection_vectors() {
-        let text = include_str!("../../../../tests/vectors/failure_detection.json");
+        let text = include_str!("../../vectors/failure_detection.json");
         let vectors: serde_json::Value = serde_json::from_str(text).expect("is JSON");
         let cases = vectors["cases"].as_array().expect("has cases");
         assert!(!cases.is_empty());
