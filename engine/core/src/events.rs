@@ -1,6 +1,8 @@
 //! The events in the log. Each has a code in the field `code`, which never changes its meaning and is never
 //! used for another event. docs/reference/events.md explains them for the operator.
 
+use crate::limits;
+
 macro_rules! events {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
         /// An event in the log. docs/reference/events.md explains its meaning and what to do.
@@ -361,6 +363,15 @@ events! {
     // 27: the library
     /// A key of the group could not sign for rustls or rcgen.
     SignatureFailed = "2701";
+}
+
+/// A message for the operator about this number of leader changes within [`limits::LEADER_CHANGES_WINDOW`].
+pub fn describe_leader_changes(changes: usize) -> String {
+    let minutes = limits::LEADER_CHANGES_WINDOW.as_secs() / 60;
+    format!(
+        "the primary changed {changes} times in {minutes} min: look for an overloaded machine, disk or \
+         network"
+    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ mod domain_changes; // adds and removes cloning domains
 mod domain_store; // stores this member's cloning domains
 mod joins; // combines the handshake with the log, the token and the CA
 
-pub use crate::context::DomainTable;
 pub use domain_store::{DomainStore, DomainStoreError};
 
 use crate::access::Access;

@@ -11,7 +11,6 @@ mod tasks; // background tasks
 mod tests; // a context for the tests of a single feature
 
 pub(crate) use crate::timer::ticks;
-pub use domain_overlap::DomainTable;
 pub(crate) use domain_overlap::{in_sync_domains, member_domains};
 pub(crate) use failures::{
     consensus_failure, internal, link_failure, quoted_label, rejection_failure, token_failure, truncated,

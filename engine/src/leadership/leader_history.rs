@@ -12,15 +12,6 @@ use keyraft_core::limits;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A message for the operator about this number of leader changes within [`limits::LEADER_CHANGES_WINDOW`].
-pub fn describe_leader_changes(changes: usize) -> String {
-    let minutes = limits::LEADER_CHANGES_WINDOW.as_secs() / 60;
-    format!(
-        "the primary changed {changes} times in {minutes} min: look for an overloaded machine, disk or \
-         network"
-    )
-}
-
 /// A leadership transfer that a leader requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderTransfer {

@@ -1,8 +1,7 @@
 //! The roles and the recovery of members.
 
 use super::{CommandOutput, printable, table};
-use keyraft_core::domain::{AutoRecovery, KeyAlgorithm, LeaveReason};
-use keyraft_engine::admission::DomainTable;
+use keyraft_core::domain::{AutoRecovery, DomainTable, KeyAlgorithm, LeaveReason};
 use keyraft_protocol::{GroupStatus, MemberHealth, MemberStatus};
 
 /// Adds the reason of the members that will not catch up because their tokens refuse keys. Only they know it.

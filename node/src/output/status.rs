@@ -26,8 +26,8 @@ use dependent_applications::DependentFields;
 use fields::GroupFields;
 use keyraft_core::clock::{UnixMillis, wrong_clocks};
 use keyraft_core::domain::{IsolatedService, LeaveReason, MemberId, Places, VirtualAddress, conflict_advice};
+use keyraft_core::events::describe_leader_changes;
 use keyraft_core::limits::{LEADER_CHANGES_MANY, PRIORITY_DEFAULT, WEIGHT_DEFAULT};
-use keyraft_engine::leadership::leader_history::describe_leader_changes;
 use keyraft_protocol::{
     Callers, Dependencies, DependencyKind, DependentApplication, GroupStatus, MemberHealth,
     MemberHealthReport, MemberStatus, TokenHealth,

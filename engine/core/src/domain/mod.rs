@@ -8,6 +8,7 @@ mod clients; // clients, partitions and host configurations
 mod cloning; // replication without a shared SMK
 pub mod cloning_domain; // names of cloning domains
 pub mod conflict; // what a member with another history knows
+mod domain_overlap; // which members have cloning domains in common
 pub mod group; // a group and its members
 pub mod ids; // identifiers and counters
 mod keys; // keys, objects and attributes
@@ -37,6 +38,7 @@ pub use conflict::{
     conflict_advice, unlisted_differences,
 };
 pub use digest_info::digest_info;
+pub use domain_overlap::DomainTable;
 pub use group::{InviteId, LeaveReason, RecoveryCopy};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};
 pub use host_config_check::{HostConfigError, HostConfigWarning};
