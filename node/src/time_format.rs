@@ -1,13 +1,18 @@
 //! Formats times in UTC, and durations.
 
-use chrono::{DateTime, SecondsFormat};
 use keyraft_core::clock::UnixMillis;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// RFC 3339 has four digits for the year.
+const YEAR_10000: UnixMillis = UnixMillis(253_402_300_800_000);
 
 /// `2026-11-30T02:14:07.120Z`
 pub fn format_utc(at: UnixMillis) -> String {
-    let time = i64::try_from(at.0).ok().and_then(DateTime::from_timestamp_millis);
     // Another member may report any number.
-    time.map_or_else(|| format!("{} ms", at.0), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
+    if at.0 >= YEAR_10000.0 {
+        return format!("{} ms", at.0);
+    }
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(at.0)).to_string()
 }
 
 /// A duration in a single unit: `800 ms`, `12 s`, `4 min`, `3 h`, `2 d`.
@@ -22,7 +27,7 @@ pub fn format_duration(millis: u64) -> String {
 }
 
 /// A duration in whole milliseconds.
-pub fn millis(time: std::time::Duration) -> u64 {
+pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -38,6 +43,7 @@ mod tests {
             (1_709_251_199, "2024-02-29T23:59:59"),
             (1_798_761_599, "2026-12-31T23:59:59"),
             (4_107_542_400, "2100-03-01T00:00:00"),
+            (253_402_300_799, "9999-12-31T23:59:59"),
         ] {
             assert_eq!(format_utc(UnixMillis(seconds * 1000 + 7)), format!("{text}.007Z"));
         }
