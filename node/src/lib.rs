@@ -43,5 +43,6 @@ pub mod setup; // `keyraft setup`
 mod socket_client; // sends requests to the member on this machine
 pub mod supervisor; // restarts a crashed member
 mod text_file; // creates and replaces files atomically
-pub mod time_format; // times and durations
 mod token_check; // `keyraft token check`
+
+pub use keyraft_core::time_format;

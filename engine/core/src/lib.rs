@@ -18,3 +18,4 @@ pub mod limits; // limits of the whole system
 pub mod mutant; // deliberate defects, for tests only
 pub mod simulation; // whether time and threads are simulated
 pub mod text; // text files and PEM, as editors save them
+pub mod time_format; // times and durations in messages

@@ -1,6 +1,6 @@
 //! Formats times in UTC, and durations.
 
-use keyraft_core::clock::UnixMillis;
+use crate::clock::UnixMillis;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// RFC 3339 has four digits for the year.
