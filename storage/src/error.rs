@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 /// Why the storage refused a request. After any error except [`StorageError::Full`] and
 /// [`StorageError::TooLong`], all further requests fail and the member must stop.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum StorageError {
     /// The data directory is in use by another process, or by another part of this one.
     #[error("{} is in use by another process: a data directory serves one member at a time", dir.display())]

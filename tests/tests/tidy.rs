@@ -24,6 +24,8 @@ mod formats; // feature levels
 mod interface_listing; // reads the library's interface
 #[path = "tidy/library_interface.rs"]
 mod library_interface; // the library of earlier releases
+#[path = "tidy/library_types.rs"]
+mod library_types; // the types that programs can name
 #[path = "tidy/licences.rs"]
 mod licences; // licences of dependencies
 #[path = "tidy/manual.rs"]

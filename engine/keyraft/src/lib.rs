@@ -88,6 +88,7 @@
 //! for other programs. The library starts threads of its own when it needs them.
 
 #![recursion_limit = "256"]
+#![warn(unnameable_types)]
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
@@ -119,6 +120,7 @@ mod signatures; // the async interface to signatures
 mod signing_key; // keys for other libraries
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
+pub mod unstable; // names for types of the inner crates
 
 pub use admin::Admin;
 pub use connect_options::ConnectOptions;

@@ -40,8 +40,10 @@ impl FromStr for Mechanism {
     }
 }
 
+// The hidden functions were released, and take or return types that only the inner crates need.
 impl Mechanism {
     /// The default for a key type, if it is one of these.
+    #[doc(hidden)]
     pub fn default_for(algorithm: KeyAlgorithm, purpose: Purpose) -> Option<Self> {
         NamedMechanism::default_for(algorithm, purpose)?.name().parse().ok()
     }
@@ -52,8 +54,14 @@ impl Mechanism {
     }
 
     /// Its purpose.
+    #[doc(hidden)]
     pub fn purpose(self) -> Purpose {
         self.named().purpose()
+    }
+
+    /// True if it signs, and false if it encrypts.
+    pub fn signs(self) -> bool {
+        self.purpose() == Purpose::Sign
     }
 
     /// The supported key types.
@@ -77,6 +85,7 @@ impl Mechanism {
     }
 
     /// The PKCS#11 mechanism and its input for a digest. None if it cannot sign one of this length.
+    #[doc(hidden)]
     pub fn for_digest(self, digest: &[u8]) -> Option<(TokenMechanism, Vec<u8>)> {
         self.named().for_digest(digest)
     }
@@ -85,11 +94,13 @@ impl Mechanism {
     ///
     /// # Errors
     /// The context is too long, or it is not empty and the key is not an ML-DSA or SLH-DSA key.
+    #[doc(hidden)]
     pub fn with_context(self, key: Option<KeyAlgorithm>, context: &[u8]) -> Result<TokenMechanism, ApiError> {
         self.named().with_context(key, context)
     }
 
     /// The PKCS#11 mechanism. `prefix` is the nonce or IV, `aad` the additional data for GCM.
+    #[doc(hidden)]
     pub fn mechanism(self, prefix: &[u8], aad: &[u8]) -> TokenMechanism {
         self.named().mechanism(prefix, aad)
     }

@@ -17,21 +17,20 @@
 //! # }
 //! ```
 //!
-//! Types that this crate does not export, such as the reports and the causes within [`SetupError`], belong to keyraft's
-//! inner crates. They can get further fields and variants.
+//! The other types in these functions and fields, such as `StartError`, have their names in [`crate::unstable`].
 
-pub use keyraft_custody::admission::{Domain, Invitation};
-pub use keyraft_engine::member::{InitGroup, MemberConfig};
+pub use keyraft_custody::admission::{Domain, Invitation, InvitationError};
+pub use keyraft_engine::member::{InitGroup, InitReport, JoinReport, MemberConfig, RestoreReport};
 pub use keyraft_engine::raft::Timings;
 pub use keyraft_engine::transport::KmipConfig;
+pub use keyraft_storage::StorageError;
 pub use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig};
 
 use crate::{Error, MemberOptions};
 use keyraft_engine::member::{
-    self, DataDirError, InitReport, JoinReport, RestoreReport, SetupAttempt, StartError, VerifiedBackup,
-    data_dir, setup_attempt,
+    self, DataDirError, SetupAttempt, StartError, VerifiedBackup, data_dir, setup_attempt,
 };
-use keyraft_storage::{Storage, StorageError};
+use keyraft_storage::Storage;
 use keyraft_token::{finish_initialize, refuse_existing};
 use std::path::{Path, PathBuf};
 

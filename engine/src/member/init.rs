@@ -50,6 +50,7 @@ pub struct InitGroup {
 
 /// What was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct InitReport {
     /// The group.
     pub group: GroupId,

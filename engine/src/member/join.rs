@@ -33,6 +33,7 @@ fn capabilities_for_any_group(token: &Token) -> TokenCapabilities {
 
 /// The result of a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct JoinReport {
     /// The group.
     pub group: GroupId,

@@ -29,6 +29,7 @@ pub struct VerifiedBackup {
 
 /// What was restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RestoreReport {
     /// The backup. The new member has the id of the member that created it.
     pub backup: BackupSummary,

@@ -9,27 +9,31 @@ use syn::{Attribute, Fields, FnArg, ImplItem, Item, ItemImpl, Signature, Type, U
 /// Begins the line of a type that callers can build or match completely, so that it cannot grow.
 pub const EXHAUSTIVE: &str = "exhaustive ";
 
-const LIBRARY: &str = "engine/keyraft/src/";
+pub const LIBRARY: &str = "engine/keyraft/src/";
 /// The hidden module that only the commands use. It is not promised.
-const FOR_COMMANDS: &str = "operations";
+pub const FOR_COMMANDS: &str = "operations";
+/// The module of which only the names are promised.
+const UNSTABLE: &str = "unstable";
 /// Where the types of each crate are defined. All of them also export some of `engine/core`.
-const CRATES: [(&str, &str); 4] = [
+const CRATES: [(&str, &str); 5] = [
     ("keyraft_client", "engine/client/src/"),
     ("keyraft_custody", "engine/custody/src/"),
     ("keyraft_engine", "engine/src/"),
+    ("keyraft_storage", "storage/src/"),
     ("keyraft_token", "engine/token/src/"),
 ];
 
 pub fn listing() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     let mut exports = Vec::new();
-    for module in ["", "blocking", "setup"] {
+    for module in ["", "blocking", "setup", UNSTABLE] {
         let is_in_module = |path: &str| {
             let first = path[LIBRARY.len()..].split(['/', '.']).next().unwrap_or_default();
-            module == if ["blocking", "setup", FOR_COMMANDS].contains(&first) { first } else { "" }
+            module == if ["blocking", "setup", UNSTABLE, FOR_COMMANDS].contains(&first) { first } else { "" }
         };
         let items = items_in(&[LIBRARY], is_in_module);
-        let mut own: Vec<String> = items.iter().flat_map(|item| describe_own(item, &mut exports)).collect();
+        let exports = if module == UNSTABLE { &mut Vec::new() } else { &mut exports };
+        let mut own: Vec<String> = items.iter().flat_map(|item| describe_own(item, exports)).collect();
         let types: BTreeSet<String> = items.iter().filter_map(type_name).collect();
         own.extend(types.iter().flat_map(|name| describe_type(name, &items)));
         let prefix = if module.is_empty() { String::new() } else { format!("{module}: ") };
@@ -48,7 +52,7 @@ pub fn listing() -> BTreeSet<String> {
     lines
 }
 
-fn items_in(dirs: &[&str], is_wanted: impl Fn(&str) -> bool) -> Vec<Item> {
+pub fn items_in(dirs: &[&str], is_wanted: impl Fn(&str) -> bool) -> Vec<Item> {
     let paths = files(&[".rs"]).into_iter().filter(|path| dirs.iter().any(|dir| path.starts_with(dir)));
     paths
         .filter(|path| is_wanted(path))
@@ -85,6 +89,7 @@ fn used_names(tree: &UseTree) -> Vec<String> {
         UseTree::Path(path) => used_names(&path.tree),
         UseTree::Group(group) => group.items.iter().flat_map(used_names).collect(),
         UseTree::Name(name) => vec![name.ident.to_string()],
+        UseTree::Rename(name) => vec![name.rename.to_string()],
         other => panic!("export each item by its own name, and not as {}", code(other)),
     }
 }
@@ -100,7 +105,7 @@ fn type_name(item: &Item) -> Option<String> {
     }
 }
 
-fn implemented_for(item: &ItemImpl) -> Option<String> {
+pub fn implemented_for(item: &ItemImpl) -> Option<String> {
     let Type::Path(path) = &*item.self_ty else { return None };
     Some(path.path.segments.last()?.ident.to_string())
 }
@@ -204,12 +209,12 @@ fn conditions(attrs: &[Attribute]) -> String {
     conditions.map(|attr| code(&attr.meta).replace("hsm-member", "member") + " ").collect()
 }
 
-fn is_public(visibility: &Visibility) -> bool {
+pub fn is_public(visibility: &Visibility) -> bool {
     matches!(visibility, Visibility::Public(_))
 }
 
 /// Source text, with spaces about where rustfmt puts them.
-fn code(tokens: &impl ToTokens) -> String {
+pub fn code(tokens: &impl ToTokens) -> String {
     let spaced = [" :: ", " <", "< ", " >", " ,", "& ", " (", " !", " ;"];
     let text = tokens.to_token_stream().to_string();
     spaced.iter().fold(text, |text, spaced| text.replace(spaced, spaced.trim())).replace("->(", "-> (")

@@ -50,6 +50,7 @@ impl Credentials {
     }
 
     /// A subscription that keeps these credentials up to date, with a cache in the user's directory.
+    #[doc(hidden)]
     pub fn subscription(&self, seeds: Vec<String>, host_config: Option<Name>) -> Subscription {
         let cache =
             TopologyCache::new(TopologyCache::user_dir(), self.certificate.first(), host_config.as_ref());
@@ -63,11 +64,13 @@ impl Credentials {
     }
 
     /// The key and its certificates.
+    #[doc(hidden)]
     pub fn certificate(&self) -> &OwnCertificate {
         &self.certificate
     }
 
     /// The servers that are accepted as members.
+    #[doc(hidden)]
     pub fn trust(&self) -> &Trust {
         &self.trust
     }

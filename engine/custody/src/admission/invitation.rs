@@ -22,6 +22,7 @@ const CHECKSUM_BYTES: usize = 4;
 
 /// Why a text is not a valid invitation.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum InvitationError {
     /// It does not start like an invitation, or is far too long.
     #[error("this is not an invitation: one begins with '{PREFIX}', as 'keyraft invite' prints it")]
