@@ -22,6 +22,10 @@ mod event_sentences; // the events on the dashboard
 mod formats; // feature levels
 #[path = "tidy/interface_listing.rs"]
 mod interface_listing; // reads the library's interface
+#[path = "tidy/library_dependencies.rs"]
+mod library_dependencies; // the crates that the library compiles
+#[path = "tidy/library_examples.rs"]
+mod library_examples; // the examples in the library's documentation
 #[path = "tidy/library_interface.rs"]
 mod library_interface; // the library of earlier releases
 #[path = "tidy/library_types.rs"]
