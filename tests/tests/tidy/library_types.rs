@@ -5,8 +5,8 @@ use super::source::assert_none;
 use std::collections::BTreeSet;
 use syn::{Item, UseTree};
 
-/// The first is the standard library's, and the second exists only with test hooks.
-const NOT_CHECKED: [&str; 2] = ["Result", "ModelToken"];
+/// Names that the standard library has too, and a type that exists only with test hooks.
+const NOT_CHECKED: [&str; 4] = ["Item", "Output", "Result", "ModelToken"];
 
 /// A name that a `use` brings into a file.
 struct Import {
@@ -59,9 +59,12 @@ fn unnameable(exported: &BTreeSet<String>) -> BTreeSet<String> {
         Item::Type(item) => Some(item.ident.to_string()),
         _ => None,
     });
-    let imported =
-        imports(&items).into_iter().filter(|import| import.is_ours && !exported.contains(&import.original));
-    let mut names: BTreeSet<String> = defined.chain(imported.map(|import| import.name)).collect();
+    let imported: Vec<Import> = imports(&items).into_iter().filter(|import| import.is_ours).collect();
+    let mut names: BTreeSet<String> =
+        defined.chain(imported.iter().map(|import| import.name.clone())).collect();
+    for alias in imported.iter().filter(|import| exported.contains(&import.original)) {
+        names.remove(&alias.name);
+    }
     for foreign in imports(&items_in(&[LIBRARY], |_| true)).iter().filter(|import| !import.is_ours) {
         names.remove(&foreign.name);
     }
