@@ -5,7 +5,15 @@ use crate::{Error, Group, HostSettings, HostSettingsUpdate, Ports, Server, block
 use std::time::Duration;
 
 impl Group {
-    /// See [`blocking::Group::create_host_config`].
+    /// Creates a host configuration without servers. See [`blocking::Group::create_host_config`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// assert!(web.servers().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -18,7 +26,15 @@ impl Group {
         call(self.blocking(), move |group| group.create_host_config(&name, settings)).await.map(HostConfig)
     }
 
-    /// See [`blocking::Group::host_config`].
+    /// The host configuration with this name. See [`blocking::Group::host_config`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # group.create_host_config("web", HostSettings::default()).await?;
+    /// assert_eq!(group.host_config("web").await?.name(), "web");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -27,7 +43,15 @@ impl Group {
         call(self.blocking(), move |group| group.host_config(&name)).await.map(HostConfig)
     }
 
-    /// See [`blocking::Group::host_configs`].
+    /// All host configurations, by name. See [`blocking::Group::host_configs`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # group.create_host_config("web", HostSettings::default()).await?;
+    /// assert_eq!(group.host_configs().await?[0].name(), "web");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -39,7 +63,18 @@ impl Group {
             .collect())
     }
 
-    /// See [`blocking::Group::unbind_client`].
+    /// Binds an application to no host configuration. See [`blocking::Group::unbind_client`].
+    ///
+    /// ```
+    /// # use keyraft::{ClientRole, HostSettings};
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # group.blocking().admin().add_client("shop", "default", ClientRole::User)?;
+    /// web.bind_client("shop").await?;
+    /// group.unbind_client("shop").await?;
+    /// web.delete().await?; // no application is bound to it
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -50,26 +85,32 @@ impl Group {
 }
 
 /// A host configuration: which servers its applications use, and in which order.
-///
-/// ```no_run
-/// # async fn example(group: &keyraft::Group) -> Result<(), keyraft::Error> {
-/// let web = group.create_host_config("web", keyraft::HostSettings::default()).await?;
-/// web.add_cluster("paris").await?.add_member("m1").await?;
-/// web.add_cluster("berlin").await?.add_member("m2").await?;
-/// web.bind_client("shop").await?;
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Clone, Debug)]
 pub struct HostConfig(blocking::HostConfig);
 
 impl HostConfig {
     /// Its name.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// assert_eq!(web.name(), "web");
+    /// # Ok(()) });
+    /// ```
     pub fn name(&self) -> String {
         self.0.name()
     }
 
-    /// See [`blocking::HostConfig::settings`].
+    /// Its threshold, timeouts and limits. See [`blocking::HostConfig::settings`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// assert_eq!(web.settings().await?.failover_threshold, 60);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -77,7 +118,15 @@ impl HostConfig {
         call(&self.0, move |config| config.settings()).await
     }
 
-    /// See [`blocking::HostConfig::warnings`].
+    /// Its parts that have no effect, such as empty clusters. See [`blocking::HostConfig::warnings`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// assert!(web.warnings().await?[0].contains("no server"));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -85,7 +134,16 @@ impl HostConfig {
         call(&self.0, move |config| config.warnings()).await
     }
 
-    /// See [`blocking::HostConfig::set`].
+    /// Changes several settings at once. See [`blocking::HostConfig::set`].
+    ///
+    /// ```
+    /// # use keyraft::{HostSettings, HostSettingsUpdate};
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.set(HostSettingsUpdate { description: Some("the shop".into()), ..Default::default() }).await?;
+    /// assert_eq!(web.settings().await?.description, "the shop");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -93,7 +151,17 @@ impl HostConfig {
         call(&self.0, move |config| config.set(update)).await
     }
 
+    /// Sets whether the first available server without a cluster serves, or all of them share the calls.
     /// See [`blocking::HostConfig::set_enable_failover`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.set_enable_failover(false).await?;
+    /// assert!(!web.settings().await?.enable_failover);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -101,7 +169,17 @@ impl HostConfig {
         call(&self.0, move |config| config.set_enable_failover(enable)).await
     }
 
+    /// Sets the share of a cluster's servers that must be available.
     /// See [`blocking::HostConfig::set_failover_threshold`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.set_failover_threshold(50).await?;
+    /// assert_eq!(web.settings().await?.failover_threshold, 50);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -109,7 +187,17 @@ impl HostConfig {
         call(&self.0, move |config| config.set_failover_threshold(percent)).await
     }
 
-    /// See [`blocking::HostConfig::set_request_timeout`].
+    /// Sets how long a server may be silent. See [`blocking::HostConfig::set_request_timeout`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # use std::time::Duration;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.set_request_timeout(Duration::from_secs(3)).await?;
+    /// assert_eq!(web.settings().await?.request_timeout.as_secs(), 3);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -117,7 +205,16 @@ impl HostConfig {
         call(&self.0, move |config| config.set_request_timeout(timeout)).await
     }
 
-    /// See [`blocking::HostConfig::servers`].
+    /// Its servers without a cluster, in order of preference. See [`blocking::HostConfig::servers`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.add_member("a").await?;
+    /// assert_eq!(web.servers().await?.len(), 1);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -125,7 +222,17 @@ impl HostConfig {
         call(&self.0, move |config| config.servers()).await
     }
 
+    /// Adds an address to the servers without a cluster: a load balancer, a translated or a virtual address.
     /// See [`blocking::HostConfig::add_server`].
+    ///
+    /// ```
+    /// # use keyraft::{HostSettings, Ports};
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.add_server("192.0.2.1", Ports::single(7400)).await?;
+    /// assert_eq!(web.servers().await?[0].address(), "192.0.2.1");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -134,7 +241,17 @@ impl HostConfig {
         call(&self.0, move |config| config.add_server(&host, ports)).await
     }
 
+    /// Adds the member with this name or id to the servers without a cluster.
     /// See [`blocking::HostConfig::add_member`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.add_member("a").await?;
+    /// assert_eq!(web.servers().await?[0].member(), Some("a"));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -143,7 +260,17 @@ impl HostConfig {
         call(&self.0, move |config| config.add_member(&member)).await
     }
 
-    /// See [`blocking::HostConfig::remove_server`].
+    /// Removes one of [`Self::servers`]. See [`blocking::HostConfig::remove_server`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # web.add_member("a").await?;
+    /// web.remove_server(web.servers().await?.remove(0)).await?;
+    /// assert!(web.servers().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -151,7 +278,17 @@ impl HostConfig {
         call(&self.0, move |config| config.remove_server(server)).await
     }
 
-    /// See [`blocking::HostConfig::remove_all_servers`].
+    /// Removes all servers without a cluster. See [`blocking::HostConfig::remove_all_servers`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # web.add_member("a").await?;
+    /// web.remove_all_servers().await?;
+    /// assert!(web.servers().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -159,7 +296,17 @@ impl HostConfig {
         call(&self.0, move |config| config.remove_all_servers()).await
     }
 
-    /// See [`blocking::HostConfig::clusters`].
+    /// Its clusters, in the order of failover. See [`blocking::HostConfig::clusters`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.add_cluster("paris").await?;
+    /// web.add_cluster("berlin").await?;
+    /// assert_eq!(web.clusters().await?[0].name(), "paris");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -167,7 +314,17 @@ impl HostConfig {
         Ok(call(&self.0, move |config| config.clusters()).await?.into_iter().map(Cluster).collect())
     }
 
+    /// Adds an empty cluster at the end, or returns the one that has this name.
     /// See [`blocking::HostConfig::add_cluster`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.add_cluster("paris").await?.add_member("a").await?;
+    /// assert_eq!(web.clusters().await?.len(), 1);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -176,7 +333,17 @@ impl HostConfig {
         call(&self.0, move |config| config.add_cluster(&name)).await.map(Cluster)
     }
 
-    /// See [`blocking::HostConfig::remove_all_clusters`].
+    /// Removes all clusters with their servers. See [`blocking::HostConfig::remove_all_clusters`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # web.add_cluster("paris").await?;
+    /// web.remove_all_clusters().await?;
+    /// assert!(web.clusters().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -184,7 +351,17 @@ impl HostConfig {
         call(&self.0, move |config| config.remove_all_clusters()).await
     }
 
-    /// See [`blocking::HostConfig::bind_client`].
+    /// Binds an application with a certificate to it. See [`blocking::HostConfig::bind_client`].
+    ///
+    /// ```
+    /// # use keyraft::{ClientRole, HostSettings};
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # group.blocking().admin().add_client("shop", "default", ClientRole::User)?;
+    /// web.bind_client("shop").await?;
+    /// assert!(web.delete().await.is_err()); // it is in use
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -193,7 +370,16 @@ impl HostConfig {
         call(&self.0, move |config| config.bind_client(&client)).await
     }
 
-    /// See [`blocking::HostConfig::delete`].
+    /// Deletes it. See [`blocking::HostConfig::delete`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.delete().await?;
+    /// assert!(group.host_configs().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -208,11 +394,28 @@ pub struct Cluster(blocking::Cluster);
 
 impl Cluster {
     /// Its name.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// assert_eq!(web.add_cluster("paris").await?.name(), "paris");
+    /// # Ok(()) });
+    /// ```
     pub fn name(&self) -> String {
         self.0.name()
     }
 
-    /// See [`blocking::Cluster::servers`].
+    /// Its servers. See [`blocking::Cluster::servers`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// let paris = web.add_cluster("paris").await?;
+    /// assert!(paris.servers().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -220,7 +423,18 @@ impl Cluster {
         call(&self.0, move |cluster| cluster.servers()).await
     }
 
+    /// Adds an address to this cluster: a load balancer, a translated or a virtual address.
     /// See [`blocking::Cluster::add_server`].
+    ///
+    /// ```
+    /// # use keyraft::{HostSettings, Ports};
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # let paris = web.add_cluster("paris").await?;
+    /// paris.add_server("192.0.2.1", Ports::single(7400)).await?;
+    /// assert_eq!(paris.servers().await?[0].address(), "192.0.2.1");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -229,7 +443,17 @@ impl Cluster {
         call(&self.0, move |cluster| cluster.add_server(&host, ports)).await
     }
 
-    /// See [`blocking::Cluster::add_member`].
+    /// Adds the member with this name or id to this cluster. See [`blocking::Cluster::add_member`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # let paris = web.add_cluster("paris").await?;
+    /// paris.add_member("a").await?;
+    /// assert_eq!(paris.servers().await?[0].member(), Some("a"));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -238,7 +462,18 @@ impl Cluster {
         call(&self.0, move |cluster| cluster.add_member(&member)).await
     }
 
-    /// See [`blocking::Cluster::remove_server`].
+    /// Removes one of [`Self::servers`]. See [`blocking::Cluster::remove_server`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # let paris = web.add_cluster("paris").await?;
+    /// # paris.add_member("a").await?;
+    /// paris.remove_server(paris.servers().await?.remove(0)).await?;
+    /// assert!(paris.servers().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -246,7 +481,17 @@ impl Cluster {
         call(&self.0, move |cluster| cluster.remove_server(server)).await
     }
 
-    /// See [`blocking::Cluster::move_to`].
+    /// Moves it within the order of failover. See [`blocking::Cluster::move_to`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// web.add_cluster("paris").await?;
+    /// web.add_cluster("berlin").await?.move_to(1).await?;
+    /// assert_eq!(web.clusters().await?[0].name(), "berlin");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -254,7 +499,17 @@ impl Cluster {
         call(&self.0, move |cluster| cluster.move_to(position)).await
     }
 
-    /// See [`blocking::Cluster::remove`].
+    /// Removes it with its servers. See [`blocking::Cluster::remove`].
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::run(async |group| {
+    /// # let web = group.create_host_config("web", HostSettings::default()).await?;
+    /// # let paris = web.add_cluster("paris").await?;
+    /// paris.remove().await?;
+    /// assert!(web.clusters().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].

@@ -12,6 +12,14 @@ use std::time::Duration;
 impl Group {
     /// Creates a host configuration without servers. Only operators may manage host configurations.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// let web = group.create_host_config("web", HostSettings::default())?;
+    /// assert!(web.servers()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn create_host_config(&self, name: &str, settings: HostSettings) -> Result<HostConfig, Error> {
@@ -23,6 +31,14 @@ impl Group {
 
     /// The host configuration with this name.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # group.create_host_config("web", HostSettings::default())?;
+    /// assert_eq!(group.host_config("web")?.name(), "web");
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn host_config(&self, name: &str) -> Result<HostConfig, Error> {
@@ -32,6 +48,14 @@ impl Group {
     }
 
     /// All host configurations, by name.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # group.create_host_config("web", HostSettings::default())?;
+    /// assert_eq!(group.host_configs()?[0].name(), "web");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -45,6 +69,17 @@ impl Group {
     }
 
     /// Binds an application to no host configuration.
+    ///
+    /// ```
+    /// # use keyraft::{ClientRole, HostSettings};
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # group.admin().add_client("shop", "default", ClientRole::User)?;
+    /// web.bind_client("shop")?;
+    /// group.unbind_client("shop")?;
+    /// web.delete()?; // no application is bound to it
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -71,11 +106,27 @@ pub struct HostConfig {
 
 impl HostConfig {
     /// Its name.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// let web = group.create_host_config("web", HostSettings::default())?;
+    /// assert_eq!(web.name(), "web");
+    /// # Ok(()) });
+    /// ```
     pub fn name(&self) -> String {
         self.name.to_string()
     }
 
     /// Its threshold, timeouts and limits.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// assert_eq!(web.settings()?.failover_threshold, 60);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -85,6 +136,14 @@ impl HostConfig {
 
     /// Its parts that have no effect, such as empty clusters.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// assert!(web.warnings()?[0].contains("no server"));
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn warnings(&self) -> Result<Vec<String>, Error> {
@@ -92,6 +151,15 @@ impl HostConfig {
     }
 
     /// Changes several settings at once.
+    ///
+    /// ```
+    /// # use keyraft::{HostSettings, HostSettingsUpdate};
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.set(HostSettingsUpdate { description: Some("the shop".into()), ..Default::default() })?;
+    /// assert_eq!(web.settings()?.description, "the shop");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -101,6 +169,15 @@ impl HostConfig {
 
     /// Sets whether the first available server without a cluster serves, or all of them share the calls.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.set_enable_failover(false)?;
+    /// assert!(!web.settings()?.enable_failover);
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn set_enable_failover(&self, enable: bool) -> Result<(), Error> {
@@ -108,6 +185,15 @@ impl HostConfig {
     }
 
     /// Sets the share of a cluster's servers that must be available.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.set_failover_threshold(50)?;
+    /// assert_eq!(web.settings()?.failover_threshold, 50);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -117,6 +203,16 @@ impl HostConfig {
 
     /// Sets how long a server may be silent. It must be below the deadline.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # use std::time::Duration;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.set_request_timeout(Duration::from_secs(3))?;
+    /// assert_eq!(web.settings()?.request_timeout.as_secs(), 3);
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn set_request_timeout(&self, timeout: Duration) -> Result<(), Error> {
@@ -124,6 +220,15 @@ impl HostConfig {
     }
 
     /// Its servers without a cluster, in order of preference.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.add_member("a")?;
+    /// assert_eq!(web.servers()?.len(), 1);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -134,6 +239,15 @@ impl HostConfig {
 
     /// Adds an address to the servers without a cluster: a load balancer, a translated or a virtual address.
     ///
+    /// ```
+    /// # use keyraft::{HostSettings, Ports};
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.add_server("192.0.2.1", Ports::single(7400))?;
+    /// assert_eq!(web.servers()?[0].address(), "192.0.2.1");
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn add_server(&self, host: &str, ports: Ports) -> Result<(), Error> {
@@ -142,6 +256,15 @@ impl HostConfig {
     }
 
     /// Adds the member with this name or id to the servers without a cluster.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.add_member("a")?;
+    /// assert_eq!(web.servers()?[0].member(), Some("a"));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -152,6 +275,16 @@ impl HostConfig {
 
     /// Removes one of [`Self::servers`].
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # web.add_member("a")?;
+    /// web.remove_server(web.servers()?.remove(0))?;
+    /// assert!(web.servers()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn remove_server(&self, server: Server) -> Result<(), Error> {
@@ -160,6 +293,16 @@ impl HostConfig {
 
     /// Removes all servers without a cluster.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # web.add_member("a")?;
+    /// web.remove_all_servers()?;
+    /// assert!(web.servers()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn remove_all_servers(&self) -> Result<(), Error> {
@@ -167,6 +310,16 @@ impl HostConfig {
     }
 
     /// Its clusters, in the order of failover.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.add_cluster("paris")?;
+    /// web.add_cluster("berlin")?;
+    /// assert_eq!(web.clusters()?[0].name(), "paris");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -181,6 +334,15 @@ impl HostConfig {
 
     /// Adds an empty cluster at the end, or returns the one that has this name.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.add_cluster("paris")?.add_member("a")?;
+    /// assert_eq!(web.clusters()?.len(), 1);
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn add_cluster(&self, name: &str) -> Result<Cluster, Error> {
@@ -191,6 +353,16 @@ impl HostConfig {
 
     /// Removes all clusters with their servers.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # web.add_cluster("paris")?;
+    /// web.remove_all_clusters()?;
+    /// assert!(web.clusters()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn remove_all_clusters(&self) -> Result<(), Error> {
@@ -198,6 +370,16 @@ impl HostConfig {
     }
 
     /// Binds an application with a certificate to it.
+    ///
+    /// ```
+    /// # use keyraft::{ClientRole, HostSettings};
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # group.admin().add_client("shop", "default", ClientRole::User)?;
+    /// web.bind_client("shop")?;
+    /// assert!(web.delete().is_err()); // it is in use
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -209,6 +391,15 @@ impl HostConfig {
     }
 
     /// Deletes it. Refused while an application is bound to it.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.delete()?;
+    /// assert!(group.host_configs()?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -234,11 +425,28 @@ pub struct Cluster {
 
 impl Cluster {
     /// Its name.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// assert_eq!(web.add_cluster("paris")?.name(), "paris");
+    /// # Ok(()) });
+    /// ```
     pub fn name(&self) -> String {
         self.name.to_string()
     }
 
     /// Its servers.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// let paris = web.add_cluster("paris")?;
+    /// assert!(paris.servers()?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -252,6 +460,16 @@ impl Cluster {
 
     /// Adds an address to this cluster: a load balancer, a translated or a virtual address.
     ///
+    /// ```
+    /// # use keyraft::{HostSettings, Ports};
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # let paris = web.add_cluster("paris")?;
+    /// paris.add_server("192.0.2.1", Ports::single(7400))?;
+    /// assert_eq!(paris.servers()?[0].address(), "192.0.2.1");
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn add_server(&self, host: &str, ports: Ports) -> Result<(), Error> {
@@ -260,6 +478,16 @@ impl Cluster {
     }
 
     /// Adds the member with this name or id to this cluster.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # let paris = web.add_cluster("paris")?;
+    /// paris.add_member("a")?;
+    /// assert_eq!(paris.servers()?[0].member(), Some("a"));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -270,6 +498,17 @@ impl Cluster {
 
     /// Removes one of [`Self::servers`].
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # let paris = web.add_cluster("paris")?;
+    /// # paris.add_member("a")?;
+    /// paris.remove_server(paris.servers()?.remove(0))?;
+    /// assert!(paris.servers()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn remove_server(&self, server: Server) -> Result<(), Error> {
@@ -279,6 +518,16 @@ impl Cluster {
 
     /// Moves it within the order of failover. The first position is 1.
     ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// web.add_cluster("paris")?;
+    /// web.add_cluster("berlin")?.move_to(1)?;
+    /// assert_eq!(web.clusters()?[0].name(), "berlin");
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn move_to(&self, position: usize) -> Result<(), Error> {
@@ -286,6 +535,16 @@ impl Cluster {
     }
 
     /// Removes it with its servers.
+    ///
+    /// ```
+    /// # use keyraft::HostSettings;
+    /// # doc_group::blocking(|group| {
+    /// # let web = group.create_host_config("web", HostSettings::default())?;
+    /// # let paris = web.add_cluster("paris")?;
+    /// paris.remove()?;
+    /// assert!(web.clusters()?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
