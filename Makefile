@@ -3,6 +3,8 @@
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The program and the module without test hooks.
 SHIPPED := $(TARGET)/shipped
+# The library, and the crates that it needs.
+PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine kmip policy protocol state storage token)
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh packaging/test/manual.sh \
 	tests/tests/clients/key_formats/files.sh
@@ -33,7 +35,7 @@ deps-test:
 deps-rest:
 	@dev/deps.sh build test test-rest
 deps-long:
-	@dev/deps.sh build test test-rest test-long
+	@dev/deps.sh build test test-rest test-long system-openssl
 deps-bench:
 	@dev/deps.sh build bench
 
@@ -93,7 +95,7 @@ test-tokens: deps-test
 
 # Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Requires root.
 test-outside: deps-test
-	@dev/deps.sh git
+	@dev/deps.sh git system-openssl
 	dev/outside.sh
 
 # What CI runs after `make test`.
@@ -104,6 +106,9 @@ test-rest: deps-rest
 test-long: deps-long doc
 	dev/test.sh long
 	cargo clippy --package keyraft --no-default-features -- -D warnings
+	cargo clippy --package keyraft --no-default-features --features hsm-member -- -D warnings
+# Without the embedded token, which would compile OpenSSL again.
+	cargo package --locked --allow-dirty --no-default-features $(addprefix --package ,$(PUBLISHED))
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 # Tests build both again with test hooks.

@@ -43,6 +43,7 @@ for group in "${@:-build}"; do
         test-tokens) packages+=(mmdebstrap libnss3-tools) ;;
         conformance) packages+=(softhsm2 openssl libhsm-bin) ;;
         git) packages+=(git) ;;
+        system-openssl) packages+=(libssl-dev pkg-config) ;;
         bench) packages+=(etcd-server softhsm2 opensc p11-kit golang-go) ;;
         fresh) packages+=(mmdebstrap git) ;;
         packages) packages+=(binutils dpkg-dev xz-utils); cargo_deb=yes ;;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the last commit as Cargo does for users of a git URL, without .cargo/config.toml: a program that depends on the
 # library and on the current crate `openssl`, and the installed program. Both are debug builds, which have overflow checks.
-# Each then runs a member through a power failure. Requires root.
+# Each then runs a member through a power failure. A third program has a member without the embedded token. Requires root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [[ $(id -u) -eq 0 ]] || { echo "dev/outside.sh: run this as root" >&2; exit 1; }
@@ -64,6 +64,28 @@ END
     echo "openssl = \"$newest\"" >>program/Cargo.toml
     # bindgen 0.73 accepts a locked prettyplease 0.2 beside syn 3, and then does not compile.
     (cd program && cargo update openssl openssl-sys prettyplease && cargo build)
+}
+
+check_hsm_member() {
+    mkdir -p hsm/src hsm/tokens
+    cp "$checkout"/tests/examples/outside_hsm_member.rs hsm/src/main.rs
+    cp "$checkout"/Cargo.lock hsm
+    cat >hsm/Cargo.toml <<END
+[package]
+name = "outside-hsm-member"
+edition = "2024"
+
+[dependencies]
+keyraft = { git = "file://$checkout", rev = "$commit", default-features = false, features = ["hsm-member"] }
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+END
+    echo "directories.tokendir = $work/hsm/tokens" >hsm/softhsm2.conf
+    (
+        cd hsm
+        export SOFTHSM2_CONF=$PWD/softhsm2.conf
+        softhsm2-util --init-token --free --label outside --pin 1234-token --so-pin 5678-token >/dev/null
+        cargo run -- "$PWD/data" "$address" /usr/lib/softhsm/libsofthsm2.so
+    )
 }
 
 keyraft() {
@@ -142,12 +164,14 @@ enter() {
     (umask 077 && echo "1234-token" >pin && echo "a secret that all members share" >secret)
 }
 
+# Below the ports of the other tests.
+address=127.0.0.1:11740
+
 build
+check_hsm_member
 # OpenSSL fails if it reads this file.
 printf 'config_diagnostics = 1\nopenssl_conf = missing\n' >openssl.cnf
 export OPENSSL_CONF=$work/openssl.cnf
-# Below the ports of the other tests.
-address=127.0.0.1:11740
 
 enter library
 check_power_failure "$CARGO_TARGET_DIR/debug/outside-member" "$PWD/disk/data" "$address"
