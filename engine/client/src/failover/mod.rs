@@ -70,6 +70,11 @@ impl<I: Io> GroupClient<I> {
         self.replay_bytes_max
     }
 
+    /// The timeout of a call, which a host configuration may have replaced.
+    pub fn timeout(&self) -> Duration {
+        self.servers.get().timeout
+    }
+
     /// The transport to the servers that are used now.
     pub fn io(&self) -> Arc<I> {
         self.servers.get().io.clone()
