@@ -25,7 +25,7 @@ use keyraft_engine::member::{
     DataDirError, Engine, MemberConfig, RecoveryPlan, Restore, SetupAttempt, StartError, data_dir,
     setup_attempt,
 };
-use keyraft_engine::raft::{ConsensusError, Timings};
+use keyraft_engine::raft::ConsensusError;
 use keyraft_engine::{member, virtual_slot};
 use keyraft_migrate::MigrateError;
 use keyraft_protocol::{FailureKind, SecretBytes};
@@ -389,11 +389,7 @@ fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
         socket_users: config.socket_users.clone(),
         token: token_config(config, slot_choice(config), pin),
         domain,
-        timings: Timings {
-            heartbeat: config.timings.heartbeat,
-            election_min: config.timings.election_min,
-            election_max: config.timings.election_max,
-        },
+        timings: config.timings,
         kmip: config.kmip.clone(),
         monitored_interfaces: config.monitored_interfaces.clone(),
         address_host: Some(Arc::new(LinuxHost::default())),

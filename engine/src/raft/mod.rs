@@ -37,5 +37,5 @@ pub use leadership::Leadership;
 pub(crate) use message::accepts;
 pub use node::Consensus;
 pub use rpc_client::{LinkFailure, RaftTransport};
-pub use settings::Timings;
+pub use settings::{Timings, TimingsError, check_timings};
 pub use uncommitted::UncommittedObject;

@@ -37,6 +37,26 @@ impl Timings {
     }
 }
 
+/// Why Raft would not keep a leader with some timings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimingsError {
+    /// `election_min` is less than twice the heartbeat, so one lost heartbeat would start an election.
+    ElectionMinTooShort,
+    /// `election_max` is not greater than `election_min`.
+    ElectionMaxTooShort,
+}
+
+/// Checks the timings that an operator or a program has set.
+pub fn check_timings(timings: Timings) -> Result<(), TimingsError> {
+    if timings.election_min < timings.heartbeat.saturating_mul(2) {
+        return Err(TimingsError::ElectionMinTooShort);
+    }
+    if timings.election_max <= timings.election_min {
+        return Err(TimingsError::ElectionMaxTooShort);
+    }
+    Ok(())
+}
+
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -3,10 +3,9 @@
 use super::config_error;
 use super::file::MemberFile;
 use crate::exit::Result;
-use keyraft_client::tls::SERVER_NAME;
 use keyraft_engine::transport::KmipConfig;
-use keyraft_engine::transport::pki::kmip::is_host_name;
-use std::net::{IpAddr, SocketAddr};
+use keyraft_engine::transport::pki::kmip::host_names;
+use std::net::SocketAddr;
 use std::path::Path;
 
 pub(super) fn port(path: &Path, dir: &Path, member: &MemberFile) -> Result<Option<KmipConfig>> {
@@ -24,21 +23,7 @@ pub(super) fn port(path: &Path, dir: &Path, member: &MemberFile) -> Result<Optio
     Ok(Some(KmipConfig {
         listen,
         certificate,
-        names: host_names(member, listen.ip()),
+        names: host_names(&member.kmip_names, listen.ip(), member.advertise.iter().chain([&member.listen])),
         tls12: member.kmip_tls12,
     }))
-}
-
-/// The configured names, and then those under which the member knows itself.
-fn host_names(member: &MemberFile, listen: IpAddr) -> Vec<String> {
-    let (machine, listen) = (rustix::system::uname(), listen.to_canonical());
-    let mut names = member.kmip_names.clone();
-    names.extend([SERVER_NAME.into(), machine.nodename().to_string_lossy().into(), listen.to_string()]);
-    let addresses = member.advertise.iter().chain([&member.listen]).filter_map(|text| text.rsplit_once(':'));
-    names.extend(addresses.map(|(host, _)| host.trim_matches(['[', ']', '.']).to_string()));
-    if listen.is_loopback() || listen.is_unspecified() {
-        names.extend(["localhost", "127.0.0.1", "::1"].map(String::from));
-    }
-    names.retain(|name| is_host_name(name));
-    names
 }

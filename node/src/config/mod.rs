@@ -16,6 +16,7 @@ use crate::secret::SecretSource;
 use file::{DomainFile, File, LogFile, TimingsFile, TokenFile};
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
+use keyraft_engine::raft::{Timings, TimingsError, check_timings};
 use keyraft_engine::transport::KmipConfig;
 use keyraft_token::{KeyUri, OaepHash, TokenSettings};
 use std::collections::BTreeMap;
@@ -59,7 +60,7 @@ pub struct Config {
     /// Logging.
     pub log: LogSection,
     /// Raft's timing.
-    pub timings: TimingsSection,
+    pub timings: Timings,
 }
 
 /// How the token is selected and opened.
@@ -92,17 +93,6 @@ pub struct LogSection {
     pub json: bool,
     /// Directives of `tracing_subscriber::EnvFilter`.
     pub filter: String,
-}
-
-/// Raft's timing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimingsSection {
-    /// Interval of heartbeats.
-    pub heartbeat: Duration,
-    /// Minimum silence before an election.
-    pub election_min: Duration,
-    /// Maximum silence before an election.
-    pub election_max: Duration,
 }
 
 /// An error with the file, the key and the solution.
@@ -500,25 +490,26 @@ fn has_level(directive: &str) -> bool {
     directive.is_empty() || directive.contains('=') || directive.parse::<LevelFilter>().is_ok()
 }
 
-fn timings(path: &Path, file: &TimingsFile) -> Result<TimingsSection> {
-    let timings = TimingsSection {
+fn timings(path: &Path, file: &TimingsFile) -> Result<Timings> {
+    let timings = Timings {
         heartbeat: duration_or(file.heartbeat_ms, limits::RAFT_HEARTBEAT),
         election_min: duration_or(file.election_min_ms, limits::ELECTION_MIN),
         election_max: duration_or(file.election_max_ms, limits::ELECTION_MAX),
     };
-    if timings.election_min < timings.heartbeat * 2 {
-        let why = "is less than twice the heartbeat";
-        let remedy = format!("set it to {} or more", (timings.heartbeat * 2).as_millis());
-        return Err(config_error(path, "timings.election_min_ms", why, remedy));
-    }
-    if timings.election_max <= timings.election_min {
-        let remedy = format!("set it to {} or more", timings.election_min.as_millis() + 1);
-        return Err(config_error(
-            path,
-            "timings.election_max_ms",
-            "is not greater than election_min_ms",
-            remedy,
-        ));
-    }
+    check_timings(timings).map_err(|error| {
+        let (key, why, least) = match error {
+            TimingsError::ElectionMinTooShort => (
+                "timings.election_min_ms",
+                "is less than twice the heartbeat",
+                (timings.heartbeat * 2).as_millis(),
+            ),
+            TimingsError::ElectionMaxTooShort => (
+                "timings.election_max_ms",
+                "is not greater than election_min_ms",
+                timings.election_min.as_millis() + 1,
+            ),
+        };
+        config_error(path, key, why, format!("set it to {least} or more"))
+    })?;
     Ok(timings)
 }

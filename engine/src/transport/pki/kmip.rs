@@ -30,6 +30,25 @@ pub fn is_host_name(text: &str) -> bool {
     }
 }
 
+/// The names for the certificate of a port at `listen`: the configured ones, and then those under which the member
+/// knows itself. `addresses` are the member's own, as `host:port`.
+pub fn host_names<'a>(
+    configured: &[String],
+    listen: IpAddr,
+    addresses: impl IntoIterator<Item = &'a String>,
+) -> Vec<String> {
+    let (machine, listen) = (rustix::system::uname(), listen.to_canonical());
+    let mut names = configured.to_vec();
+    names.extend([SERVER_NAME.into(), machine.nodename().to_string_lossy().into(), listen.to_string()]);
+    let addresses = addresses.into_iter().filter_map(|text| text.rsplit_once(':'));
+    names.extend(addresses.map(|(host, _)| host.trim_matches(['[', ']', '.']).to_string()));
+    if listen.is_loopback() || listen.is_unspecified() {
+        names.extend(["localhost", "127.0.0.1", "::1"].map(String::from));
+    }
+    names.retain(|name| is_host_name(name));
+    names
+}
+
 /// Creates a P-256 key for a port and, if asked for, an RSA key. Blocks.
 pub(crate) fn new_keys(with_rsa: bool) -> Result<Vec<Zeroizing<KeyPair>>, PkiError> {
     let algorithms =
