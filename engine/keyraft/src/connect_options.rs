@@ -151,7 +151,8 @@ impl ConnectOptions {
         Self { pin: Some(Zeroizing::new(pin.into())), ..self }
     }
 
-    /// Sets the time after which a call fails, including all attempts at other members.
+    /// Sets the time after which a call fails. It includes all its requests, all attempts at other members, and the
+    /// [wait behind other async calls](crate::Group#simultaneous-calls). In a backup, it applies to each page.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }

@@ -18,6 +18,21 @@ use zeroize::Zeroizing;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Simultaneous calls
+///
+/// Async functions work in any runtime, and any number of them may be called at once. Up to 32 threads of the library
+/// execute the calls of a `Group`, its clones and its keys, and further calls wait in the order of their arrival. Each
+/// [`Group::connect`] and each member has threads of its own, so a group that does not answer delays no other.
+///
+/// The timeout begins when the future is first polled, and covers the wait and all requests of the call. A call that
+/// still waits after nine tenths of it is never sent, and fails with [`Error::Unavailable`].
+///
+/// # Cancellation
+///
+/// A call whose future is dropped while it waits is never sent. Once a thread has begun a call, it runs to its end or
+/// its timeout, and only the result is discarded. The caller cannot tell which happened, so treat a cancelled change
+/// like [`Error::Undecided`]: the key may still be created or deleted. [`Group::find_or_generate`] is safe to repeat.
 #[derive(Clone, Debug)]
 pub struct Group(blocking::Group);
 

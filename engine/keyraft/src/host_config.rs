@@ -1,6 +1,6 @@
 //! The async interface to host configurations.
 
-use crate::runtime::{call, spawn_blocking};
+use crate::runtime::call;
 use crate::{Error, Group, HostSettings, HostSettingsUpdate, Ports, Server, blocking};
 use std::time::Duration;
 
@@ -198,7 +198,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub async fn delete(self) -> Result<(), Error> {
-        spawn_blocking(move || self.0.delete()).await
+        call(&self.0, blocking::HostConfig::delete).await
     }
 }
 
@@ -259,6 +259,6 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub async fn remove(self) -> Result<(), Error> {
-        spawn_blocking(move || self.0.remove()).await
+        call(&self.0, blocking::Cluster::remove).await
     }
 }

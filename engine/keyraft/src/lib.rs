@@ -103,15 +103,20 @@ mod key_spec; // descriptions of new keys
 mod link; // how requests reach the group
 #[cfg(feature = "member")]
 mod local_member; // requests to the member in this process
+#[cfg(feature = "member")]
+mod log_filter; // keeps openraft's details out of the program's log
 mod mechanism; // mechanisms by name
 #[cfg(feature = "member")]
 mod member; // a member in this process
+#[cfg(feature = "member")]
+mod member_runtime; // the threads of members
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
 #[cfg(feature = "member")]
 mod recovery_key; // the key for backups
-mod runtime; // the threads of this library
+mod requests; // one timeout for the requests of a call
+mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
 #[cfg(feature = "member")]
 pub mod setup; // creates members
@@ -119,6 +124,7 @@ mod signatures; // the async interface to signatures
 mod signing_key; // keys for other libraries
 #[cfg(feature = "member")]
 mod supervisor; // restarts the member in this process
+mod worker_pool; // the threads of async calls
 
 pub use admin::Admin;
 pub use connect_options::ConnectOptions;

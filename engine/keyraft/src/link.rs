@@ -2,10 +2,12 @@
 
 #[cfg(feature = "member")]
 use crate::local_member::LocalMember;
+use crate::worker_pool::WorkerPool;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_client::topology::ServerList;
 use keyraft_client::{CallError, Sockets};
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A connection to the group. Its futures block the thread.
@@ -18,6 +20,15 @@ pub(crate) enum Link {
 }
 
 impl Link {
+    /// The threads for the async calls of a new client. All partitions of a member share the same.
+    pub fn workers(&self) -> Arc<WorkerPool> {
+        match self {
+            Self::Sockets(_) => Arc::default(),
+            #[cfg(feature = "member")]
+            Self::Member(member) => member.workers.clone(),
+        }
+    }
+
     fn sockets(&self) -> Option<&Sockets> {
         match self {
             Self::Sockets(sockets) => Some(sockets),
@@ -32,10 +43,7 @@ impl Io for Link {
         match self {
             Self::Sockets(sockets) => sockets.attempt(attempt).await,
             #[cfg(feature = "member")]
-            Self::Member(member) => {
-                let answer = member.call_blocking(attempt.request.clone());
-                AttemptResult::done(answer.map_err(CallError::Failed))
-            }
+            Self::Member(member) => member.attempt(attempt.request.clone(), attempt.deadline),
         }
     }
 

@@ -1,13 +1,25 @@
 //! Requests to the member in this process.
 
-use crate::runtime::block_on;
+use crate::member_runtime::block_on;
+use crate::worker_pool::WorkerPool;
+use keyraft_client::CallError;
+use keyraft_client::clock::Clock;
+use keyraft_client::failover::{AttemptEnd, AttemptResult};
 use keyraft_client::protocol::{Answer, ApiError, ClientRequest, FailureKind};
 use keyraft_engine::member::Service;
-use std::sync::{Arc, PoisonError, RwLock};
+use parking_lot::RwLock;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A member gives up at its caller's deadline, and says why. This is how long that answer is awaited.
+const LAST_ANSWER_WAIT: Duration = Duration::from_millis(100);
 
 /// The member in this process, until it is stopped. Keys refer to it, and must not keep its data directory open.
 #[derive(Clone)]
-pub(crate) struct LocalMember(Arc<RwLock<State>>);
+pub(crate) struct LocalMember {
+    state: Arc<RwLock<State>>,
+    pub workers: Arc<WorkerPool>,
+}
 
 #[derive(Clone)]
 enum State {
@@ -18,12 +30,12 @@ enum State {
 
 impl LocalMember {
     pub fn new(service: Service) -> Self {
-        Self(Arc::new(RwLock::new(State::Running(service))))
+        Self { state: Arc::new(RwLock::new(State::Running(service))), workers: Arc::default() }
     }
 
     /// Executes a request. An error if the member does not run.
     pub async fn call(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        let state = self.0.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let state = self.state.read().clone();
         match state {
             State::Running(service) => service.call(request).await,
             State::Restarting => {
@@ -37,20 +49,23 @@ impl LocalMember {
 
     /// Sets where requests go, unless the member was stopped. None while it restarts.
     pub fn replace(&self, service: Option<Service>) {
-        let mut state = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         if !matches!(*state, State::Stopped) {
             *state = service.map_or(State::Restarting, State::Running);
         }
     }
 
-    /// The same for a thread that may block.
-    pub fn call_blocking(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        let member = self.clone();
-        block_on(async move { member.call(request).await })
+    /// Executes a request for a thread that may block.
+    pub fn attempt(&self, request: ClientRequest, deadline: Instant) -> AttemptResult {
+        let (member, limit) = (self.clone(), deadline.saturating_duration_since(Clock.now()));
+        match block_on(limit + LAST_ANSWER_WAIT, async move { member.call(request).await }) {
+            Ok(answer) => AttemptResult::done(answer.map_err(CallError::Failed)),
+            Err(_) => AttemptResult { end: AttemptEnd::Unfinished, answer_lost: true, member_lost: false },
+        }
     }
 
     /// Later requests fail.
     pub fn stop(&self) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = State::Stopped;
+        *self.state.write() = State::Stopped;
     }
 }

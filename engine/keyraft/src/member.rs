@@ -3,7 +3,7 @@
 use crate::error::fill_random;
 use crate::link::Link;
 use crate::local_member::LocalMember;
-use crate::runtime::spawn;
+use crate::member_runtime::spawn;
 use crate::setup::{self, NewToken, SetupError};
 use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking, recovery_key};

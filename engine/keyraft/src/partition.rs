@@ -1,9 +1,8 @@
 //! Chooses the partition of a group's keys with the first call, and keeps it.
 
 use crate::error::{Error, fill_random};
-use crate::link::Link;
+use crate::requests::Requests;
 use keyraft_client::domain::Name;
-use keyraft_client::failover::GroupClient;
 use keyraft_client::objects::ObjectClient;
 use keyraft_client::protocol::SecretBytes;
 use keyraft_client::run_blocking;
@@ -11,11 +10,11 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use zeroize::Zeroizing;
 
-pub(crate) type Objects = ObjectClient<Arc<GroupClient<Link>>>;
+pub(crate) type Objects = ObjectClient<Arc<Requests>>;
 
 /// A client of one partition.
 pub(crate) struct PartitionClient {
-    group: Arc<GroupClient<Link>>,
+    group: Arc<Requests>,
     /// None for an operator.
     pin: Option<Zeroizing<String>>,
     name: Option<Name>,
@@ -33,7 +32,7 @@ impl fmt::Debug for PartitionClient {
 
 impl PartitionClient {
     pub fn new(
-        group: Arc<GroupClient<Link>>,
+        group: Arc<Requests>,
         pin: Option<Zeroizing<String>>,
         name: Option<&str>,
     ) -> Result<Self, Error> {
@@ -47,6 +46,11 @@ impl PartitionClient {
             protecting: OnceLock::new(),
             operator: OnceLock::new(),
         })
+    }
+
+    /// Its way to the group.
+    pub fn requests(&self) -> &Requests {
+        &self.group
     }
 
     /// The partition's objects. No lock is held while the group is asked, so each caller has its own timeout.

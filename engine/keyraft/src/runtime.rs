@@ -1,45 +1,28 @@
-//! The threads of this library. Members and async calls use them, so that callers need no async runtime, and may
-//! block any of their own threads.
+//! How async functions call blocking ones, in any async runtime.
 
-#[cfg(feature = "member")]
-use std::pin::Pin;
-use std::sync::LazyLock;
-use tokio::runtime::{Builder, Runtime};
+use crate::Error;
+use crate::partition::PartitionClient;
+use crate::requests::Call;
+use keyraft_client::clock::Clock;
 
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-    let built = Builder::new_multi_thread().thread_name("keyraft").enable_all().build();
-    built.expect("the operating system starts threads")
-});
-
-/// A future without the types of what it waits for, which would burden the compiler in the caller's crate.
-#[cfg(feature = "member")]
-pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-/// Runs a task, and waits for its result in any async runtime.
-#[cfg(feature = "member")]
-pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> BoxFuture<T> {
-    let running = RUNTIME.spawn(task);
-    Box::pin(async move { running.await.expect("the task does not panic") })
+/// A blocking type that belongs to a group.
+#[diagnostic::on_unimplemented(note = "implement `runtime::Handle` beside `{Self}`, as for `blocking::Key`")]
+pub(crate) trait Handle: Clone + Send + Sync + 'static {
+    /// The client whose threads and timeout its calls use.
+    fn client(&self) -> &PartitionClient;
 }
 
-/// Runs a task, and blocks this thread until it ends. Works inside async functions too.
-#[cfg(feature = "member")]
-pub(crate) fn block_on<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> T {
-    let (sender, result) = std::sync::mpsc::sync_channel(1);
-    RUNTIME.spawn(async move { drop(sender.send(task.await)) });
-    result.recv().expect("the task does not panic")
-}
-
-/// Runs a blocking function, and waits for its result in any async runtime.
-pub(crate) async fn spawn_blocking<T: Send + 'static>(function: impl FnOnce() -> T + Send + 'static) -> T {
-    RUNTIME.spawn_blocking(function).await.expect("the function does not panic")
-}
-
-/// The same for a method of a blocking handle.
-pub(crate) async fn call<H: Clone + Send + 'static, T: Send + 'static>(
+/// Runs a method of a blocking handle on a thread of its group. The timeout begins here.
+pub(crate) async fn call<H: Handle, T: Send + 'static>(
     handle: &H,
-    method: impl FnOnce(H) -> T + Send + 'static,
-) -> T {
-    let handle = handle.clone();
-    spawn_blocking(move || method(handle)).await
+    method: impl FnOnce(H) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let (requests, handle, began) = (handle.client().requests(), handle.clone(), Clock.now());
+    // Under overload, every call would otherwise be sent at its last moment, and end undecided.
+    let wait_max = requests.timeout() * 9 / 10;
+    let function = move || {
+        let _call = Call::since(began);
+        method(handle)
+    };
+    requests.workers.run(wait_max, function).await
 }

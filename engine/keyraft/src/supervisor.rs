@@ -1,7 +1,7 @@
 //! Runs the member in this process, and starts it again when its token has to be opened anew.
 
 use crate::local_member::LocalMember;
-use crate::runtime::{BoxFuture, spawn_blocking};
+use crate::member_runtime::{BoxFuture, spawn_blocking};
 use crate::setup::SetupError;
 use keyraft_client::clock::Clock;
 use keyraft_engine::member::{Engine, MemberConfig, RestartBackoff, try_token};

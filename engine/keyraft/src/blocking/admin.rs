@@ -2,7 +2,8 @@
 
 use super::Group;
 use crate::Error;
-use crate::partition::Objects;
+use crate::partition::{Objects, PartitionClient};
+use crate::runtime::Handle;
 
 impl Group {
     /// The functions with which an operator runs this group. They concern the whole group, whichever partition this
@@ -28,6 +29,12 @@ impl Group {
 #[derive(Clone, Debug)]
 pub struct Admin {
     pub(super) group: Group,
+}
+
+impl Handle for Admin {
+    fn client(&self) -> &PartitionClient {
+        self.group.client()
+    }
 }
 
 impl Admin {

@@ -3,9 +3,11 @@
 use super::key::{Key, KeyData};
 use crate::link::Link;
 use crate::partition::PartitionClient;
+use crate::requests::{Call, Requests};
+use crate::runtime::Handle;
 use crate::{ConnectOptions, Error, KeySpec};
 use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
-use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::failover::ClientOptions;
 use keyraft_client::objects::{NewObject, ObjectRow, pair};
 use keyraft_client::protocol::{Condition, FailureKind, SecretBytes};
 use keyraft_client::{Sockets, limits, run_blocking};
@@ -31,6 +33,12 @@ use zeroize::Zeroizing;
 /// ```
 #[derive(Clone)]
 pub struct Group(pub(super) Arc<PartitionClient>);
+
+impl Handle for Group {
+    fn client(&self) -> &PartitionClient {
+        &self.0
+    }
+}
 
 /// Without connections and credentials.
 impl fmt::Debug for Group {
@@ -66,7 +74,7 @@ impl Group {
         pin: Option<Zeroizing<String>>,
         partition: Option<&str>,
     ) -> Result<Self, Error> {
-        Ok(Self(Arc::new(PartitionClient::new(Arc::new(GroupClient::new(link, options)), pin, partition)?)))
+        Ok(Self(Arc::new(PartitionClient::new(Arc::new(Requests::new(link, options)), pin, partition)?)))
     }
 
     /// Generates a key in the tokens of all members. Once this returns, the key survives the loss of any minority of the
@@ -88,6 +96,7 @@ impl Group {
     }
 
     fn create(&self, object: &NewObject, spec: &KeySpec) -> Result<Key, Error> {
+        let _call = Call::begin();
         let objects = if spec.is_protected { self.0.protecting()? } else { self.0.objects()? };
         let rows = run_blocking(objects.create(object, &spec.attributes))?;
         let mut keys = self.keys_of(rows);
@@ -120,6 +129,7 @@ impl Group {
     /// # Errors
     /// [`Error::Refused`] names how the existing key differs. There are several keys with this label, or see [`Error`].
     pub fn find_or_generate(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
+        let _call = Call::begin();
         let spec = spec.label(label);
         let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
         let new = [(NewObject::Generated(spec.key_type), spec.attributes.clone())];
@@ -189,6 +199,7 @@ impl Group {
     }
 
     fn list(&self, template: &Attributes) -> Result<Vec<Key>, Error> {
+        let _call = Call::begin();
         Ok(self.keys_of(run_blocking(self.0.objects()?.list(template, usize::MAX))?.0))
     }
 

@@ -1,6 +1,8 @@
 //! Manages host configurations. `examples/host_config.rs` shows the use of these functions.
 
 use super::Group;
+use crate::partition::PartitionClient;
+use crate::runtime::Handle;
 use crate::{Error, Server};
 use keyraft_client::domain::{
     self, HostConfigEdit, HostSettings, HostSettingsUpdate, ManagementChange, Name, Ports,
@@ -67,6 +69,12 @@ impl Group {
 pub struct HostConfig {
     group: Group,
     name: Name,
+}
+
+impl Handle for HostConfig {
+    fn client(&self) -> &PartitionClient {
+        self.group.client()
+    }
 }
 
 impl HostConfig {
@@ -230,6 +238,12 @@ impl HostConfig {
 pub struct Cluster {
     config: HostConfig,
     name: Name,
+}
+
+impl Handle for Cluster {
+    fn client(&self) -> &PartitionClient {
+        self.config.client()
+    }
 }
 
 impl Cluster {

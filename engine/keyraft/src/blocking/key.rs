@@ -2,6 +2,8 @@
 
 use crate::Error;
 use crate::partition::PartitionClient;
+use crate::requests::Call;
+use crate::runtime::Handle;
 use keyraft_client::domain::{
     AttributeType, AttributeValue, KeyAlgorithm, Mechanism as TokenMechanism, ObjectId, UseKind,
 };
@@ -48,6 +50,12 @@ pub(super) struct KeyData {
     pub spki: Option<Vec<u8>>,
 }
 
+impl Handle for Key {
+    fn client(&self) -> &PartitionClient {
+        &self.partition
+    }
+}
+
 impl Key {
     /// Its CKA_ID.
     pub fn id(&self) -> &[u8] {
@@ -77,6 +85,7 @@ impl Key {
     /// # Errors
     /// See [`Error`].
     pub fn delete(self) -> Result<(), Error> {
+        let _call = Call::begin();
         for object in std::iter::once(self.data.object).chain(self.own_public_key()?) {
             run_blocking(self.partition.objects()?.delete(object))?;
         }
@@ -131,6 +140,7 @@ impl Key {
         mechanism: TokenMechanism,
         data: Vec<u8>,
     ) -> Result<Zeroizing<Vec<u8>>, Error> {
+        let _call = Call::begin();
         let data = SecretBytes(Zeroizing::new(data));
         Ok(run_blocking(self.partition.objects()?.use_key(object, kind, mechanism, data))?.0.0)
     }

@@ -1,0 +1,91 @@
+//! Keeps openraft's details out of the program's log. openraft reports each step of a start, an election or a snapshot
+//! at the level INFO, and has no setting for that. So the members' own threads put a filter in front of the program's
+//! subscriber, which stays as it is for all other threads.
+
+use std::cell::OnceCell;
+use std::sync::OnceLock;
+use tracing::dispatcher::{self, DefaultGuard};
+use tracing::field::FieldSet;
+use tracing::metadata::{Kind, LevelFilter};
+use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::{Interest, NoSubscriber};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
+
+static FILTER: OnceLock<Dispatch> = OnceLock::new();
+
+thread_local! {
+    static APPLIED: OnceCell<DefaultGuard> = const { OnceCell::new() };
+}
+
+/// Does nothing while the program has no global subscriber. Once it has one, that cannot be replaced.
+pub(crate) fn apply_to_thread() {
+    APPLIED.with(|applied| {
+        if applied.get().is_some() {
+            return;
+        }
+        let program = dispatcher::get_default(Dispatch::clone);
+        if !program.is::<NoSubscriber>() {
+            let filter = FILTER.get_or_init(|| Dispatch::new(Filter(program)));
+            applied.get_or_init(|| dispatcher::set_default(filter));
+        }
+    });
+}
+
+/// Passes everything to the program's subscriber, but openraft's INFO only if that wants openraft's DEBUG.
+struct Filter(Dispatch);
+
+fn is_detail(metadata: &Metadata<'_>) -> bool {
+    metadata.is_event() && *metadata.level() == Level::INFO && metadata.target().starts_with("openraft")
+}
+
+impl Subscriber for Filter {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if is_detail(metadata) { Interest::sometimes() } else { self.0.register_callsite(metadata) }
+    }
+
+    /// tracing takes the maximum of all subscribers, among which is the program's.
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::OFF)
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        if !is_detail(metadata) {
+            return self.0.enabled(metadata);
+        }
+        let (name, target, fields) =
+            (metadata.name(), metadata.target(), FieldSet::new(&[], metadata.callsite()));
+        self.0.enabled(&Metadata::new(name, target, Level::DEBUG, None, None, None, fields, Kind::EVENT))
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        self.0.event(event);
+    }
+
+    fn new_span(&self, span: &Attributes<'_>) -> Id {
+        self.0.new_span(span)
+    }
+
+    fn record(&self, span: &Id, values: &Record<'_>) {
+        self.0.record(span, values);
+    }
+
+    fn record_follows_from(&self, span: &Id, follows: &Id) {
+        self.0.record_follows_from(span, follows);
+    }
+
+    fn enter(&self, span: &Id) {
+        self.0.enter(span);
+    }
+
+    fn exit(&self, span: &Id) {
+        self.0.exit(span);
+    }
+
+    fn clone_span(&self, span: &Id) -> Id {
+        self.0.clone_span(span)
+    }
+
+    fn try_close(&self, span: Id) -> bool {
+        self.0.try_close(span)
+    }
+}
