@@ -109,6 +109,8 @@ mod mechanism; // mechanisms by name
 #[cfg(feature = "member")]
 mod member; // a member in this process
 #[cfg(feature = "member")]
+mod member_options; // creates and starts a member in this process
+#[cfg(feature = "member")]
 mod member_runtime; // the threads of members
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
@@ -139,7 +141,9 @@ pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Por
 pub use keyraft_token::{Adaptation, DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
 pub use mechanism::Mechanism;
 #[cfg(feature = "member")]
-pub use member::{Member, MemberOptions};
+pub use member::Member;
+#[cfg(feature = "member")]
+pub use member_options::MemberOptions;
 pub use server::Server;
 pub use signing_key::{Signature, SigningKey};
 
