@@ -7,18 +7,6 @@ use zeroize::Zeroizing;
 
 /// The keys of a group. Clones share the connections.
 ///
-/// ```no_run
-/// # async fn example() -> Result<(), keyraft::Error> {
-/// use keyraft::{Group, KeySpec};
-///
-/// let group = Group::connect(["/run/keyraft/a.sock", "/run/keyraft/b.sock"])?;
-/// let key = group.generate(KeySpec::ec_p256().label("web")).await?;
-/// let signature = key.sign("message").await?;
-/// key.verify("message", signature).await?;
-/// # Ok(())
-/// # }
-/// ```
-///
 /// # Simultaneous calls
 ///
 /// Async functions work in any runtime, and any number of them may be called at once. Up to 32 threads of the library
@@ -43,7 +31,14 @@ impl From<blocking::Group> for Group {
 }
 
 impl Group {
-    /// See [`blocking::Group::connect`].
+    /// Uses the members at these Unix sockets. See [`blocking::Group::connect`].
+    ///
+    /// ```
+    /// # doc_group::run(async |_| {
+    /// let group = keyraft::Group::connect(["a/keyraft.sock", "b/keyraft.sock"])?;
+    /// assert!(group.keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// No member is named.
@@ -51,7 +46,14 @@ impl Group {
         blocking::Group::connect(sockets).map(Self)
     }
 
-    /// See [`blocking::Group::connect_with`].
+    /// Uses a group with a login, a timeout, or members on other machines. See [`blocking::Group::connect_with`].
+    ///
+    /// ```
+    /// # doc_group::run(async |_| {
+    /// let options = keyraft::ConnectOptions::new().member("a/keyraft.sock").pin("1234-user");
+    /// assert!(keyraft::Group::connect_with(options)?.keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// Like [`Group::connect`]. A wrong PIN is reported when a key is used.
@@ -60,11 +62,26 @@ impl Group {
     }
 
     /// The same group for blocking code.
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let blocking = group.blocking().clone();
+    /// let keys = std::thread::spawn(move || blocking.keys()).join().unwrap()?;
+    /// assert!(keys.is_empty());
+    /// # Ok(()) });
+    /// ```
     pub fn blocking(&self) -> &blocking::Group {
         &self.0
     }
 
-    /// See [`blocking::Group::generate`].
+    /// Generates a key in the tokens of all members. See [`blocking::Group::generate`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web")).await?;
+    /// assert!(key.public_key().is_some());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -72,7 +89,14 @@ impl Group {
         call(&self.0, move |group| group.generate(spec)).await.map(Key)
     }
 
-    /// See [`blocking::Group::import`].
+    /// Imports a secret or private key. See [`blocking::Group::import`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.import(keyraft::KeySpec::aes(256).label("old"), vec![7; 32]).await?;
+    /// assert_eq!(key.algorithm(), "aes:256");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -81,7 +105,15 @@ impl Group {
         call(&self.0, move |group| group.import(spec, &value)).await.map(Key)
     }
 
-    /// See [`blocking::Group::find`].
+    /// The key with this label. See [`blocking::Group::find`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web")).await?;
+    /// assert_eq!(group.find("web").await?.public_key(), key.public_key());
+    /// assert!(matches!(group.find("mail").await, Err(keyraft::Error::NotFound(_))));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// There is no such key, or there are several.
@@ -90,7 +122,15 @@ impl Group {
         call(&self.0, move |group| group.find(&label)).await.map(Key)
     }
 
-    /// See [`blocking::Group::find_or_generate`].
+    /// The key with this label, or a new one. See [`blocking::Group::find_or_generate`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let first = group.find_or_generate("web", keyraft::KeySpec::ec_p256()).await?;
+    /// let again = group.find_or_generate("web", keyraft::KeySpec::ec_p256()).await?;
+    /// assert_eq!(first.public_key(), again.public_key());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// The existing key differs from `spec`, there are several keys with this label, or see [`Error`].
@@ -99,7 +139,15 @@ impl Group {
         call(&self.0, move |group| group.find_or_generate(&label, spec)).await.map(Key)
     }
 
-    /// See [`blocking::Group::keys`].
+    /// All secret and private keys. See [`blocking::Group::keys`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// group.generate(keyraft::KeySpec::ec_p256().label("web")).await?;
+    /// let keys = group.keys().await?;
+    /// assert_eq!(keys.iter().map(|key| key.label()).collect::<Vec<_>>(), ["web"]);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].

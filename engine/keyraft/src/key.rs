@@ -3,27 +3,31 @@
 use crate::runtime::call;
 use crate::{Error, blocking};
 
-/// A secret key or a key pair of a group. It stays in the tokens. [`blocking::Key`] shows the use of all functions.
-///
-/// ```no_run
-/// # async fn example(group: &keyraft::Group) -> Result<(), keyraft::Error> {
-/// let key = group.find("orders").await?;
-/// let encrypted = key.encrypt(b"order 1".to_vec()).await?;
-/// let decrypted = key.decrypt(encrypted).await?;
-/// # let _ = decrypted;
-/// # Ok(())
-/// # }
-/// ```
+/// A secret key or a key pair of a group. It stays in the tokens.
 #[derive(Clone, Debug)]
 pub struct Key(pub(crate) blocking::Key);
 
 impl Key {
     /// The same key for blocking code, which [`SigningKey`](crate::SigningKey) needs.
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256()).await?;
+    /// key.verify("message", key.blocking().sign(b"message")?).await?;
+    /// # Ok(()) });
+    /// ```
     pub fn blocking(&self) -> &blocking::Key {
         &self.0
     }
 
     /// Its CKA_ID.
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::aes(256).id([1, 2])).await?;
+    /// assert_eq!(key.id(), [1, 2]);
+    /// # Ok(()) });
+    /// ```
     pub fn id(&self) -> &[u8] {
         self.0.id()
     }
@@ -40,12 +44,27 @@ impl Key {
         self.0.label()
     }
 
-    /// See [`blocking::Key::algorithm`].
+    /// Its type and size. See [`blocking::Key::algorithm`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256()).await?;
+    /// assert_eq!(key.algorithm(), "ec:p256");
+    /// # Ok(()) });
+    /// ```
     pub fn algorithm(&self) -> String {
         self.0.algorithm()
     }
 
-    /// See [`blocking::Key::delete`].
+    /// Deletes the key in all tokens. See [`blocking::Key::delete`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::aes(256)).await?;
+    /// key.delete().await?;
+    /// assert!(group.keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].

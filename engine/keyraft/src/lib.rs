@@ -100,6 +100,8 @@ mod group; // the async interface to the keys of a group
 mod host_config; // the async interface to host configurations
 mod key; // the async interface to a key
 mod key_spec; // descriptions of new keys
+#[cfg(feature = "member")]
+mod kmip_options; // the KMIP port of a member
 mod link; // how requests reach the group
 #[cfg(feature = "member")]
 mod local_member; // requests to the member in this process
@@ -139,6 +141,8 @@ pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
 #[cfg(feature = "member")]
 pub use keyraft_token::{Adaptation, DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
+#[cfg(feature = "member")]
+pub use kmip_options::KmipOptions;
 pub use mechanism::Mechanism;
 #[cfg(feature = "member")]
 pub use member::Member;

@@ -39,7 +39,7 @@ impl LocalMember {
         match state {
             State::Running(service) => service.call(request).await,
             State::Restarting => {
-                Err(ApiError::new(FailureKind::Busy, "the member in this process opens its token anew"))
+                Err(ApiError::new(FailureKind::Busy, "the member in this process is restarting"))
             }
             State::Stopped => {
                 Err(ApiError::new(FailureKind::Refused, "the member in this process was stopped"))
@@ -62,6 +62,10 @@ impl LocalMember {
             Ok(answer) => AttemptResult::done(answer.map_err(CallError::Failed)),
             Err(_) => AttemptResult { end: AttemptEnd::Unfinished, answer_lost: true, member_lost: false },
         }
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        matches!(*self.state.read(), State::Stopped)
     }
 
     /// Later requests fail.

@@ -7,11 +7,14 @@ use crate::setup::SetupError;
 use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking, recovery_key};
 use keyraft_client::domain::MemberId;
+use keyraft_client::events::Event;
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::protocol::{Answer, ClientRequest, FailureKind};
-use keyraft_engine::member::{MemberConfig, StartError};
+use keyraft_engine::member::{MemberConfig, StartError, short_pin_note};
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
 
 /// How long an invitation is valid.
@@ -20,14 +23,29 @@ const INVITATION_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often [`Member::ready`] asks.
 const READY_POLL: Duration = Duration::from_millis(50);
 
-pub(crate) async fn start(config: MemberConfig, expects_recovery_key: bool) -> Result<Member, Error> {
-    let engine = start_engine(&config).await?;
+/// `timeout` is that of the calls of its groups.
+pub(crate) async fn start(
+    config: MemberConfig,
+    timeout: Duration,
+    expects_recovery_key: bool,
+) -> Result<Member, Error> {
+    // A library may hang in C_Initialize.
+    let limit = config.token.settings.timeouts.open;
+    let (engine, disk_full) = tokio::time::timeout(limit, start_engine(&config)).await.map_err(|_| {
+        Error::Member(format!(
+            "the member has not opened its token and its store within {} ms: check the token, or raise \
+             TokenTimeouts::open",
+            limit.as_millis()
+        ))
+    })??;
+    if let Some(note) = short_pin_note(&config.token) {
+        tracing::info!(code = Event::CheckWarning.code(), "{note}");
+    }
     let local = LocalMember::new(engine.service());
-    let timeout = config.token.settings.timeouts.change();
     let group = local_group(&local, timeout, None)?;
     let (id, mut supervisor) = (engine.member(), JoinSet::new());
     let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
-    supervisor.spawn(supervise(engine, config, local.clone(), failed, stopped));
+    supervisor.spawn(supervise((engine, disk_full), config, local.clone(), failed, stopped));
     if expects_recovery_key {
         // The start must not wait for a quorum.
         let local = local.clone();
@@ -37,7 +55,8 @@ pub(crate) async fn start(config: MemberConfig, expects_recovery_key: bool) -> R
             }
         });
     }
-    Ok(Member { id, supervisor, stop, failure, local: StopOnDrop(local), group, timeout })
+    let running = Mutex::new(Some(Running { supervisor, stop }));
+    Ok(Member(Arc::new(Shared { id, running, failure, local, group, timeout })))
 }
 
 async fn wait_in_sync(local: LocalMember, me: MemberId) -> Result<(), Error> {
@@ -70,58 +89,82 @@ impl From<SetupError> for Error {
     fn from(error: SetupError) -> Self {
         match error {
             SetupError::Start(StartError::Group(failure)) => failure.into(),
+            SetupError::Start(error @ StartError::TokenNotAccepted { .. }) => {
+                Self::Member(format!("{error}, or in a program with MemberOptions::accept_token"))
+            }
             error => Self::Member(error.to_string()),
         }
     }
 }
 
-/// A member that runs in this process. If it is dropped, it ends like a process that was killed, and can be started
-/// again. If its token goes away, it opens the token anew when that returns. For that, it may finalise and initialise the
-/// token's library, unless the program has initialised the library first.
+/// A member that runs in this process. Clones refer to the same member. If the last one is dropped, the member ends like
+/// a process that was killed, and can be started again.
 ///
-/// ```no_run
-/// # async fn example(member: keyraft::Member) -> Result<(), keyraft::Error> {
-/// member.ready().await?;
-/// let invitation = member.invite().await?;
-/// println!("give this secret to a new member: {invitation}");
-/// let reason = member.failed().await;
-/// println!("the member cannot continue: {reason}");
-/// member.stop().await;
-/// # Ok(())
-/// # }
-/// ```
-pub struct Member {
+/// If its token goes away, it opens the token anew when that returns. For that, it may finalise and initialise the
+/// token's library, unless the program has initialised the library first. If its disk becomes full, it continues when
+/// there is free space.
+///
+/// It logs through the program's global subscriber of the crate `tracing`, and logs nothing while it is idle. The
+/// warnings and errors of openraft arrive there too. Its INFO arrives only if DEBUG is enabled for the target `openraft`.
+#[derive(Clone)]
+pub struct Member(Arc<Shared>);
+
+struct Shared {
     id: MemberId,
-    /// Dropped before `stop`, so that the member ends without a shutdown.
-    supervisor: JoinSet<()>,
-    stop: oneshot::Sender<()>,
+    /// Locked during the shutdown, so that each clone that stops the member waits for its end.
+    running: Mutex<Option<Running>>,
     failure: watch::Receiver<Option<String>>,
-    local: StopOnDrop,
+    local: LocalMember,
     group: Group,
     timeout: Duration,
 }
 
-/// Ends the requests of keys that outlive their member.
-struct StopOnDrop(LocalMember);
+struct Running {
+    /// Dropped before `stop`, so that the member ends without a shutdown.
+    supervisor: JoinSet<()>,
+    stop: oneshot::Sender<()>,
+}
 
-impl Drop for StopOnDrop {
+/// Ends the requests of keys that outlive their member.
+impl Drop for Shared {
     fn drop(&mut self) {
-        self.0.stop();
+        self.local.stop();
+    }
+}
+
+impl fmt::Debug for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Member").field("id", &format_args!("{}", self.0.id)).finish_non_exhaustive()
     }
 }
 
 impl Member {
     /// The keys of its group. Operations run in its own token, or at another member if that fails.
+    ///
+    /// ```
+    /// # doc_group::with_member(async |member| {
+    /// let key = member.group().generate(keyraft::KeySpec::ec_p256()).await?;
+    /// key.verify("message", key.sign("message").await?).await?;
+    /// # Ok(()) });
+    /// ```
     pub fn group(&self) -> &Group {
-        &self.group
+        &self.0.group
     }
 
     /// Like [`Member::group`], for another partition than `default`.
     ///
+    /// ```
+    /// # doc_group::with_member(async |member| {
+    /// member.partition("default")?.generate(keyraft::KeySpec::aes(256).label("orders")).await?;
+    /// assert!(member.group().find("orders").await.is_ok());
+    /// assert!(member.partition("unknown")?.find("orders").await.is_err());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// The name is invalid. A partition that does not exist is reported when a key is used.
     pub fn partition(&self, name: &str) -> Result<Group, Error> {
-        local_group(&self.local.0, self.timeout, Some(name))
+        local_group(&self.0.local, self.0.timeout, Some(name))
     }
 
     /// Resolves when this member has all keys of the group and serves. Before that, the others execute its operations.
@@ -129,43 +172,90 @@ impl Member {
     /// In a locked group, a new member gets the keys only by an operator's ceremony. The commands reach it with
     /// `--socket` and the file `keyraft.sock` in its data directory.
     ///
+    /// ```
+    /// # doc_group::with_member(async |member| {
+    /// member.ready().await?;
+    /// member.clone().stop().await;
+    /// assert!(member.ready().await.is_err());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// The member was stopped.
     pub async fn ready(&self) -> Result<(), Error> {
-        spawn(wait_in_sync(self.local.0.clone(), self.id)).await
+        spawn(wait_in_sync(self.0.local.clone(), self.0.id)).await
     }
 
     /// True if its group has a recovery key, and so can have backups. Waits like [`Member::ready`].
     ///
+    /// ```
+    /// # doc_group::with_member(async |member| {
+    /// assert!(member.has_recovery_key().await?, "this group can never have a backup");
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// The member was stopped.
     pub async fn has_recovery_key(&self) -> Result<bool, Error> {
-        spawn(has_recovery_key(self.local.0.clone(), self.id)).await
+        spawn(has_recovery_key(self.0.local.clone(), self.0.id)).await
     }
 
     /// An invitation for one new member, valid for a day. It is a secret.
     ///
+    /// ```
+    /// # doc_group::with_member(async |member| {
+    /// let invitation = member.invite().await?;
+    /// assert_ne!(invitation, member.invite().await?, "each new member needs its own");
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// There is no quorum.
     pub async fn invite(&self) -> Result<String, Error> {
-        let local = self.local.0.clone();
+        let local = self.0.local.clone();
         let role = keyraft_client::domain::ServingRole::Active;
         let invite = keyraft_client::protocol::typed::invite(INVITATION_LIFE.as_secs(), role);
         Ok(spawn(async move { local.call(invite.request).await.and_then(invite.read) }).await?)
     }
 
-    /// Resolves with the reason when the member cannot continue, for example because its disk has failed.
+    /// Resolves with the reason when the member cannot continue, for example because its disk has failed, or when
+    /// a clone has stopped it.
+    ///
+    /// ```
+    /// # doc_group::with_member(async |member| {
+    /// tokio::spawn(member.clone().stop());
+    /// assert_eq!(member.failed().await, "the member was stopped");
+    /// # Ok(()) });
+    /// ```
     pub async fn failed(&self) -> String {
-        let mut failure = self.failure.clone();
+        let mut failure = self.0.failure.clone();
         let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-        reason.unwrap_or_else(|| "the member has ended unexpectedly".into())
+        reason.unwrap_or_else(|| match self.0.local.is_stopped() {
+            true => "the member was stopped".into(),
+            false => "the member has ended unexpectedly".into(),
+        })
     }
 
-    /// Shuts the member down. The others continue without it.
+    /// Shuts the member down, for all clones. The others continue without it. When this returns, the data directory can
+    /// be used again. The shutdown continues if the future is dropped.
+    ///
+    /// ```
+    /// # doc_group::with_member(async |member| {
+    /// let shared = member.clone();
+    /// member.stop().await;
+    /// assert!(shared.group().keys().await.is_err());
+    /// # Ok(()) });
+    /// ```
     pub async fn stop(self) {
-        drop(self.local);
-        // This fails if the member has ended already.
-        let _ = self.stop.send(());
-        spawn(self.supervisor.join_all()).await;
+        self.0.local.stop();
+        spawn(async move {
+            let mut running = self.0.running.lock().await;
+            if let Some(Running { supervisor, stop }) = running.take() {
+                // This fails if the member has ended already.
+                let _ = stop.send(());
+                supervisor.join_all().await;
+            }
+        })
+        .await;
     }
 }

@@ -4,30 +4,26 @@ use crate::error::fill_random;
 use crate::member::{Member, start};
 use crate::member_runtime::spawn;
 use crate::setup::{self, NewToken};
-use crate::{Error, recovery_key};
+use crate::{Error, KmipOptions, recovery_key};
+use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation};
 use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, data_dir};
-use keyraft_engine::raft::Timings;
+use keyraft_engine::raft::{Timings, TimingsError, check_timings};
+use keyraft_engine::virtual_slot::pin;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenSettings};
+use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 use zeroize::Zeroizing;
+
+/// The longest election timeout. Raft computes with multiples of it.
+const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The settings of a member in this process. By default, it has an embedded token in its data directory.
 ///
-/// ```no_run
-/// # async fn example() -> Result<(), keyraft::Error> {
-/// use keyraft::MemberOptions;
-///
-/// let options = MemberOptions::new("/var/lib/shop/keyraft", "10.0.0.2:7400")
-///     .token_library("/usr/lib/softhsm/libsofthsm2.so", "shop")
-///     .token_pin("1234-token")
-///     .domain("shop", "a secret that all members share");
-/// let member = options.join("kr1-...").await?;
-/// # let _ = member;
-/// # Ok(())
-/// # }
-/// ```
+/// If the future of [`create_group`](Self::create_group), [`join`](Self::join) or [`start`](Self::start) is dropped, its
+/// work continues in the background, and the member is then dropped.
 #[derive(Clone)]
 pub struct MemberOptions {
     dir: PathBuf,
@@ -38,11 +34,39 @@ pub struct MemberOptions {
     pin: Zeroizing<String>,
     domain: (String, Zeroizing<String>),
     recovery_key: Option<Vec<u8>>,
+    user_pin: Option<Zeroizing<String>>,
+    is_locked: bool,
+    accepted_tokens: Vec<String>,
+    listen: Option<SocketAddr>,
+    socket: Option<PathBuf>,
+    socket_users: Vec<u32>,
+    kmip: Option<KmipOptions>,
+    timings: Timings,
+    timeout: Option<Duration>,
+}
+
+/// Without the secrets.
+impl fmt::Debug for MemberOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { dir, name, address, .. } = self;
+        f.debug_struct("MemberOptions")
+            .field("dir", dir)
+            .field("name", name)
+            .field("address", address)
+            .finish_non_exhaustive()
+    }
 }
 
 impl MemberOptions {
     /// A member with this data directory, which other members reach at `address` (`host:port`). It listens on that address,
-    /// or on all interfaces if `host` is a name.
+    /// or on all interfaces if `host` is a name, unless [`MemberOptions::listen`] sets another.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// let options = keyraft::MemberOptions::new("data", "192.0.2.1:7400");
+    /// assert!(format!("{options:?}").contains("192.0.2.1:7400"));
+    /// # Ok(()) });
+    /// ```
     pub fn new(dir: impl Into<PathBuf>, address: impl Into<String>) -> Self {
         let address = address.into();
         Self {
@@ -54,34 +78,83 @@ impl MemberOptions {
             pin: Zeroizing::default(),
             domain: (String::new(), Zeroizing::default()),
             recovery_key: None,
+            user_pin: None,
+            is_locked: false,
+            accepted_tokens: Vec::new(),
+            listen: None,
+            socket: None,
+            socket_users: Vec::new(),
+            kmip: None,
+            timings: Timings::default(),
+            timeout: None,
         }
     }
 
     /// Sets the name that status and logs show. The default is the address.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let options = options.name("shop-1");
+    /// assert_eq!(keyraft::setup::member_config(&options)?.name, "shop-1");
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn name(self, name: impl Into<String>) -> Self {
         Self { name: name.into(), ..self }
     }
 
     /// Uses the initialised token with this label in a PKCS#11 library, instead of the embedded one.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let options = options.token_library("./libvendor.so", "shop");
+    /// let missing = options.create_group("shop").await.unwrap_err();
+    /// assert!(missing.to_string().contains("libvendor.so"));
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn token_library(self, path: impl Into<PathBuf>, label: impl Into<String>) -> Self {
         Self { library: Some((path.into(), SlotChoice::Label(label.into()))), ..self }
     }
 
     /// Like [`MemberOptions::token_library`], but selects the token by the number of its slot.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let options = options.token_slot("./libvendor.so", 3);
+    /// let missing = options.create_group("shop").await.unwrap_err();
+    /// assert!(missing.to_string().contains("libvendor.so"));
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn token_slot(self, path: impl Into<PathBuf>, slot: u64) -> Self {
         Self { library: Some((path.into(), SlotChoice::Number(slot))), ..self }
     }
 
     /// Sets what only some devices need: a string for C_Initialize, timeouts, sessions and the dialect.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// let mut settings = keyraft::TokenSettings::default();
+    /// settings.sessions = 4;
+    /// options.token_settings(settings).start().await?.ready().await?;
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn token_settings(self, settings: TokenSettings) -> Self {
         Self { settings, ..self }
     }
 
     /// Sets the user PIN of the token. An embedded token is created with it.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// assert!(options.clone().token_pin("a wrong PIN").start().await.is_err());
+    /// options.token_pin("1234-token").start().await?;
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn token_pin(self, pin: impl Into<String>) -> Self {
         Self { pin: Zeroizing::new(pin.into()), ..self }
@@ -89,6 +162,14 @@ impl MemberOptions {
 
     /// Sets the cloning domain: its name, and a secret of at least 16 bytes. Only members with the same domain receive
     /// the group's keys.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// assert!(options.clone().domain("shop", "too short").start().await.is_err());
+    /// options.domain("shop", "a secret that all members share").start().await?;
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn domain(self, name: impl Into<String>, secret: impl Into<String>) -> Self {
         Self { domain: (name.into(), Zeroizing::new(secret.into())), ..self }
@@ -99,12 +180,188 @@ impl MemberOptions {
     ///
     /// A group gets it only from [`MemberOptions::create_group`], and cannot get one later. A member that is given one
     /// logs the warning KR2306 if its group has none.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let options = options.recovery_key(std::fs::read("recovery.pem")?);
+    /// assert!(options.create_group("shop").await?.has_recovery_key().await?);
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn recovery_key(self, public_key: impl Into<Vec<u8>>) -> Self {
         Self { recovery_key: Some(public_key.into()), ..self }
     }
 
+    /// Sets the user PIN of a new group's partition `default`, with which clients [log in](crate::ConnectOptions::pin).
+    /// Without one, only operators can use the keys. Only [`MemberOptions::create_group`] uses this.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let member = options.user_pin("5678-user").create_group("shop").await?;
+    /// let login = keyraft::ConnectOptions::new().member("new/keyraft.sock").pin("5678-user");
+    /// assert!(keyraft::Group::connect_with(login)?.keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn user_pin(self, pin: impl Into<String>) -> Self {
+        Self { user_pin: Some(Zeroizing::new(pin.into())), ..self }
+    }
+
+    /// Makes a new group a locked one, whose locked keys cannot be taken from a suitable HSM. It needs a
+    /// [recovery key](MemberOptions::recovery_key), with which an operator admits each new member or token in a ceremony.
+    ///
+    /// The group cannot be unlocked later. Only [`MemberOptions::create_group`] uses this, so it locks no existing group.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let options = options.recovery_key(std::fs::read("recovery.pem")?);
+    /// // Keys can be taken from the embedded token, so a locked group refuses it.
+    /// let refused = options.locked().create_group("shop").await.unwrap_err();
+    /// assert!(refused.to_string().contains("accept_token"));
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn locked(self) -> Self {
+        Self { is_locked: true, ..self }
+    }
+
+    /// Lets a new [locked](MemberOptions::locked) group accept the token of the member with this name, even if keys can be
+    /// taken from it, as from the embedded token. Call it for each such member, including those that join later.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let options = options.recovery_key(std::fs::read("recovery.pem")?);
+    /// let member = options.name("shop-1").locked().accept_token("shop-1").create_group("shop").await?;
+    /// member.group().generate(keyraft::KeySpec::aes(256)).await?;
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn accept_token(mut self, member: impl Into<String>) -> Self {
+        self.accepted_tokens.push(member.into());
+        self
+    }
+
+    /// Listens on this address, for example in a container or behind NAT. Others are still told the address that
+    /// [`MemberOptions::new`] was given.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// # let address = doc_group::address();
+    /// let member = options.listen(address.parse()?).start().await?;
+    /// assert!(std::net::TcpStream::connect(address).is_ok());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn listen(self, address: SocketAddr) -> Self {
+        Self { listen: Some(address), ..self }
+    }
+
+    /// Sets the path of the Unix socket. The default is `keyraft.sock` in the data directory, which only its owner can
+    /// enter.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// let member = options.socket("run/keyraft.sock").start().await?;
+    /// assert!(keyraft::Group::connect(["run/keyraft.sock"])?.keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn socket(self, path: impl Into<PathBuf>) -> Self {
+        Self { socket: Some(path.into()), ..self }
+    }
+
+    /// Lets the users with these ids use the [socket](MemberOptions::socket), which must be in a directory that they can
+    /// enter. They log in with a PIN. Root and the program's own user may always use it, and are operators.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// # use std::os::unix::fs::MetadataExt;
+    /// let member = options.socket("run/keyraft.sock").socket_users([1000]).start().await?;
+    /// assert_eq!(std::fs::metadata("run/keyraft.sock")?.mode() & 0o777, 0o666);
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn socket_users(self, users: impl IntoIterator<Item = u32>) -> Self {
+        Self { socket_users: users.into_iter().collect(), ..self }
+    }
+
+    /// Opens a KMIP port.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// # let address = doc_group::address();
+    /// let member = options.kmip(keyraft::KmipOptions::new(address.parse()?)).start().await?;
+    /// assert!(std::net::TcpStream::connect(address).is_ok());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn kmip(self, kmip: KmipOptions) -> Self {
+        Self { kmip: Some(kmip), ..self }
+    }
+
+    /// Sets the interval of Raft's heartbeats, which is 50 ms by default. It may be at most half of the shortest
+    /// [election timeout](MemberOptions::election_timeout).
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// use std::time::Duration;
+    ///
+    /// assert!(options.clone().heartbeat_interval(Duration::from_secs(1)).start().await.is_err());
+    /// options.heartbeat_interval(Duration::from_millis(75)).start().await?;
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn heartbeat_interval(self, heartbeat: Duration) -> Self {
+        Self { timings: Timings { heartbeat, ..self.timings }, ..self }
+    }
+
+    /// Sets the range of Raft's election timeout, which is 150 to 300 ms by default. A silent primary is replaced after
+    /// at most about twice `max`. Longer times suit distant sites. Give all members the same.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// use std::time::Duration;
+    ///
+    /// let options = options.election_timeout(Duration::from_millis(500), Duration::from_secs(1));
+    /// options.start().await?.ready().await?;
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn election_timeout(self, min: Duration, max: Duration) -> Self {
+        Self { timings: Timings { election_min: min, election_max: max, ..self.timings }, ..self }
+    }
+
+    /// Sets the time after which a call of [`Member::group`] or [`Member::partition`] fails, including its
+    /// [wait behind other calls](crate::Group#simultaneous-calls). The default is 20 seconds, or more if the
+    /// [token's timeouts](MemberOptions::token_settings) need that.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// let member = options.timeout(std::time::Duration::from_secs(120)).start().await?;
+    /// assert!(member.group().keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
+    }
+
     /// True if the data directory contains a member, which [`MemberOptions::start`] starts.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// assert!(options.exists());
+    /// let member = if options.exists() { options.start().await? } else { options.create_group("shop").await? };
+    /// # Ok(()) });
+    /// ```
     pub fn exists(&self) -> bool {
         !matches!(data_dir::load(&self.dir), Err(DataDirError::Empty(_)))
     }
@@ -114,20 +371,27 @@ impl MemberOptions {
     /// **Without a [`MemberOptions::recovery_key`], the group can never have a backup**, and its keys are lost with its
     /// tokens. This is logged as the warning KR2306.
     ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// let options = options.recovery_key(std::fs::read("recovery.pem")?);
+    /// let member = options.create_group("shop").await?;
+    /// assert!(member.group().keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// The data directory already contains a member, or an option is missing or wrong. After an interruption, the same
     /// call continues.
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
-        let recovery_key = self.recovery_key.as_deref().map(recovery_key::parse).transpose()?;
-        let group = InitGroup { label: label.into(), recovery_key, ..InitGroup::default() };
+        let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
         let (member, is_recoverable) = spawn(async move {
             // The interrupted call may have had other options.
             let is_recoverable = match setup::was_interrupted(&config.dir, false)? {
                 true => None,
                 false => Some(setup::create_group(&config, token.as_ref(), group).await?.recoverable),
             };
-            start(config, is_recoverable.is_none()).await.map(|member| (member, is_recoverable))
+            start(config, timeout, is_recoverable.is_none()).await.map(|member| (member, is_recoverable))
         })
         .await?;
         if is_recoverable == Some(false) {
@@ -138,28 +402,81 @@ impl MemberOptions {
 
     /// Joins the group of [`Member::invite`] or `keyraft invite`, and starts this member.
     ///
+    /// ```
+    /// # doc_group::with_member(async |first| {
+    /// # let options = doc_group::options("b");
+    /// first.group().generate(keyraft::KeySpec::aes(256).label("orders")).await?;
+    /// let second = options.join(&first.invite().await?).await?;
+    /// second.ready().await?;
+    /// assert!(second.group().find("orders").await.is_ok());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// Like [`MemberOptions::create_group`], or the group refuses the invitation.
     pub async fn join(&self, invitation: &str) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
         let invitation = Invitation::parse(invitation).map_err(|error| Error::Refused(error.to_string()))?;
-        let expects_recovery_key = self.recovery_key.is_some();
+        let (timeout, expects_recovery_key) = (self.call_timeout(), self.recovery_key.is_some());
         spawn(async move {
             if !setup::was_interrupted(&config.dir, true)? {
                 setup::join(&config, token.as_ref(), invitation).await?;
             }
-            start(config, expects_recovery_key).await
+            start(config, timeout, expects_recovery_key).await
         })
         .await
     }
 
     /// Starts the member in the data directory.
     ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// let member = options.start().await?;
+    /// assert!(member.group().keys().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// There is none, another process runs it, or its token or disk does not work.
     pub async fn start(&self) -> Result<Member, Error> {
         let config = self.config()?;
-        spawn(start(config, self.recovery_key.is_some())).await
+        spawn(start(config, self.call_timeout(), self.recovery_key.is_some())).await
+    }
+
+    fn new_group(&self, label: String) -> Result<InitGroup, Error> {
+        let user_pin = self.user_pin.as_ref().map(|pin| SecretBytes(Zeroizing::new(pin.as_bytes().to_vec())));
+        let checked = user_pin.as_ref().map_or(Ok(()), pin::check_new);
+        checked.map_err(|error| Error::Refused(format!("MemberOptions::user_pin: {error}")))?;
+        if !self.is_locked && !self.accepted_tokens.is_empty() {
+            return Err(Error::Refused("MemberOptions::accept_token needs MemberOptions::locked".into()));
+        }
+        Ok(InitGroup {
+            label,
+            recovery_key: self.recovery_key.as_deref().map(recovery_key::parse).transpose()?,
+            user_pin,
+            locked: self.is_locked,
+            accepted_tokens: self.accepted_tokens.clone(),
+            ..InitGroup::default()
+        })
+    }
+
+    fn call_timeout(&self) -> Duration {
+        self.timeout.unwrap_or_else(|| self.settings.timeouts.change())
+    }
+
+    fn check_times(&self) -> Result<(), Error> {
+        let why = match check_timings(self.timings) {
+            _ if self.timeout == Some(Duration::ZERO) => "timeout is 0",
+            _ if self.timings.heartbeat.as_millis() == 0 => "heartbeat_interval is less than 1 ms",
+            _ if self.timings.election_max > ELECTION_TIMEOUT_MAX => "election_timeout is more than an hour",
+            Err(TimingsError::ElectionMinTooShort) => {
+                "election_timeout: min is less than twice the heartbeat interval"
+            }
+            Err(TimingsError::ElectionMaxTooShort) => "election_timeout: max is not greater than min",
+            Ok(()) => return Ok(()),
+        };
+        Err(Error::Refused(format!("MemberOptions::{why}")))
     }
 
     pub(crate) fn config(&self) -> Result<MemberConfig, Error> {
@@ -168,7 +485,9 @@ impl MemberOptions {
             .map_err(|error| Error::Refused(format!("MemberOptions::domain: {error}")))?;
         let port = self.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         let port = port.ok_or_else(|| Error::Refused(format!("'{}' is not host:port", self.address)))?;
-        let listen = self.address.parse().unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
+        let listen = self.listen.or(self.address.parse().ok());
+        let listen = listen.unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
+        self.check_times()?;
         let (source, slot) = match &self.library {
             Some((path, slot)) => (ModuleSource::Library { path: path.clone() }, slot.clone()),
             None => (ModuleSource::Embedded { dir: self.dir.join("token") }, SlotChoice::Only),
@@ -185,8 +504,8 @@ impl MemberOptions {
             name: self.name.clone(),
             listen,
             advertise: self.address.clone(),
-            socket: self.dir.join("keyraft.sock"),
-            socket_users: Vec::new(),
+            socket: self.socket.clone().unwrap_or_else(|| self.dir.join("keyraft.sock")),
+            socket_users: self.socket_users.clone(),
             token: TokenConfig {
                 source,
                 slot,
@@ -196,8 +515,12 @@ impl MemberOptions {
                 settings: self.settings.clone(),
             },
             domain,
-            timings: Timings::default(),
-            kmip: None,
+            timings: self.timings,
+            kmip: self
+                .kmip
+                .as_ref()
+                .map(|kmip| kmip.config([&self.address, &listen.to_string()]))
+                .transpose()?,
             monitored_interfaces: Vec::new(),
             address_host: None,
         })

@@ -3,19 +3,7 @@
 //! [`MemberOptions`].
 //!
 //! The structs that a caller fills in keep the fields of release 0.2.0. A later setting becomes a method of
-//! [`MemberOptions`], or an argument of a new function. Start from [`member_config`] and `InitGroup::default()`:
-//!
-//! ```no_run
-//! # async fn example(options: keyraft::MemberOptions, key: Vec<u8>) -> Result<(), keyraft::Error> {
-//! use keyraft::setup::{self, InitGroup};
-//!
-//! let mut member = setup::member_config(&options)?;
-//! member.socket_users.push(1000);
-//! let group = InitGroup { label: "shop".into(), recovery_key: Some(key), ..InitGroup::default() };
-//! setup::create_group(&member, None, group).await?;
-//! # Ok(())
-//! # }
-//! ```
+//! [`MemberOptions`], or an argument of a new function. Start from [`member_config`] and `InitGroup::default()`.
 //!
 //! Types that this crate does not export, such as the reports and the causes within [`SetupError`], belong to keyraft's
 //! inner crates. They can get further fields and variants.
@@ -66,6 +54,13 @@ pub struct NewToken {
 
 /// The configuration that these options describe, with the defaults of everything else.
 ///
+/// ```
+/// # doc_group::with_options(async |options| {
+/// let config = keyraft::setup::member_config(&options)?;
+/// assert!(config.socket.ends_with("keyraft.sock"));
+/// # Ok(()) });
+/// ```
+///
 /// # Errors
 /// An option is missing or wrong.
 pub fn member_config(options: &MemberOptions) -> Result<MemberConfig, Error> {
@@ -73,6 +68,18 @@ pub fn member_config(options: &MemberOptions) -> Result<MemberConfig, Error> {
 }
 
 /// Creates a group with this member. `new_token` creates its token first.
+///
+/// ```
+/// # doc_group::with_options(async |options| {
+/// use keyraft::setup;
+///
+/// let config = setup::member_config(&options)?;
+/// let token = setup::NewToken { label: "shop".into(), so_pin: setup::Pin::new("5678-token".into()) };
+/// let group = setup::InitGroup { label: "shop".into(), ..Default::default() };
+/// setup::create_group(&config, Some(&token), group).await?;
+/// assert!(options.exists());
+/// # Ok(()) });
+/// ```
 ///
 /// # Errors
 /// Nothing else was changed, and the same call continues later.
@@ -102,6 +109,19 @@ pub async fn restore_group(
 
 /// Joins a group with this member. `new_token` creates its token first.
 ///
+/// ```
+/// # doc_group::with_member(async |first| {
+/// # let options = doc_group::options("b");
+/// use keyraft::setup;
+///
+/// let config = setup::member_config(&options)?;
+/// let token = setup::NewToken { label: "shop".into(), so_pin: setup::Pin::new("5678-token".into()) };
+/// let invitation = setup::Invitation::parse(&first.invite().await?)?;
+/// setup::join(&config, Some(&token), invitation).await?;
+/// assert!(options.exists());
+/// # Ok(()) });
+/// ```
+///
 /// # Errors
 /// Like [`create_group`].
 pub async fn join(
@@ -114,6 +134,14 @@ pub async fn join(
 }
 
 /// True if an interrupted call has already created the member in this directory, so that it only has to be started.
+///
+/// ```
+/// # doc_group::with_options(async |_| {
+/// assert!(!keyraft::setup::was_interrupted("new".as_ref(), false)?);
+/// // The member in this directory was started, so its creation has ended.
+/// assert!(keyraft::setup::was_interrupted("a".as_ref(), false).is_err());
+/// # Ok(()) });
+/// ```
 ///
 /// # Errors
 /// The directory contains another member.
@@ -147,6 +175,18 @@ fn prepare(member: &MemberConfig, new_token: Option<&NewToken>, joins: bool) -> 
 
 /// Creates a token, after this was recorded in the attempt. Uses the token of an earlier attempt. Any other token is
 /// refused and not changed.
+///
+/// ```
+/// # doc_group::with_options(async |options| {
+/// use keyraft::setup;
+///
+/// let config = setup::member_config(&options)?;
+/// let token = setup::NewToken { label: "shop".into(), so_pin: setup::Pin::new("5678-token".into()) };
+/// std::fs::create_dir(&config.dir)?;
+/// setup::create_token(&config.dir, &config.token, Default::default(), &token)?;
+/// assert!(config.dir.join("token").exists());
+/// # Ok(()) });
+/// ```
 ///
 /// # Errors
 /// There is another token, or it cannot be created.

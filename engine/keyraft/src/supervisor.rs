@@ -1,17 +1,23 @@
-//! Runs the member in this process, and starts it again when its token has to be opened anew.
+//! Runs the member in this process, and starts it again when its token has to be opened anew or its disk was full.
 
 use crate::local_member::LocalMember;
 use crate::member_runtime::{BoxFuture, spawn_blocking};
 use crate::setup::SetupError;
 use keyraft_client::clock::Clock;
+use keyraft_client::events::Event;
 use keyraft_engine::member::{Engine, MemberConfig, RestartBackoff, try_token};
 use keyraft_storage::{Storage, StorageError};
 use keyraft_token::{ModuleSource, Token, reconnect};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
+/// Becomes true when the member's store is refused a write because the disk is full.
+type DiskFull = Arc<AtomicBool>;
+
 /// Starts the member. The token's library may have lost its connection since an earlier start.
-pub(crate) async fn start_engine(config: &MemberConfig) -> Result<Engine, SetupError> {
+pub(crate) async fn start_engine(config: &MemberConfig) -> Result<(Engine, DiskFull), SetupError> {
     match start_once(config.clone()).await {
         Err(SetupError::Start(error)) if error.is_token_unavailable() => {
             let source = config.token.source.clone();
@@ -23,16 +29,16 @@ pub(crate) async fn start_engine(config: &MemberConfig) -> Result<Engine, SetupE
 }
 
 /// Boxed, so that the member is compiled here, and not again in every program that awaits it.
-fn start_once(config: MemberConfig) -> BoxFuture<Result<Engine, SetupError>> {
+fn start_once(config: MemberConfig) -> BoxFuture<Result<(Engine, DiskFull), SetupError>> {
     Box::pin(async move {
         let storage = Storage::open(&config.dir)?;
-        Ok(Engine::start(config, storage.log, storage.store).await?)
+        Ok((Engine::start(config, storage.log, storage.store).await?, storage.disk_full))
     })
 }
 
 /// Runs the member until `stop`. If it cannot continue, `failure` receives the reason.
 pub(crate) async fn supervise(
-    mut engine: Engine,
+    (mut engine, mut disk_full): (Engine, DiskFull),
     config: MemberConfig,
     local: LocalMember,
     failure: watch::Sender<Option<String>>,
@@ -47,7 +53,7 @@ pub(crate) async fn supervise(
             _ = &mut stop => break,
         };
         // A call that hangs keeps the token for as long as this process runs.
-        if !error.restart_helps || engine.token().is_hung() {
+        if !(error.restart_helps || disk_full.load(Ordering::Relaxed)) || engine.token().is_hung() {
             failure.send_replace(Some(error.reason));
             let _ = stop.await;
             break;
@@ -56,18 +62,27 @@ pub(crate) async fn supervise(
         local.replace(None);
         engine.stop().await;
         let mut uptime = Clock.now().saturating_duration_since(start);
-        engine = loop {
+        let mut was_full = false;
+        (engine, disk_full) = loop {
             tokio::select! {
                 () = tokio::time::sleep(backoff.next(uptime)) => uptime = Duration::ZERO,
                 _ = &mut stop => return,
             }
             match start_engine(&config).await {
-                Ok(engine) => break engine,
+                Ok(started) => break started,
                 Err(SetupError::Start(error)) if error.is_token_unavailable() => {
                     tracing::info!("the member waits for its token: {error}");
                 }
                 Err(SetupError::Start(error)) if error.is_address_missing() => {
                     tracing::info!("the member waits for its address: {error}");
+                }
+                Err(SetupError::Storage(error)) if error.is_full() => {
+                    if !std::mem::replace(&mut was_full, true) {
+                        tracing::error!(
+                            code = Event::DiskFull.code(),
+                            "the member waits until there is free space: {error}"
+                        );
+                    }
                 }
                 // A request to the stopped member has not ended yet.
                 Err(SetupError::Storage(StorageError::InUse { .. })) => {}

@@ -1,7 +1,13 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
+#[path = "library/host_log.rs"]
+mod host_log;
 #[path = "library/key_identity.rs"]
 mod key_identity;
+#[path = "library/member_settings.rs"]
+mod member_settings;
+#[path = "library/own_process.rs"]
+mod own_process;
 #[path = "../../../tests/launcher/src/ports.rs"]
 mod ports;
 #[cfg(feature = "post-quantum")]
@@ -11,6 +17,8 @@ mod post_quantum;
 mod recovery_key;
 #[path = "library/released_callers.rs"]
 mod released_callers;
+#[path = "library/simultaneous_calls.rs"]
+mod simultaneous_calls;
 
 use keyraft::{
     ConnectOptions, Error, Group, HostSettings, KeySpec, Mechanism, Member, MemberOptions, Signature,

@@ -15,6 +15,9 @@ pub type Outcome = Result<(), Box<dyn std::error::Error>>;
 /// The user PIN of the examples' tokens.
 pub const TOKEN_PIN: &str = "1234-token";
 
+/// The user PIN of the examples' group.
+pub const USER_PIN: &str = "1234-user";
+
 /// Runs an example that uses a group.
 pub fn run(example: impl AsyncFnOnce(Group) -> Outcome) {
     with_member(async |member| example(member.group().clone()).await);
@@ -79,7 +82,8 @@ async fn form_group() -> Outcome {
         "openssl genrsa -out recovery.key 2048; openssl rsa -in recovery.key -pubout -out recovery.pem";
     let made = Command::new("sh").args(["-ec", script]).output()?;
     assert!(made.status.success(), "{made:?}");
-    let member = options("a").recovery_key(std::fs::read("recovery.pem")?).create_group("shop").await?;
+    let options = options("a").recovery_key(std::fs::read("recovery.pem")?).user_pin(USER_PIN);
+    let member = options.create_group("shop").await?;
     member.ready().await?;
     member.stop().await;
     Ok(())

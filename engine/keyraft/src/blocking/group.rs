@@ -17,20 +17,6 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// The keys of a group. Clones share the connections, and may be used by several threads.
-///
-/// ```no_run
-/// use keyraft::{KeySpec, blocking::Group};
-///
-/// # fn example(pkcs8: &[u8]) -> Result<(), keyraft::Error> {
-/// let group = Group::connect(["/run/keyraft/a.sock", "/run/keyraft/b.sock"])?;
-/// let imported = group.import(KeySpec::ec_p384().label("old"), pkcs8)?;
-/// let found = group.find("old")?;
-/// assert_eq!(found.public_key(), imported.public_key());
-/// let keys = group.keys()?;
-/// # let _ = keys;
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Clone)]
 pub struct Group(pub(super) Arc<PartitionClient>);
 
@@ -51,6 +37,13 @@ impl Group {
     /// Uses the members at these Unix sockets. Connects when a key is used. The program has to run as root or as the
     /// members' user. For other users and remote members, see [`ConnectOptions`].
     ///
+    /// ```
+    /// # doc_group::blocking(|_| {
+    /// let group = keyraft::blocking::Group::connect(["a/keyraft.sock", "b/keyraft.sock"])?;
+    /// assert!(group.keys()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// No member is named.
     pub fn connect(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Result<Self, Error> {
@@ -58,6 +51,13 @@ impl Group {
     }
 
     /// The same with a login, a timeout, or members on other machines.
+    ///
+    /// ```
+    /// # doc_group::blocking(|_| {
+    /// let options = keyraft::ConnectOptions::new().member("a/keyraft.sock").pin("1234-user");
+    /// assert!(keyraft::blocking::Group::connect_with(options)?.keys()?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// Like [`Group::connect`]. A wrong PIN is reported when a key is used.
@@ -80,6 +80,13 @@ impl Group {
     /// Generates a key in the tokens of all members. Once this returns, the key survives the loss of any minority of the
     /// members.
     ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
+    /// assert!(key.public_key().is_some());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn generate(&self, spec: KeySpec) -> Result<Key, Error> {
@@ -87,6 +94,13 @@ impl Group {
     }
 
     /// Imports a key: the value of a secret key, or a private key in PKCS#8 (DER).
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.import(keyraft::KeySpec::aes(256).label("old"), &[7; 32])?;
+    /// assert_eq!(key.algorithm(), "aes:256");
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -104,6 +118,14 @@ impl Group {
     }
 
     /// The key with this label.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
+    /// assert_eq!(group.find("web")?.public_key(), key.public_key());
+    /// assert!(matches!(group.find("mail"), Err(keyraft::Error::NotFound(_))));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// There is none, or there are several.
@@ -125,6 +147,14 @@ impl Group {
     /// An existing key must have the type, size, id, protection and usages that `spec` names, and be extractable only
     /// if it says so. It must permit the functions of [`Key`] for its type, unless `spec` excludes them. It may be
     /// protected although `spec` is not. [`Group::find`] accepts any key.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let first = group.find_or_generate("web", keyraft::KeySpec::ec_p256())?;
+    /// let again = group.find_or_generate("web", keyraft::KeySpec::ec_p256())?;
+    /// assert_eq!(first.public_key(), again.public_key());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// [`Error::Refused`] names how the existing key differs. There are several keys with this label, or see [`Error`].
@@ -191,6 +221,14 @@ impl Group {
     }
 
     /// All secret and private keys.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
+    /// let keys = group.keys()?;
+    /// assert_eq!(keys.iter().map(|key| key.label()).collect::<Vec<_>>(), ["web"]);
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].

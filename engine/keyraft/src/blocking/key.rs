@@ -14,26 +14,6 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// A secret key or a key pair of a group. It stays in the tokens.
-///
-/// ```no_run
-/// use keyraft::{KeySpec, Mechanism, blocking::Group};
-///
-/// # fn example(group: &Group, sha256_of_a_large_file: &[u8]) -> Result<(), keyraft::Error> {
-/// let signer = group.generate(KeySpec::rsa(3072).label("releases").sign_only())?;
-/// let signature = signer.sign_with(Mechanism::RsaPkcsSha256, b"message")?;
-/// signer.verify_with(Mechanism::RsaPkcsSha256, b"message", &signature)?;
-/// let signature = signer.sign_digest(Mechanism::RsaPssSha256, sha256_of_a_large_file)?;
-/// signer.verify_digest(Mechanism::RsaPssSha256, sha256_of_a_large_file, &signature)?;
-/// println!("{}: {} bytes of SubjectPublicKeyInfo", signer.label(), signer.public_key().map_or(0, <[u8]>::len));
-///
-/// let cipher = group.generate(KeySpec::aes(256))?;
-/// let encrypted = cipher.encrypt(b"secret")?;
-/// assert_eq!(**cipher.decrypt(&encrypted)?, *b"secret");
-/// println!("deleting the key with CKA_ID {:?}", cipher.id());
-/// cipher.delete()?;
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Clone, Debug)]
 pub struct Key {
     pub(super) partition: Arc<PartitionClient>,
@@ -58,6 +38,13 @@ impl Handle for Key {
 
 impl Key {
     /// Its CKA_ID.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::aes(256).id([1, 2]))?;
+    /// assert_eq!(key.id(), [1, 2]);
+    /// # Ok(()) });
+    /// ```
     pub fn id(&self) -> &[u8] {
         &self.data.id
     }
@@ -74,13 +61,28 @@ impl Key {
         &self.data.label
     }
 
-    /// Its type and size, by the name that [`KeySpec`] parses, such as `ec:p256` or `aes:256`.
+    /// Its type and size, by the name that [`KeySpec`](crate::KeySpec) parses, such as `ec:p256` or `aes:256`.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256())?;
+    /// assert_eq!(key.algorithm(), "ec:p256");
+    /// # Ok(()) });
+    /// ```
     pub fn algorithm(&self) -> String {
         self.data.key_type.to_string()
     }
 
     /// Deletes the key in all tokens. A public key is deleted with it if it has the key's id or label, and belongs to no
     /// other key.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::aes(256))?;
+    /// key.delete()?;
+    /// assert!(group.keys()?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].

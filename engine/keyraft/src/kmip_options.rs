@@ -1,0 +1,92 @@
+//! The KMIP port of a member in this process.
+
+use crate::Error;
+use keyraft_engine::transport::KmipConfig;
+use keyraft_engine::transport::pki::kmip::{host_names, is_host_name};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// The settings for [`MemberOptions::kmip`](crate::MemberOptions::kmip). By default, the port speaks TLS 1.3, and presents a
+/// certificate of the group's KMIP CA.
+#[derive(Clone, Debug)]
+pub struct KmipOptions(KmipConfig);
+
+impl KmipOptions {
+    /// A port at this address. The usual port number is 5696.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// # let address = doc_group::address().parse()?;
+    /// let kmip = keyraft::KmipOptions::new(address);
+    /// let member = options.kmip(kmip).start().await?;
+    /// assert!(std::net::TcpStream::connect(address).is_ok());
+    /// # Ok(()) });
+    /// ```
+    pub fn new(listen: SocketAddr) -> Self {
+        Self(KmipConfig { listen, certificate: None, names: Vec::new(), tls12: false })
+    }
+
+    /// Adds a host name or an IP address to the certificate. The machine's name and the member's addresses are always in
+    /// it.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// # let address = doc_group::address().parse()?;
+    /// let kmip = keyraft::KmipOptions::new(address).host_name("kmip.example.net");
+    /// let member = options.kmip(kmip).start().await?;
+    /// assert!(std::net::TcpStream::connect(address).is_ok());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn host_name(mut self, name: impl Into<String>) -> Self {
+        self.0.names.push(name.into());
+        self
+    }
+
+    /// Presents the certificate chain and the key in these PEM files instead.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// # let address = doc_group::address().parse()?;
+    /// # let own = rcgen::generate_simple_self_signed(["kmip.example.net".to_string()])?;
+    /// # std::fs::write("kmip.pem", own.cert.pem())?;
+    /// # std::fs::write("kmip.key", own.signing_key.serialize_pem())?;
+    /// # std::fs::set_permissions("kmip.key", std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+    /// let kmip = keyraft::KmipOptions::new(address).certificate("kmip.pem", "kmip.key");
+    /// let member = options.kmip(kmip).start().await?;
+    /// assert!(std::net::TcpStream::connect(address).is_ok());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn certificate(self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        Self(KmipConfig { certificate: Some((chain.into(), key.into())), ..self.0 })
+    }
+
+    /// Also accepts TLS 1.2, for older clients.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let options = doc_group::options("a");
+    /// # let address = doc_group::address().parse()?;
+    /// let kmip = keyraft::KmipOptions::new(address).allow_tls12();
+    /// let member = options.kmip(kmip).start().await?;
+    /// assert!(std::net::TcpStream::connect(address).is_ok());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn allow_tls12(self) -> Self {
+        Self(KmipConfig { tls12: true, ..self.0 })
+    }
+
+    /// `addresses` are the member's own.
+    pub(crate) fn config(&self, addresses: [&String; 2]) -> Result<KmipConfig, Error> {
+        if let Some(name) = self.0.names.iter().find(|name| !is_host_name(name)) {
+            let text = format!("KmipOptions::host_name: '{name}' is neither a host name nor an IP address");
+            return Err(Error::Refused(text));
+        }
+        Ok(KmipConfig { names: host_names(&self.0.names, self.0.listen.ip(), addresses), ..self.0.clone() })
+    }
+}

@@ -1,0 +1,198 @@
+//! The effects of the settings of a member, and members that are shared.
+
+#[path = "../../../../tests/src/root.rs"]
+mod root;
+
+use super::{one_member, options, own_process, ports};
+use keyraft::{ConnectOptions, Error, Group, KeySpec, KmipOptions, Member, MemberOptions};
+use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::objects::SendRequest;
+use keyraft_client::protocol::{Answer, ClientRequest, typed};
+use keyraft_client::{MemberAddress, Sockets, limits, run_blocking};
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+/// Asks the member "a" as an operator.
+fn ask(dir: &Path, request: ClientRequest) -> Answer {
+    let sockets = Sockets::new([MemberAddress::Socket(dir.join("a/keyraft.sock"))], |_| {});
+    run_blocking(GroupClient::new(sockets, ClientOptions::new(1, limits::OVERALL)).send(request))
+        .expect("answers")
+}
+
+fn shell(dir: &Path, script: &str) -> String {
+    let output = Command::new("sh").args(["-c", script]).current_dir(dir).output().expect("runs");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn free_address() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], ports::free_port()))
+}
+
+#[tokio::test]
+async fn wrong_settings_are_refused_before_anything_is_created() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (valid, ms) = (|| options(dir.path(), "a"), Duration::from_millis);
+    for (options, name) in [
+        (valid().user_pin("123"), "user_pin"),
+        (valid().user_pin("1234\n"), "user_pin"),
+        (valid().accept_token("a"), "accept_token"),
+        (valid().timeout(Duration::ZERO), "timeout"),
+        (valid().heartbeat_interval(Duration::ZERO), "heartbeat_interval"),
+        (valid().heartbeat_interval(Duration::MAX), "twice the heartbeat"),
+        (valid().election_timeout(ms(300), ms(300)), "not greater"),
+        (valid().election_timeout(ms(300), Duration::MAX), "an hour"),
+        (valid().kmip(KmipOptions::new(free_address()).host_name("a b")), "host_name"),
+    ] {
+        assert!(!format!("{options:?}").contains("1234"));
+        let refused = options.create_group("test").await;
+        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains(name)), "{refused:?}");
+        assert!(!dir.path().join("a").exists());
+    }
+}
+
+#[tokio::test]
+async fn locked_group_needs_a_recovery_key_and_an_accepted_token() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let locked = options(dir.path(), "a").locked();
+    let refused = locked.clone().accept_token("a").create_group("test").await;
+    assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("recovery key")), "{refused:?}");
+    let locked = locked.recovery_key(shell(dir.path(), "openssl genrsa 2048 | openssl rsa -pubout"));
+    let refused = locked.clone().accept_token("b").create_group("test").await;
+    assert!(matches!(&refused, Err(Error::Member(why)) if why.contains("accept_token")), "{refused:?}");
+    assert!(!locked.exists());
+
+    let member = locked.clone().accept_token("a").create_group("test").await.expect("creates a group");
+    member.ready().await.expect("serves");
+    member.group().generate(KeySpec::ec_p256().label("web")).await.expect("generates");
+    member.stop().await;
+    let member = locked.start().await.expect("starts");
+    member.group().find("web").await.expect("is found").sign("message").await.expect("signs");
+    let status = typed::lock_status();
+    let status = (status.read)(ask(dir.path(), status.request)).expect("is a status").expect("is locked");
+    assert!(status.smk.is_some() && status.keys.locked == 1, "{status:?}");
+}
+
+#[tokio::test]
+async fn member_listens_on_one_address_and_advertises_another() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (advertised, listen) = (free_address(), free_address());
+    let options = MemberOptions::new(dir.path().join("a"), advertised.to_string()).listen(listen);
+    let options = options.token_pin("1234-token").domain("tests", "a secret that all members share");
+    let _member = options.create_group("test").await.expect("creates a group");
+    assert!(TcpStream::connect(listen).is_ok() && TcpStream::connect(advertised).is_err());
+    let Answer::Status(status) = ask(dir.path(), ClientRequest::Status) else { panic!("is no status") };
+    assert_eq!(status.members[0].address, advertised.to_string());
+}
+
+#[tokio::test]
+async fn election_timeout_decides_when_a_lost_primary_is_replaced() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let all = ["a", "b", "c"].map(|name| options(dir.path(), name));
+    let patient = |options: &MemberOptions| {
+        let options = options.clone().election_timeout(Duration::from_secs(600), Duration::from_secs(700));
+        options.heartbeat_interval(Duration::from_millis(20)).timeout(Duration::from_secs(3))
+    };
+    let primary = all[0].create_group("test").await.expect("creates a group");
+    let mut followers = Vec::new();
+    for options in &all[1..] {
+        let member = patient(options).join(&primary.invite().await.expect("invites")).await.expect("joins");
+        member.ready().await.expect("receives the keys");
+        followers.push(member);
+    }
+    let voters = || match ask(dir.path(), ClientRequest::Status) {
+        Answer::Status(status) => status.members.iter().filter(|row| row.voter).count(),
+        other => panic!("{other:?}"),
+    };
+    while voters() < 3 {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    primary.group().generate(KeySpec::aes(128)).await.expect("generates");
+    drop(primary);
+    let failed = followers[0].group().generate(KeySpec::aes(128)).await;
+    assert!(matches!(failed, Err(Error::Unavailable(_) | Error::Undecided(_))), "{failed:?}");
+
+    for (member, options) in followers.iter_mut().zip(&all[1..]) {
+        member.clone().stop().await;
+        *member = options.start().await.expect("starts");
+    }
+    followers[0].group().generate(KeySpec::aes(128)).await.expect("the default timeouts elect a primary");
+}
+
+#[tokio::test]
+async fn kmip_port_has_its_names_its_certificate_and_its_versions_of_tls() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (options, address) = (options(dir.path(), "a"), free_address());
+    let presented = |version: &str| {
+        let connect = format!("openssl s_client -{version} -connect {address} </dev/null");
+        shell(dir.path(), &format!("{connect} | openssl x509 -noout -text"))
+    };
+    let kmip = KmipOptions::new(address).host_name("kmip.example.net");
+    let member = options.clone().kmip(kmip.clone()).create_group("test").await.expect("creates a group");
+    member.group().keys().await.expect("serves");
+    let names = ["keyraft KMIP CA", "DNS:kmip.example.net", "IP Address:127.0.0.1"];
+    // The port gets its certificate shortly after the start.
+    assert!(
+        (0..600).any(|_| names.iter().all(|name| presented("tls1_3").contains(name))),
+        "{}",
+        presented("tls1_3")
+    );
+    assert_eq!(presented("tls1_2"), "");
+    member.stop().await;
+
+    shell(
+        dir.path(),
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=own.example.net -keyout key -out chain",
+    );
+    let kmip = kmip.certificate(dir.path().join("chain"), dir.path().join("key")).allow_tls12();
+    let _member = options.kmip(kmip).start().await.expect("starts");
+    assert!(presented("tls1_2").contains("own.example.net"));
+}
+
+#[tokio::test]
+async fn only_listed_users_log_in_at_the_socket() {
+    const LISTED: u32 = 54_321;
+    if let Some(socket) = own_process::argument() {
+        let group =
+            Group::connect_with(ConnectOptions::new().member(socket).pin("1234-user")).expect("has a member");
+        return println!("RESULT {:?}", group.keys().await);
+    }
+    if !root::root("a client with another user id") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("creates a directory");
+    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o711)).expect("lets others enter");
+    let socket = dir.path().join("shared.sock");
+    let options = options(dir.path(), "a").user_pin("1234-user").socket(&socket).socket_users([LISTED]);
+    let _member = options.create_group("test").await.expect("creates a group");
+    for (user, expected) in [(LISTED, "RESULT Ok"), (LISTED + 1, "RESULT Err(Refused")] {
+        let output = own_process::output(own_process::command(&socket.to_string_lossy()).uid(user).gid(user));
+        assert!(output.contains(expected), "{output}");
+    }
+}
+
+#[tokio::test]
+async fn member_runs_until_a_clone_stops_it_or_the_last_is_dropped() {
+    const fn is_shared<T: Clone + std::fmt::Debug + Send + Sync>() {}
+    is_shared::<Member>();
+    let (dir, first) = one_member().await;
+    let (second, options) = (first.clone(), options(dir.path(), "a"));
+    drop(first);
+    second.group().generate(KeySpec::aes(128)).await.expect("still runs");
+
+    let stopping = tokio::spawn(second.clone().stop());
+    assert_eq!(second.failed().await, "the member was stopped");
+    assert!(matches!(second.group().keys().await, Err(Error::Refused(_))));
+    second.clone().stop().await;
+    let again = options.start().await.expect("a stopped clone does not hold the data directory");
+    stopping.await.expect("ends");
+
+    let group = again.group().clone();
+    assert_eq!(group.keys().await.expect("lists").len(), 1);
+    drop(again);
+    assert!(matches!(group.keys().await, Err(Error::Refused(_))));
+    assert_eq!(options.start().await.expect("starts").group().keys().await.expect("lists").len(), 1);
+}
