@@ -101,18 +101,27 @@ mod group; // the async interface to the keys of a group
 mod host_config; // the async interface to host configurations
 mod key; // the async interface to a key
 mod key_spec; // descriptions of new keys
+#[cfg(feature = "hsm-member")]
+mod kmip_options; // the KMIP port of a member
 mod link; // how requests reach the group
 #[cfg(feature = "hsm-member")]
 mod local_member; // requests to the member in this process
+#[cfg(feature = "hsm-member")]
+mod log_filter; // keeps openraft's details out of the program's log
 mod mechanism; // mechanisms by name
 #[cfg(feature = "hsm-member")]
 mod member; // a member in this process
+#[cfg(feature = "hsm-member")]
+mod member_options; // creates and starts a member in this process
+#[cfg(feature = "hsm-member")]
+mod member_runtime; // the threads of members
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
 #[cfg(feature = "hsm-member")]
 mod recovery_key; // the key for backups
-mod runtime; // the threads of this library
+mod requests; // one timeout for the requests of a call
+mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
 #[cfg(feature = "hsm-member")]
 pub mod setup; // creates members
@@ -121,6 +130,7 @@ mod signing_key; // keys for other libraries
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
 pub mod unstable; // names for types of the inner crates
+mod worker_pool; // the threads of async calls
 
 pub use admin::Admin;
 pub use connect_options::ConnectOptions;
@@ -133,9 +143,13 @@ pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
 #[cfg(feature = "hsm-member")]
 pub use keyraft_token::{Adaptation, DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
+#[cfg(feature = "hsm-member")]
+pub use kmip_options::KmipOptions;
 pub use mechanism::Mechanism;
 #[cfg(feature = "hsm-member")]
-pub use member::{Member, MemberOptions};
+pub use member::Member;
+#[cfg(feature = "hsm-member")]
+pub use member_options::MemberOptions;
 #[cfg(feature = "rcgen")]
 pub use rcgen;
 #[cfg(feature = "rustls")]

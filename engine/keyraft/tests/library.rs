@@ -1,7 +1,13 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
+#[path = "library/host_log.rs"]
+mod host_log;
 #[path = "library/key_identity.rs"]
 mod key_identity;
+#[path = "library/member_settings.rs"]
+mod member_settings;
+#[path = "library/own_process.rs"]
+mod own_process;
 #[cfg(feature = "post-quantum")]
 #[path = "library/post_quantum.rs"]
 mod post_quantum;
@@ -9,6 +15,8 @@ mod post_quantum;
 mod recovery_key;
 #[path = "library/released_callers.rs"]
 mod released_callers;
+#[path = "library/simultaneous_calls.rs"]
+mod simultaneous_calls;
 
 use doc_group::ports;
 use keyraft::{

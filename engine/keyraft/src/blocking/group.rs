@@ -3,9 +3,11 @@
 use super::key::{Key, KeyData};
 use crate::link::Link;
 use crate::partition::PartitionClient;
+use crate::requests::{Call, Requests};
+use crate::runtime::Handle;
 use crate::{ConnectOptions, Error, KeySpec};
 use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
-use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::failover::ClientOptions;
 use keyraft_client::objects::{NewObject, ObjectRow, pair};
 use keyraft_client::protocol::{Condition, FailureKind, SecretBytes};
 use keyraft_client::{Sockets, limits, run_blocking};
@@ -15,22 +17,14 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// The keys of a group. Clones share the connections, and may be used by several threads.
-///
-/// ```no_run
-/// use keyraft::{KeySpec, blocking::Group};
-///
-/// # fn example(pkcs8: &[u8]) -> Result<(), keyraft::Error> {
-/// let group = Group::connect(["/run/keyraft/a.sock", "/run/keyraft/b.sock"])?;
-/// let imported = group.import(KeySpec::ec_p384().label("old"), pkcs8)?;
-/// let found = group.find("old")?;
-/// assert_eq!(found.public_key(), imported.public_key());
-/// let keys = group.keys()?;
-/// # let _ = keys;
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Clone)]
 pub struct Group(pub(super) Arc<PartitionClient>);
+
+impl Handle for Group {
+    fn client(&self) -> &PartitionClient {
+        &self.0
+    }
+}
 
 /// Without connections and credentials.
 impl fmt::Debug for Group {
@@ -43,6 +37,13 @@ impl Group {
     /// Uses the members at these Unix sockets. Connects when a key is used. The program has to run as root or as the
     /// members' user. For other users and remote members, see [`ConnectOptions`].
     ///
+    /// ```
+    /// # doc_group::blocking(|_| {
+    /// let group = keyraft::blocking::Group::connect(["a/keyraft.sock", "b/keyraft.sock"])?;
+    /// assert!(group.keys()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// No member is named.
     pub fn connect(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Result<Self, Error> {
@@ -50,6 +51,13 @@ impl Group {
     }
 
     /// The same with a login, a timeout, or members on other machines.
+    ///
+    /// ```
+    /// # doc_group::blocking(|_| {
+    /// let options = keyraft::ConnectOptions::new().member("a/keyraft.sock").pin("1234-user");
+    /// assert!(keyraft::blocking::Group::connect_with(options)?.keys()?.is_empty());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// Like [`Group::connect`]. A wrong PIN is reported when a key is used.
@@ -66,11 +74,18 @@ impl Group {
         pin: Option<Zeroizing<String>>,
         partition: Option<&str>,
     ) -> Result<Self, Error> {
-        Ok(Self(Arc::new(PartitionClient::new(Arc::new(GroupClient::new(link, options)), pin, partition)?)))
+        Ok(Self(Arc::new(PartitionClient::new(Arc::new(Requests::new(link, options)), pin, partition)?)))
     }
 
     /// Generates a key in the tokens of all members. Once this returns, the key survives the loss of any minority of the
     /// members.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
+    /// assert!(key.public_key().is_some());
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -80,6 +95,13 @@ impl Group {
 
     /// Imports a key: the value of a secret key, or a private key in PKCS#8 (DER).
     ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.import(keyraft::KeySpec::aes(256).label("old"), &[7; 32])?;
+    /// assert_eq!(key.algorithm(), "aes:256");
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn import(&self, spec: KeySpec, value: &[u8]) -> Result<Key, Error> {
@@ -88,6 +110,7 @@ impl Group {
     }
 
     fn create(&self, object: &NewObject, spec: &KeySpec) -> Result<Key, Error> {
+        let _call = Call::begin();
         let objects = if spec.is_protected { self.0.protecting()? } else { self.0.objects()? };
         let rows = run_blocking(objects.create(object, &spec.attributes))?;
         let mut keys = self.keys_of(rows);
@@ -95,6 +118,14 @@ impl Group {
     }
 
     /// The key with this label.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
+    /// assert_eq!(group.find("web")?.public_key(), key.public_key());
+    /// assert!(matches!(group.find("mail"), Err(keyraft::Error::NotFound(_))));
+    /// # Ok(()) });
+    /// ```
     ///
     /// # Errors
     /// There is none, or there are several.
@@ -117,9 +148,18 @@ impl Group {
     /// if it says so. It must permit the functions of [`Key`] for its type, unless `spec` excludes them. It may be
     /// protected although `spec` is not. [`Group::find`] accepts any key.
     ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let first = group.find_or_generate("web", keyraft::KeySpec::ec_p256())?;
+    /// let again = group.find_or_generate("web", keyraft::KeySpec::ec_p256())?;
+    /// assert_eq!(first.public_key(), again.public_key());
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Refused`] names how the existing key differs. There are several keys with this label, or see [`Error`].
     pub fn find_or_generate(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
+        let _call = Call::begin();
         let spec = spec.label(label);
         let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
         let new = [(NewObject::Generated(spec.key_type), spec.attributes.clone())];
@@ -182,6 +222,14 @@ impl Group {
 
     /// All secret and private keys.
     ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
+    /// let keys = group.keys()?;
+    /// assert_eq!(keys.iter().map(|key| key.label()).collect::<Vec<_>>(), ["web"]);
+    /// # Ok(()) });
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`].
     pub fn keys(&self) -> Result<Vec<Key>, Error> {
@@ -189,6 +237,7 @@ impl Group {
     }
 
     fn list(&self, template: &Attributes) -> Result<Vec<Key>, Error> {
+        let _call = Call::begin();
         Ok(self.keys_of(run_blocking(self.0.objects()?.list(template, usize::MAX))?.0))
     }
 
