@@ -26,7 +26,9 @@ use zeroize::Zeroizing;
 /// Tells the embedded token's OpenSSL not to read its configuration file, which could load other libraries into this
 /// process. Call it before any use of the `openssl` crate.
 pub fn init() {
-    // If it fails, so does every later call.
+    // If it fails, so does every later call. The system's OpenSSL keeps its configuration, because the program and the
+    // token's library share it.
+    #[cfg(feature = "embedded")]
     crate::device::ffi::init_openssl();
 }
 

@@ -34,13 +34,12 @@ const DIGEST_MAX_BYTES: usize = 64;
 /// Handles that are requested by one C_FindObjects.
 const FIND_BATCH: usize = 512;
 
-/// Starts the embedded token's OpenSSL without its configuration file. False if that fails. The system's OpenSSL
-/// keeps its configuration, because the program and the token's library share it.
+/// Starts the embedded token's OpenSSL without its configuration file. False if that fails.
+#[cfg(feature = "embedded")]
 pub(crate) fn init_openssl() -> bool {
     const NO_LOAD_CONFIG: u64 = 0x80;
-    let options = if cfg!(feature = "embedded") { NO_LOAD_CONFIG } else { 0 };
     // SAFETY: takes no pointer, and may be called at any time by any thread.
-    unsafe { openssl_sys::OPENSSL_init_crypto(options, std::ptr::null()) == 1 }
+    unsafe { openssl_sys::OPENSSL_init_crypto(NO_LOAD_CONFIG, std::ptr::null()) == 1 }
 }
 
 /// An object handle as assigned by the token.
