@@ -11,6 +11,7 @@ mod partitions;
 mod rotation;
 mod scrub;
 mod streams;
+mod values;
 
 pub use audit::*;
 pub use availability::*;
@@ -23,6 +24,7 @@ pub use partitions::*;
 pub use rotation::*;
 pub use scrub::*;
 pub use streams::*;
+pub use values::*;
 
 use std::time::Duration;
 

@@ -75,6 +75,24 @@ mutants! {
     TrustOwnState = "trust-own-state";
     /// A new epoch uses the ids of a lost one again, and a restore takes an object with a key's id for that key.
     TrustObjectIds = "trust-object-ids";
+    /// A put is acknowledged once it is proposed: it may never be committed.
+    AcknowledgePutEarly = "acknowledge-put-early";
+    /// A linearizable get does not wait for the read index: it returns a stale value.
+    GetWithoutReadIndex = "get-without-read-index";
+    /// A linearizable listing does not wait for the read index: it shows stale values.
+    ListWithoutReadIndex = "list-without-read-index";
+    /// The condition of a put is not checked: it overwrites a value that its caller has not seen.
+    IgnorePutCondition = "ignore-put-condition";
+    /// The condition of a delete is not checked: it deletes a value that its caller has not seen.
+    IgnoreDeleteCondition = "ignore-delete-condition";
+    /// The deletion of a value is acknowledged, and the value stays.
+    KeepDeletedValue = "keep-deleted-value";
+    /// A page of a listing lacks its first value.
+    OmitListedValue = "omit-listed-value";
+    /// A page with several changes lacks its first one: a watch misses it.
+    SkipWatchedChange = "skip-watched-change";
+    /// A page of changes begins at its position instead of after it: a watch gets a change twice.
+    RepeatWatchedChange = "repeat-watched-change";
 }
 
 /// True if this defect is enabled.

@@ -17,10 +17,12 @@ pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Eff
         return Effects::default();
     }
     state.applied = index;
-    let effects = dispatch(state, index, command).unwrap_or_else(|rejection| Effects {
+    let before = state.data_before(&command);
+    let mut effects = dispatch(state, index, command).unwrap_or_else(|rejection| Effects {
         outcome: CommandResult::Rejected(rejection),
         ..Effects::default()
     });
+    effects.data_changes = state.data_changes(before);
     if effects.group_data_changed {
         state.access.changed = index;
     }
@@ -70,6 +72,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
                 ObjectChange::Restore { deleted, objects } => {
                     state.restore_objects(&request, &author, &deleted, objects)
                 }
+                ObjectChange::Value(write) => state.write_value(&request, &author, write),
             }
         }
         Command::Finalize { finalizations } => state.finalize(index, finalizations),

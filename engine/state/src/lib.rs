@@ -40,6 +40,7 @@ pub use objects::deleted::KeptMarks;
 pub use objects::erasure::Erasure;
 pub use objects::kept::KeptObject;
 pub use objects::quotas::{QuotaExceeded, Quotas};
+pub use objects::values::{DataChange, DataObject, ValueAction, ValueWrite};
 pub use partitions::grants::Grants;
 pub use partitions::partition_rejection::PartitionRejection;
 pub use partitions::{Partition, Placement};
@@ -202,6 +203,7 @@ pub struct State {
     deleted: objects::deleted::Deleted,
     erasure: Erasure,
     backups: objects::backups::Backups,
+    values: objects::values::Values,
 
     access: Access,
     applications: Applications,
@@ -223,6 +225,8 @@ pub struct Effects {
     pub contents: Vec<(ContentKey, Envelope)>,
     /// Objects that were added, changed or removed.
     pub objects: Vec<ObjectId>,
+    /// What has happened to finalized data objects, for the index of values.
+    pub data_changes: Vec<DataChange>,
     /// True if the member list, the options, the invitations, the SMKs or [`Access`] changed.
     pub group_data_changed: bool,
 }

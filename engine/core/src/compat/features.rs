@@ -61,6 +61,8 @@ pub enum Feature {
     ProtectedMoves,
     /// Options, errors, capabilities, status and state have numbered fields.
     NumberedFields,
+    /// Values by name, with revisions and watches.
+    Values,
 }
 
 impl Feature {
@@ -80,7 +82,8 @@ impl Feature {
             | Self::Erasure
             | Self::MemberReports
             | Self::ProtectedMoves
-            | Self::NumberedFields => 8,
+            | Self::NumberedFields
+            | Self::Values => 8,
         })
     }
 }

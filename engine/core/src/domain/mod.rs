@@ -20,6 +20,7 @@ pub mod places; // where members are named, and what former ones have left
 pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
 mod tokens; // mechanisms and capabilities
+mod value; // the revisions of values
 
 pub use self::{clients::*, keys::*, tokens::*};
 
@@ -79,4 +80,5 @@ pub use places::{Place, Places};
 pub use quota::{QuotaUsage, Resource, UNLIMITED};
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use rotation::{Recipient, RotationInterval, RotationReason};
+pub use value::{Revision, ValueOutcome};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

@@ -303,6 +303,8 @@ pub enum ObjectChange {
         /// True if it is locked, and the last one was not.
         locks: bool,
     },
+    /// Stores or deletes a value. The change is visible and complete immediately.
+    Value(crate::ValueWrite),
 }
 
 /// How a deletion was requested. The order of the variants is the log format.
@@ -327,10 +329,15 @@ impl Command {
         Self::ChangePin { author: Authorship::Checked(author), role, change }
     }
 
-    /// True for the frequent commands that only create objects or finalize changes. Nothing but their own requests waits
+    /// True for the frequent commands that only create objects, write values or finalize changes. No task of a member waits
     /// for them, so members can save work.
     pub fn is_routine(&self) -> bool {
-        matches!(self, Self::ReserveIds { .. } | Self::Finalize { .. }) || !self.new_objects().is_empty()
+        matches!(
+            self,
+            Self::ReserveIds { .. }
+                | Self::Finalize { .. }
+                | Self::ChangeObjects { change: ObjectChange::Value(_), .. }
+        ) || !self.new_objects().is_empty()
     }
 
     /// The objects that this command creates.
@@ -475,6 +482,8 @@ pub enum RequestState {
     Differs(ObjectId),
     /// A change without objects was applied.
     Applied,
+    /// A put or a delete of a value has ended.
+    Value(keyraft_core::domain::ValueOutcome),
 }
 
 /// The version of a new object.

@@ -133,4 +133,7 @@ pub enum Rejection {
     /// A change to a locked group.
     #[error(transparent)]
     Lock(#[from] crate::LockRejection),
+    /// The name of a value may have been written since the primary looked it up.
+    #[error("the value was changed in the meantime: try again")]
+    NameChanged,
 }

@@ -29,6 +29,9 @@ impl fmt::Display for Command {
             Self::ChangeObjects { request, change: ObjectChange::Restore { deleted, .. }, .. } => {
                 write!(f, "Restore {} {deleted:?}", request.id)
             }
+            Self::ChangeObjects { request, change: ObjectChange::Value(_), .. } => {
+                write!(f, "WriteValue {}", request.id)
+            }
             Self::AgeKept { elapsed_ms, .. } => write!(f, "AgeKept {elapsed_ms} ms"),
             Self::SetOption(option) => write!(f, "SetOption {option:?}"),
             Self::ChangePin { author: Authorship::Checked(author), role, .. } => {

@@ -4,6 +4,7 @@
 use crate::access::clients::Clients;
 use crate::access::partition_pins::PartitionPins;
 use crate::history::History;
+use crate::objects::values::Values;
 use crate::partitions::Partitions;
 use crate::{Access, Erasure, State, shared};
 use imbl::{OrdMap, OrdSet};
@@ -19,17 +20,18 @@ use std::fmt;
 struct NewerParts {
     history: History,
     erasure: Erasure,
+    values: Values,
 }
 
-keyraft_core::numbered_fields!(stored NewerParts {} optional { 1 => history, 2 => erasure });
+keyraft_core::numbered_fields!(stored NewerParts {} optional { 1 => history, 2 => erasure, 3 => values });
 
 impl NewerParts {
     fn of(state: &State) -> Self {
-        Self { history: state.history.clone(), erasure: state.erasure.clone() }
+        Self { history: state.history.clone(), erasure: state.erasure.clone(), values: state.values.clone() }
     }
 
     fn move_into(self, state: &mut State) {
-        Self { history: state.history, erasure: state.erasure } = self;
+        Self { history: state.history, erasure: state.erasure, values: state.values } = self;
     }
 }
 
@@ -57,7 +59,7 @@ macro_rules! released_parts {
 
 released_parts! {
     State {
-        feature_level: _, history: _, erasure: _,
+        feature_level: _, history: _, erasure: _, values: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         access: Access {

@@ -66,7 +66,11 @@ impl State {
         if self.is_locked() && !self.supports(Feature::Erasure) && level.supports(Feature::Erasure) {
             self.erasure = Erasure::of_everything(self.applied);
         }
+        let had_values = self.supports(Feature::Values);
         self.feature_level = level;
+        if !had_values && self.supports(Feature::Values) {
+            self.begin_revisions();
+        }
         self.recount_newer_keys();
         Ok(Effects { group_data_changed: true, ..Effects::default() })
     }

@@ -185,6 +185,7 @@ impl ObjectChange {
             Create { objects, .. } => batch_or(Partitions, objects),
             Replace(_) | Remove { .. } | Restore { .. } => Partitions,
             Restrict { .. } => Erasure,
+            ObjectChange::Value(_) => Values,
         }
     }
 }

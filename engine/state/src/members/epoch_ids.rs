@@ -9,9 +9,10 @@ use keyraft_core::limits::{
 use keyraft_core::mutant::{self, Mutant};
 
 impl State {
-    /// Skips a random number of object ids and partition ids. The ids still grow, which the count of the keys that a
-    /// backup lacks relies on.
+    /// Skips a random number of object ids, partition ids and revisions. The ids still grow, which the count of the keys
+    /// that a backup lacks relies on.
     pub fn skip_random_ids(&mut self, for_objects: u64, for_partitions: u32) {
+        self.restart_revisions(for_objects);
         if mutant::is_on(Mutant::TrustObjectIds) {
             return;
         }

@@ -1,0 +1,146 @@
+use super::*;
+use crate::Finalization;
+use crate::tests::fixtures::{apply, group_of_three, info, object, request_context};
+use keyraft_core::codec;
+use keyraft_core::domain::{MemberId, Version};
+
+fn group() -> State {
+    let mut state = State { feature_level: Feature::Values.level(), ..group_of_three() };
+    apply(&mut state, Command::ReserveIds { member: MemberId(1), count: 9 });
+    state
+}
+
+fn data(id: u64, version: u32) -> NewObject {
+    object(
+        ContentKey { object: ObjectId(id), version: Version(version), generation: Generation(1) },
+        ObjectClass::Data,
+    )
+}
+
+fn change(sequence: u64, change: ObjectChange) -> Command {
+    Command::of_objects(request_context(1, 1, sequence, 0), Author::operator(PartitionId::DEFAULT), change)
+}
+
+fn write(sequence: u64, basis: LogIndex, bucket: u16, action: ValueAction) -> Command {
+    change(
+        sequence,
+        ObjectChange::Value(ValueWrite {
+            basis,
+            generation: Generation(1),
+            bucket,
+            is_unconditional_put: false,
+            action,
+        }),
+    )
+}
+
+fn effects(state: &mut State, command: Command) -> Effects {
+    state.apply(LogIndex(state.applied().0 + 1), command)
+}
+
+fn changed(state: &State, id: u64) -> CommandResult {
+    let revision = state.revision_at(state.applied());
+    CommandResult::Request(RequestState::Value(ValueOutcome::Changed { revision, object: ObjectId(id) }))
+}
+
+#[test]
+fn put_and_delete_take_one_entry_and_a_repetition_gets_the_first_result() {
+    let mut state = group();
+    let put = write(1, state.applied(), 7, ValueAction::Put(data(1, 1)));
+    let first = effects(&mut state, put.clone());
+    let stored = state.data_object(ObjectId(1)).expect("is finalized");
+    assert_eq!(
+        (&first.outcome, &first.data_changes[..]),
+        (&changed(&state, 1), &[DataChange::Set(stored)][..])
+    );
+    assert_eq!(effects(&mut state, put), Effects { outcome: first.outcome, ..Effects::default() });
+
+    let delete = write(2, state.applied(), 7, ValueAction::Delete(vec![ObjectId(1)], UnixMillis(1)));
+    let deleted = effects(&mut state, delete);
+    assert_eq!(
+        (deleted.outcome, deleted.data_changes),
+        (changed(&state, 1), vec![DataChange::Deleted(ObjectId(1))])
+    );
+    assert_eq!((state.object_count(), state.pending().count()), (0, 0));
+    assert_eq!(state.last_change_besides_puts(PartitionId::DEFAULT), state.applied());
+    assert_eq!(codec::decode(&codec::encode(&state).expect("encodes"), 9999), Ok(state));
+}
+
+#[test]
+fn write_is_rejected_if_its_name_may_have_changed_since_the_lookup() {
+    let (mut state, rejected) = (group(), CommandResult::Rejected(Rejection::NameChanged));
+    let basis = state.applied();
+    apply(&mut state, write(1, basis, 7, ValueAction::Put(data(1, 1))));
+    assert_eq!(apply(&mut state, write(2, basis, 7, ValueAction::Put(data(2, 1)))), rejected);
+    assert_eq!(apply(&mut state, write(2, basis, 7, ValueAction::Nothing(ValueOutcome::Absent))), rejected);
+    assert_eq!(apply(&mut state, write(2, basis, 8, ValueAction::Put(data(2, 1)))), changed(&state, 2));
+
+    // The module creates an object, whose name the state does not know.
+    let create = change(3, ObjectChange::Create { objects: vec![data(3, 1)], protected: false });
+    assert_eq!(effects(&mut state, create).data_changes, []);
+    let result = FinalizationResult::Done { holders: BTreeSet::new(), excluded: BTreeMap::new() };
+    let finalizations = vec![Finalization { request: request_context(1, 1, 3, 0).id, result }];
+    assert_eq!(effects(&mut state, Command::Finalize { finalizations }).data_changes.len(), 1);
+    assert_eq!(apply(&mut state, write(4, basis, 9, ValueAction::Put(data(4, 1)))), rejected);
+    let action = ValueAction::Put(data(4, 1));
+    let put = ValueWrite { basis, generation: Generation(1), bucket: 9, is_unconditional_put: true, action };
+    assert_eq!(apply(&mut state, change(4, ObjectChange::Value(put))), changed(&state, 4));
+}
+
+#[test]
+fn each_restore_has_revisions_of_its_own() {
+    let mut state = group();
+    let put = write(1, state.applied(), 7, ValueAction::Put(data(1, 1)));
+    apply(&mut state, put);
+    let (written, old) = (state.applied(), state.revision_at(state.applied()));
+    let [one, other] = [5, 1 << 30].map(|random| {
+        let mut next = state.survived_by(MemberId(1), info("one"), LogIndex(99)).expect("is a member");
+        next.skip_random_ids(random, 0);
+        assert_eq!((next.index_of(old), next.has_restored_revisions()), (None, true));
+        next.revision_at(written)
+    });
+    assert!(old < one && one < other);
+}
+
+#[test]
+fn older_group_has_no_values_and_its_state_does_not_change() {
+    let mut state = State { feature_level: Feature::LockedGroups.level(), ..group() };
+    assert!(state.decodable(write(1, state.applied(), 7, ValueAction::Put(data(1, 1)))).is_err());
+    apply(&mut state, change(1, ObjectChange::Create { objects: vec![data(1, 1)], protected: false }));
+    let result = FinalizationResult::Done { holders: BTreeSet::new(), excluded: BTreeMap::new() };
+    let finalizations = vec![Finalization { request: request_context(1, 1, 1, 0).id, result }];
+    apply(&mut state, Command::Finalize { finalizations });
+    state.skip_random_ids(5, 5);
+    assert_eq!(state.values, Values::default());
+}
+
+/// The golden scripts have only the entries of a group without partitions.
+#[test]
+fn encoding_is_unchanged() {
+    let hex = |bytes: Result<Vec<u8>, _>| data_encoding::HEXLOWER.encode(&bytes.expect("encodes"));
+    let outcome = ValueOutcome::ConditionFailed(Some(Revision(9)));
+    let actions = [
+        ValueAction::Put(data(3, 2)),
+        ValueAction::Delete(vec![ObjectId(3)], UnixMillis(4)),
+        ValueAction::Nothing(outcome),
+    ];
+    let changes = actions.map(|action| {
+        let write = ValueWrite {
+            basis: LogIndex(8),
+            generation: Generation(1),
+            bucket: 7,
+            is_unconditional_put: true,
+            action,
+        };
+        hex(codec::encode(&ObjectChange::Value(write)))
+    });
+    assert_eq!(
+        changes,
+        [
+            "01050801070100030201040000000000000000000000000003050505 0000".replace(' ', ""),
+            "01050801070101010304".into(),
+            "01050801070102020109".into()
+        ]
+    );
+    assert_eq!(hex(codec::encode(&RequestState::Value(outcome))), "0109020109");
+}
