@@ -10,6 +10,7 @@ use keyraft_core::{limits, mutant};
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind};
 use keyraft_state::{Object, Phase};
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -29,6 +30,12 @@ pub(crate) struct Quorum {
     /// Since when this member has had no contact with a primary.
     #[new(default)]
     silent_since: Mutex<Option<Instant>>,
+    /// The number of shared read barriers that have begun.
+    #[new(default)]
+    barriers_begun: AtomicU64,
+    /// The last of them that has ended, with its number. Locked while one is in progress.
+    #[new(default)]
+    last_barrier: tokio::sync::Mutex<Option<(u64, ApiResult<LogIndex>)>>,
 }
 
 impl Quorum {
@@ -85,7 +92,35 @@ impl Quorum {
         Ok(index)
     }
 
-    /// The same, and until the index of objects has them too.
+    /// The same, with one request to the primary for all concurrent callers. It is repeated while the primary changes, for
+    /// at most `patience`.
+    pub async fn share_confirmed_index(&self, patience: Duration) -> ApiResult<LogIndex> {
+        let attempts = async {
+            loop {
+                // A barrier that has begun before this call may miss a change that was acknowledged in between.
+                let too_early = self.barriers_begun.load(Ordering::SeqCst);
+                let mut last = self.last_barrier.lock().await;
+                let result = match &*last {
+                    Some((number, result)) if *number > too_early => result.clone(),
+                    _ => {
+                        let number = self.barriers_begun.fetch_add(1, Ordering::SeqCst) + 1;
+                        last.insert((number, self.wait_confirmed_index().await)).1.clone()
+                    }
+                };
+                drop(last);
+                match result {
+                    Err(failure) if failure.retry_advice() != keyraft_protocol::RetryAdvice::Fail => {
+                        tokio::time::sleep(limits::RETRY_PAUSE).await;
+                    }
+                    result => return result,
+                }
+            }
+        };
+        let no_quorum = |_| Err(ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable"));
+        tokio::time::timeout(self.quorum_patience(patience), attempts).await.unwrap_or_else(no_quorum)
+    }
+
+    /// Like [`Self::wait_confirmed_index`], and until the index of objects has them too.
     pub async fn wait_read_index(&self) -> ApiResult<LogIndex> {
         let index = self.wait_confirmed_index().await?;
         // Entries that change no object, such as PIN attempts, do not change the index of objects and do not

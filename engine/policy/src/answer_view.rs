@@ -72,6 +72,7 @@ impl Admitted<'_> {
             | SlotAnswer::Output(_)
             | SlotAnswer::Stream(_)
             | SlotAnswer::SendSealed(_)
+            | SlotAnswer::Values(_)
             | SlotAnswer::Resealed(_) => *answer = SlotAnswer::Done,
         }
     }

@@ -102,6 +102,12 @@ impl ValueRequest {
                 _ => {}
             }
         }
+        // An object with an owner is no value, so these are never withheld.
+        if let Answer::Slot(reply) | Answer::Operator { reply, .. } = answer
+            && let SlotAnswer::Values(values) = &reply.answer
+        {
+            released.extend(values.disclosed().into_iter().map(KeyRef::Object));
+        }
         Ok(released)
     }
 
@@ -139,6 +145,7 @@ impl ValueRequest {
             | SlotAnswer::Locks(_)
             | SlotAnswer::Fingerprints(_)
             | SlotAnswer::Deleted { .. }
+            | SlotAnswer::Values(_)
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Resealed(_) => Vec::new(),
         }

@@ -82,6 +82,8 @@ impl PartitionAccess {
                 Self { needs: officer, ..user }
             }
             SlotRequest::Manage(_) => Self { needs: Needs::Operator, ..user },
+            SlotRequest::Values(call) if call.is_write() => Self { needs: officer, ..user },
+            SlotRequest::Values(_) => user,
         }
     }
 
@@ -169,6 +171,8 @@ impl PartitionAccess {
                     created.iter_mut().filter(|new| matches!(&new.key, KeyRef::Object(id) if is_foreign(id)));
                 moved.for_each(|new| (new.record, new.warnings) = (None, Vec::new()));
             }
+            // Values are looked up by partition, and a watch reports those that have left it since.
+            SlotAnswer::Values(_) => {}
             SlotAnswer::Done
             | SlotAnswer::Info(_)
             | SlotAnswer::Ticket(_)

@@ -41,6 +41,7 @@ mod stream; // operations that are too long for one call
 mod telemetry; // diagnostics
 mod topology; // what applications fetch
 pub mod typed; // requests with the type of their answer
+mod values; // values by name
 
 pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
@@ -96,6 +97,10 @@ pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
 };
 pub use topology::{ListedState, SignedTopology, Topology, TopologyHint, TopologyMember, TopologyVersion};
+pub use values::{
+    ChangePage, Consistency, InvalidValue, ListedValue, Position, Value, ValueAnswer, ValueCall, ValueChange,
+    ValueCondition, ValuePage, check_value_name,
+};
 
 use keyraft_core::domain::{ClusterEpoch, GroupId, MemberId, Release};
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use super::key_ref::{KeyRef, Sealed};
 use super::secret_bytes::SecretBytes;
 use super::stream::{StreamId, StreamStep};
 use super::topology::TopologyHint;
-use super::{CallTarget, DeletedObject, KeyLocks, KeyManagement, SlotName};
+use super::{CallTarget, DeletedObject, KeyLocks, KeyManagement, SlotName, ValueAnswer, ValueCall};
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ClientId, ClientRole, ClusterEpoch, Generation, GroupId, LogIndex,
@@ -320,6 +320,8 @@ pub enum SlotRequest {
     /// Like Read, for KMIP's Get. Members leave the values of keys out of all other answers to KMIP, so that the audit
     /// log names only the keys that its clients have received.
     ReadValue(ObjectId),
+    /// Stores, deletes, reads or watches values.
+    Values(Box<ValueCall>),
 }
 
 impl SlotRequest {
@@ -337,7 +339,9 @@ impl SlotRequest {
             | Self::Manage(KeyManagement::ForceDestroy(..) | KeyManagement::Destroy(..)) => {
                 InDoubt::Modification
             }
-            Self::Info
+            Self::Values(call) if call.is_write() => InDoubt::Creation,
+            Self::Values(_)
+            | Self::Info
             | Self::Login { .. }
             | Self::Renew
             | Self::Find { .. }
@@ -359,6 +363,11 @@ impl SlotRequest {
             )
             | Self::Random { .. } => InDoubt::Nothing,
         }
+    }
+
+    /// The request about values, if it is one.
+    pub fn values(&self) -> Option<&ValueCall> {
+        if let Self::Values(call) = self { Some(call) } else { None }
     }
 
     /// The stream that it continues or closes.
@@ -397,6 +406,7 @@ impl SlotRequest {
             | Self::Reseal { .. }
             | Self::Partitions
             | Self::Manage(_)
+            | Self::Values(_)
             | Self::Random { .. } => None,
         }
     }
@@ -493,6 +503,8 @@ pub enum SlotAnswer {
     Locks(Option<KeyLocks>),
     /// The answer to [`KeyManagement::ListFingerprints`], in the same order. It may end after the first object.
     Fingerprints(Vec<keyraft_core::domain::KeyFingerprint>),
+    /// The answer to Values.
+    Values(ValueAnswer),
 }
 
 /// A created object.

@@ -12,7 +12,7 @@ use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
-    SlotCall, SlotRequest,
+    SlotAnswer, SlotCall, SlotRequest,
 };
 use std::sync::atomic::Ordering;
 use tracing::error;
@@ -137,7 +137,10 @@ impl AuditLog {
         let mut recorded = self.check_may_record();
         if recorded.is_ok() {
             // A TLS server reads a session object in each handshake, which must not wait for the disk.
-            let waits = keys.iter().any(|key| matches!(key, KeyRef::Object(_)));
+            // Neither does a program that reads a value, unless the group stops rather than lose a record.
+            let is_of_values = matches!(&*answer, Answer::Slot(reply) | Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::Values(_)));
+            let waits = keys.iter().any(|key| matches!(key, KeyRef::Object(_)))
+                && (!is_of_values || self.stops_without_audit());
             // Only callers that wait cannot fill the part of the queue that is reserved for changes.
             let position = enqueue(if waits { Class::Change } else { Class::Use }, &keys, None);
             if waits && !self.wait_until_synced(position).await && self.stops_without_audit() {

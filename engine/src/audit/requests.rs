@@ -7,14 +7,14 @@ use super::record::{Class, Outcome, Record};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, UseKind,
-    pkcs11_names,
+    ValueOutcome, pkcs11_names,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_owner;
 use keyraft_protocol::{
     AdoptionOutcome, Answer, BackupAnswer, ClientRequest, CreateMethod, KeyAdoptionAnswer, KeyCopyAnswer,
     KeyCopyRequest, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotAnswer, SlotCall, SlotRequest,
-    StreamAction, StreamStep,
+    StreamAction, StreamStep, ValueAnswer, ValueCall,
 };
 use std::fmt::Display;
 
@@ -126,6 +126,18 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
             record.outcome = Outcome::Refused;
             record.add_detail("not created: a name is in use");
         }
+    } else if let SlotAnswer::Values(ValueAnswer::Written(outcome)) = reply.answer {
+        match outcome {
+            ValueOutcome::Changed { revision, object } => {
+                record.objects.push(object);
+                record.add_detail(format!("revision {revision}"));
+            }
+            ValueOutcome::Absent => record.add_detail("there is no such value"),
+            ValueOutcome::ConditionFailed(_) => {
+                record.outcome = Outcome::Refused;
+                record.add_detail("the condition does not hold");
+            }
+        }
     } else if let SlotAnswer::Ticket(ticket) = &reply.answer
         && ticket.pin.is_none()
     {
@@ -206,6 +218,12 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             let ids: Vec<_> =
                 deleted.iter().take(limits::OBJECTS_PER_REQUEST_MAX).map(ToString::to_string).collect();
             change("key restore", format!("of the deleted {}", ids.join(" and ")))
+        }
+        SlotRequest::Values(call) => {
+            let ValueCall::Write { name, data, .. } = &**call else { return None };
+            let mut record = Record::new(if data.is_some() { "value put" } else { "value delete" });
+            record.set_label(name);
+            Some((Class::Change, record))
         }
         SlotRequest::Info
         | SlotRequest::Partitions

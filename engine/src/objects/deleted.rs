@@ -108,6 +108,7 @@ impl Objects {
         tasks.spawn(self.clone().age_kept_objects());
         tasks.spawn(self.clone().erase_unused_envelopes());
         tasks.spawn(self.clone().expire_streams());
+        tasks.spawn(self.clone().maintain_values());
     }
 
     /// Every member measures the time since the timer's last step, so a change of the primary loses none.

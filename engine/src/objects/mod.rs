@@ -23,6 +23,7 @@ mod replication; // replicates new objects
 mod source; // how objects are created (pure)
 mod stream_table; // the limits and lifetimes of streams (pure)
 mod streams; // operations that are too long for one call
+mod values; // values by name
 
 pub(crate) use replication::Destination;
 pub(crate) use source::{ObjectSource, set_storage_attributes};
@@ -54,7 +55,7 @@ use keyraft_core::limits;
 use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyManagement, KeyRef, Sealed, SlotAnswer, SlotCall,
-    SlotReply, SlotRequest, StreamAction, StreamStep,
+    SlotReply, SlotRequest, StreamAction, StreamStep, ValueCall,
 };
 use keyraft_state::DeletionKind;
 use keyraft_token::{Token, TokenStream, TokenTimeouts};
@@ -110,6 +111,7 @@ pub(crate) fn attempt_limit(request: &SlotRequest, timeouts: TokenTimeouts) -> D
         _ if request.generates_large_key() => timeouts.generate_large(),
         SlotRequest::Create { .. } => timeouts.generate,
         SlotRequest::Use { kind, mechanism, .. } => use_limit(kind, mechanism, timeouts),
+        SlotRequest::Values(call) => timeouts.use_key + call.wait(),
         SlotRequest::Stream {
             kind: UseKind::Decrypt,
             step: StreamStep::Continue { action: StreamAction::Finish { from: 0 }, .. },
@@ -155,6 +157,8 @@ pub(crate) struct Objects {
     streams: Mutex<StreamTable<Arc<TokenStream>>>,
     #[new(default)]
     stream_begun: Notify,
+    #[new(default)]
+    values: values::Values,
 }
 
 impl Objects {
@@ -253,6 +257,9 @@ impl Objects {
                 to_slot_result(self.slot_wrap(mechanism, wrapping, key, permit).await)
             }
             SlotRequest::Stream { .. } => to_slot_result(Box::pin(self.slot_stream(call, permit)).await),
+            SlotRequest::Values(request) => {
+                self.slot_values(call, request, permit, until).boxed().await.map(SlotAnswer::Values)
+            }
             SlotRequest::Random { bytes } => self.slot_random(*bytes, permit).await,
             SlotRequest::Reseal { name, sealed } => {
                 Box::pin(self.rotation.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)
@@ -276,7 +283,9 @@ impl Objects {
             .read(|state| (state.applied(), state.options().isolated_service == IsolatedService::Serve));
         // An isolated member will not receive further entries. It answers applications from its own state if
         // the group allows that.
-        let serves_isolated = || serves && !Caller::is_operator_of(call) && !self.cx.has_primary_contact();
+        let accepts_stale =
+            || !Caller::is_operator_of(call) || call.request.values().is_some_and(ValueCall::is_local);
+        let serves_isolated = || serves && accepts_stale() && !self.cx.has_primary_contact();
         if applied >= call.seen || serves_isolated() {
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! The state that is applied, and what the reconciler has yet to look at.
 
+use super::data_journal::{DataEntry, DataJournal};
 use super::uncommitted::{Uncommitted, UncommittedObject};
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId};
 use keyraft_core::limits::DIRTY_MAX;
@@ -20,6 +21,7 @@ pub struct AppliedState {
     last_non_routine: watch::Sender<LogIndex>,
     changes: Mutex<PendingChanges>,
     changes_added: Notify,
+    data_journal: DataJournal,
     store: Arc<dyn Store>,
 }
 
@@ -124,6 +126,7 @@ impl AppliedState {
         let mut changes = PendingChanges::default();
         changes.add(index, ChangeSet::everything());
         Self {
+            data_journal: DataJournal::new(live.clone()),
             live: RwLock::new(live),
             applied,
             last_non_routine: watch::Sender::new(index),
@@ -203,6 +206,11 @@ impl AppliedState {
         }
     }
 
+    /// The changes of data objects. It has those of an entry before [`Self::applied`] reaches that entry.
+    pub fn data_journal(&self) -> &DataJournal {
+        &self.data_journal
+    }
+
     /// An object's envelope, read from disk.
     pub fn content(&self, key: ContentKey) -> io::Result<Option<Envelope>> {
         self.store.content(key)
@@ -217,10 +225,18 @@ impl AppliedState {
         self.live.read().clone()
     }
 
-    /// Publishes a newer state. `is_routine` is true if all entries since the last one are.
-    pub(super) fn publish(&self, live: Arc<Checkpoint>, mut dirty: ChangeSet, is_routine: bool) {
+    /// Publishes a newer state. `is_routine` is true if all entries since the last one are. `data` is None for a
+    /// snapshot.
+    pub(super) fn publish(
+        &self,
+        live: Arc<Checkpoint>,
+        mut dirty: ChangeSet,
+        data: Option<Vec<DataEntry>>,
+        is_routine: bool,
+    ) {
         let (index, last) = (index_of(&live), live.last);
-        let old = std::mem::replace(&mut *self.live.write(), live);
+        let old = std::mem::replace(&mut *self.live.write(), live.clone());
+        self.data_journal.add(live, data);
         // The changes are added after the state is published, so that the reconciler finds them there. They
         // are added before `applied` is updated, so that a read that waited for an index finds its objects.
         let mut changes = self.changes.lock();

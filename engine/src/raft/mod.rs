@@ -7,6 +7,7 @@
 
 mod applied_state; // the applied state
 mod conflicts; // what the comparison of histories has found
+mod data_journal; // the changes of data objects, for the index of values
 mod error; // errors, and whether a retry helps
 mod fast_election; // faster elections after a crash
 mod force_new_cluster; // a new cluster epoch after a lost majority
@@ -30,6 +31,7 @@ pub(crate) mod tests;
 mod uncommitted; // objects whose entries are being committed
 
 pub use applied_state::{AppliedState, ChangeSet};
+pub use data_journal::{DataEntry, DataJournal};
 pub use error::ConsensusError;
 pub use force_new_cluster::{SurvivingLog, read_surviving_log};
 pub use leadership::Leadership;

@@ -6,6 +6,7 @@
 //! envelope at that moment.
 
 use super::applied_state::{AppliedState, ChangeSet};
+use super::data_journal::DataEntry;
 use crate::blocking;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_state::store::{Checkpoint, Store};
@@ -179,10 +180,11 @@ impl SnapshotStore {
         live: Checkpoint,
         contents: Vec<(ContentKey, Envelope)>,
         dirty: ChangeSet,
+        data: Vec<DataEntry>,
         is_routine: bool,
     ) -> io::Result<()> {
         let _pin = self.put(contents).await?;
-        self.state.publish(Arc::new(live), dirty, is_routine);
+        self.state.publish(Arc::new(live), dirty, Some(data), is_routine);
         Ok(())
     }
 
@@ -204,7 +206,7 @@ impl SnapshotStore {
     pub(super) async fn install(&self, checkpoint: Arc<Checkpoint>) -> io::Result<()> {
         self.save(checkpoint.clone()).await?;
         if checkpoint.last > self.state.live().last {
-            self.state.publish(checkpoint, ChangeSet::everything(), false);
+            self.state.publish(checkpoint, ChangeSet::everything(), None, false);
         }
         Ok(())
     }

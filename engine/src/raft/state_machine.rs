@@ -1,6 +1,7 @@
 //! openraft's state machine: applies committed entries to the state, and creates snapshots of it.
 
 use super::applied_state::ChangeSet;
+use super::data_journal::DataEntry;
 use super::snapshot_store::{SnapshotStore, blocking};
 use crate::blocking;
 use futures::{Stream, StreamExt};
@@ -52,7 +53,9 @@ pub(super) struct StateMachine {
 
 impl StateMachine {
     async fn publish(&self, batch: Batch) -> io::Result<()> {
-        self.snapshot_store.publish(batch.live, batch.contents, batch.dirty, batch.is_routine).await?;
+        self.snapshot_store
+            .publish(batch.live, batch.contents, batch.dirty, batch.data, batch.is_routine)
+            .await?;
         for (responder, outcome) in batch.responses {
             responder.send(outcome);
         }
@@ -67,6 +70,7 @@ struct Batch {
     contents: Vec<(ContentKey, Envelope)>,
     bytes: usize,
     dirty: ChangeSet,
+    data: Vec<DataEntry>,
     responses: Vec<(ApplyResponder<TypeConfig>, CommandResult)>,
     entries: usize,
     /// True if all entries are routine.
@@ -80,6 +84,7 @@ impl Batch {
             contents: Vec::new(),
             bytes: 0,
             dirty: ChangeSet::default(),
+            data: Vec::new(),
             responses: Vec::new(),
             entries: 0,
             is_routine: true,
@@ -108,6 +113,9 @@ impl Batch {
                 self.contents.extend(effects.contents);
                 self.dirty.objects.extend(effects.objects);
                 self.dirty.group_data_changed |= effects.group_data_changed;
+                if !effects.data_changes.is_empty() {
+                    self.data.push(DataEntry { index, changes: effects.data_changes });
+                }
                 effects.outcome
             }
         };

@@ -196,6 +196,8 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         }
         R::Renew | R::Random { .. } | R::Reseal { .. } | R::Stream { .. } => USES,
         R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => OFFICER,
+        R::Values(call) if call.is_write() => Missing("the model has no values"),
+        R::Values(_) => READS,
     }
 }
 

@@ -81,13 +81,22 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 6] = [
+const IN_SCENARIOS: [Mutant; 15] = [
     Mutant::VoteTwice,
     Mutant::TrustLastRefusal,
     Mutant::SkipWarmUp,
     Mutant::TrustLogIds,
     Mutant::TrustOwnState,
     Mutant::TrustObjectIds,
+    Mutant::AcknowledgePutEarly,
+    Mutant::GetWithoutReadIndex,
+    Mutant::ListWithoutReadIndex,
+    Mutant::IgnorePutCondition,
+    Mutant::IgnoreDeleteCondition,
+    Mutant::KeepDeletedValue,
+    Mutant::OmitListedValue,
+    Mutant::SkipWatchedChange,
+    Mutant::RepeatWatchedChange,
 ];
 
 /// Runs one seed with or without the defect.

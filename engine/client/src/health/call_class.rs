@@ -43,6 +43,8 @@ impl CallClass {
             | SlotRequest::ReadValue(_)
             | SlotRequest::ReadAhead { .. } => Self::Search,
             SlotRequest::Use { kind, mechanism, .. } if is_slow_signature(kind, mechanism) => Self::Heavy,
+            // A call that waits for a change says nothing about its member's speed.
+            SlotRequest::Values(call) if !call.is_write() && call.wait().is_zero() => Self::Search,
             SlotRequest::Stream { .. } => Self::Heavy,
             SlotRequest::Create { keep: Persistence::Session, by, .. } => match **by {
                 CreateMethod::Encapsulate { .. } | CreateMethod::Decapsulate { .. } => Self::Signing,

@@ -15,6 +15,7 @@ pub mod pair; // which two keys form a pair
 mod partitions; // partitions, and protected and deleted objects
 mod slot_calls; // single functions of PKCS#11
 mod template; // the templates of new objects
+mod values; // values by name
 
 pub use crate::session::Found;
 pub use crate::session::SendRequest;
@@ -22,6 +23,7 @@ pub use encapsulation::SharedSecret;
 pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
 pub use template::NewObject;
+pub use values::ValueError;
 
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;

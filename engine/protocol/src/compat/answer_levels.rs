@@ -57,6 +57,7 @@ fn of_slot(answer: &SlotAnswer) -> Feature {
         A::Stream(_) => Streams,
         A::Locks(_) => LockedGroups,
         A::Fingerprints(_) => Fingerprints,
+        A::Values(_) => Values,
     }
 }
 

@@ -15,7 +15,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, KeyManagement, KeyRef,
-    MemberActivity, Operation, Persistence, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
+    MemberActivity, Operation, Persistence, RetryAdvice, SlotAnswer, SlotCall, SlotRequest, ValueCall,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -65,7 +65,11 @@ pub(crate) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         tries: 1,
         partition: PartitionId::DEFAULT,
     };
+    // The duration of a watch is that of its wait, and would hide those of the other calls.
+    let waits = |request: &SlotRequest| request.values().is_some_and(|call| !call.wait().is_zero());
     Some(match request {
+        ClientRequest::Slot(call) if waits(&call.request) => return None,
+        ClientRequest::Operator(call) if waits(&call.request) => return None,
         ClientRequest::Slot(call) => slot_call_info(call),
         ClientRequest::Operator(call) => {
             OperationInfo { partition: call.at.partition, ..slot_request_info(&call.request) }
@@ -120,6 +124,12 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         SlotRequest::Wrap { key, .. } => (Kind::Wrap, object_of(key)),
         SlotRequest::Random { .. } => (Kind::Random, None),
         SlotRequest::Reseal { .. } => (Kind::Read, None),
+        SlotRequest::Values(call) => match **call {
+            ValueCall::Write { data: Some(_), .. } => (Kind::Change, None),
+            ValueCall::Write { data: None, .. } => (Kind::Delete, None),
+            ValueCall::Get { .. } => (Kind::Read, None),
+            ValueCall::List { .. } | ValueCall::Changes { .. } => (Kind::Find, None),
+        },
     };
     let name = match request {
         SlotRequest::Renew => "renew",

@@ -28,7 +28,7 @@ impl Fixture {
         let effects = live.state.apply(LogIndex(index), command);
         live.last = Some(samples::log_id(1, index));
         self.snapshot_store
-            .publish(live, effects.contents, ChangeSet::default(), false)
+            .publish(live, effects.contents, ChangeSet::default(), Vec::new(), false)
             .await
             .expect("publishes");
     }

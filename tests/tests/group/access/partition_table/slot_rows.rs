@@ -9,8 +9,8 @@ use keyraft_core::domain::{
 };
 use keyraft_protocol::Persistence::{self, Protected, Replicated, Session};
 use keyraft_protocol::{
-    Batch, BatchPart, Condition, CreateMethod as C, KeyManagement as K, KeyRef, Role, SlotAnswer,
-    SlotRequest as S,
+    Batch, BatchPart, Condition, Consistency, CreateMethod as C, KeyManagement as K, KeyRef, Role,
+    SlotAnswer, SlotRequest as S, ValueCall, ValueCondition,
 };
 use keyraft_tests::clients::{PIN, SO_PIN};
 
@@ -199,6 +199,15 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
         S::Read(_) => [(S::Read(object), READS)];
         S::ReadValue(_) => [(S::ReadValue(object), READS)];
         S::ReadAhead { .. } => [(S::ReadAhead { object, next: vec![spare] }, READS)];
+        S::Values(_) => {
+            let (name, condition) = (String::from("value"), ValueCondition::Always);
+            let get = ValueCall::Get { name: name.clone(), consistency: Consistency::Linearizable };
+            let put = ValueCall::Write { change: change(), name, data: Some(secret("secret")), condition };
+            [(get, uses(Yes)), (put, changes(Yes))].map(|(call, mut row)| {
+                row[Column::MemberSlot as usize] = REJECTED;
+                (S::Values(call.into()), row)
+            })
+        };
         S::Random { .. } => [(S::Random { bytes: 8 }, uses(Yes))];
         S::Use { .. } => [
             (encrypt(&keys.aes), uses(Code(CKR_KEY_HANDLE_INVALID))),

@@ -1,0 +1,186 @@
+//! Values: small secrets by name. Each is a private data object of the client's partition, whose label is the name.
+//! docs/reference/values.md has the rules.
+
+use super::{ObjectClient, SendRequest};
+use keyraft_core::domain::{Revision, ValueOutcome};
+use keyraft_protocol::{
+    ApiError, Change, ChangePage, Consistency, FailureKind, InvalidValue, Position, SecretBytes, SlotAnswer,
+    SlotRequest, Value, ValueAnswer, ValueCall, ValueCondition, ValuePage,
+};
+use std::time::Duration;
+
+/// Why a call about values has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ValueError {
+    /// The condition of a put or a delete did not hold, and nothing was changed.
+    #[error("nothing was changed, because the condition does not hold: {}", describe(*current))]
+    ConditionFailed {
+        /// The revision that the value had. None if it did not exist.
+        current: Option<Revision>,
+    },
+    /// No member that answers still has the changes after this revision.
+    #[error(
+        "the changes after revision {0} are not kept any more: list the values again, and watch from the \
+         revision of that listing"
+    )]
+    TooOld(Revision),
+    /// The revision is from before a restore or a `force-quorum`, or lies in the future.
+    #[error(
+        "revision {0} is not from the present history of this group, which may have been restored: list the \
+         values again, and use the revision of that listing"
+    )]
+    ForeignRevision(Revision),
+    /// The name or the value has a wrong size. Nothing was changed.
+    #[error(transparent)]
+    Invalid(#[from] InvalidValue),
+    /// Any other failure. [`ApiError::may_have_happened`] says whether a put or a delete may still take effect.
+    #[error(transparent)]
+    Failed(#[from] ApiError),
+}
+
+fn describe(current: Option<Revision>) -> String {
+    current.map_or_else(
+        || "the value does not exist".into(),
+        |current| format!("the value has revision {current}"),
+    )
+}
+
+/// For callers that only show the error.
+impl From<ValueError> for ApiError {
+    fn from(error: ValueError) -> Self {
+        match error {
+            ValueError::Failed(failure) => failure,
+            ValueError::Invalid(invalid) => Self::new(FailureKind::BadRequest, invalid),
+            refusal => Self::new(FailureKind::Refused, refusal),
+        }
+    }
+}
+
+impl<R: SendRequest> ObjectClient<R> {
+    /// Stores a value, and returns its new revision. It takes effect once, however often the failover repeats it. It needs
+    /// the role officer.
+    ///
+    /// # Errors
+    /// The condition does not hold, a size is out of range, the group refuses it, or it does not answer in time.
+    pub async fn put_value(
+        &self,
+        name: &str,
+        data: SecretBytes,
+        condition: ValueCondition,
+    ) -> Result<Revision, ValueError> {
+        Ok(self.write_value(name, Some(data), condition).await?.ok_or_else(ApiError::unexpected_answer)?)
+    }
+
+    /// Deletes a value, and returns the revision of the deletion, or None if there was no such value. With `if_revision`,
+    /// the value must exist and have that revision.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::put_value`].
+    pub async fn delete_value(
+        &self,
+        name: &str,
+        if_revision: Option<Revision>,
+    ) -> Result<Option<Revision>, ValueError> {
+        self.write_value(name, None, if_revision.map_or(ValueCondition::Always, ValueCondition::IfRevision))
+            .await
+    }
+
+    /// Reads a value. None if there is none with this name.
+    ///
+    /// # Errors
+    /// The name is invalid, the group refuses it, or it does not answer in time. A linearizable read fails without a
+    /// quorum.
+    pub async fn get_value(&self, name: &str, consistency: Consistency) -> Result<Option<Value>, ValueError> {
+        match self.read_values(ValueCall::Get { name: name.into(), consistency }).await? {
+            ValueAnswer::Value(value) => Ok(value),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// A page of the values whose names begin with `prefix`, in the order of their names. `after` is None at first, and
+    /// then [`ValuePage::next`] until that is None. Without `with_data`, no content is read or audited.
+    ///
+    /// All pages have the revision of the first, but later ones may show newer values. So a watch from that revision
+    /// misses nothing, and may report a change that the listing has shown already, with the same revision.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::get_value`], or the group was restored between two pages.
+    pub async fn list_values(
+        &self,
+        prefix: &str,
+        after: Option<Position>,
+        with_data: bool,
+        consistency: Consistency,
+    ) -> Result<ValuePage, ValueError> {
+        match self
+            .read_values(ValueCall::List { prefix: prefix.into(), after, with_data, consistency })
+            .await?
+        {
+            ValueAnswer::Page(page) => Ok(page),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// A page of the changes under `prefix` after a position, or with None after the current revision. A watch calls this
+    /// in a loop, each time with [`ChangePage::next`], and so gets every change once and in order.
+    ///
+    /// If there is no change yet, the member waits up to `wait` for one, but at most
+    /// [`VALUE_WAIT_MAX`](keyraft_core::limits::VALUE_WAIT_MAX) and half of the call's timeout. The page may be empty
+    /// before that. With a `wait` of zero, an empty page means that no acknowledged change follows the position.
+    ///
+    /// # Errors
+    /// [`ValueError::TooOld`] and [`ValueError::ForeignRevision`] end a watch. After [`ValueError::Failed`], the call can
+    /// be repeated with the same position. It needs a quorum.
+    pub async fn value_changes(
+        &self,
+        prefix: &str,
+        after: Option<Position>,
+        wait: Duration,
+    ) -> Result<ChangePage, ValueError> {
+        let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        let call = ValueCall::Changes { prefix: prefix.into(), after, wait_ms, is_second_opinion: false };
+        match self.read_values(call).await? {
+            ValueAnswer::Changes(page) => Ok(page),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    async fn write_value(
+        &self,
+        name: &str,
+        data: Option<SecretBytes>,
+        condition: ValueCondition,
+    ) -> Result<Option<Revision>, ValueError> {
+        ValueCall::check_write(name, data.as_ref())?;
+        let request = |change: Change| {
+            let call = ValueCall::Write { change, name: name.into(), data: data.clone(), condition };
+            Ok(SlotRequest::Values(Box::new(call)))
+        };
+        match answer_of(self.change(request).await?.body.answer)? {
+            ValueAnswer::Written(ValueOutcome::Changed { revision, .. }) => Ok(Some(revision)),
+            ValueAnswer::Written(ValueOutcome::Absent) => Ok(None),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    async fn read_values(&self, call: ValueCall) -> Result<ValueAnswer, ValueError> {
+        call.check()?;
+        Ok(answer_of(self.call(SlotRequest::Values(Box::new(call))).await?.body.answer)?)
+    }
+}
+
+fn answer_of(answer: SlotAnswer) -> Result<ValueAnswer, ApiError> {
+    if let SlotAnswer::Values(answer) = answer { Ok(answer) } else { Err(ApiError::unexpected_answer()) }
+}
+
+/// The error for an answer that is not the expected one.
+fn failure_of(answer: &ValueAnswer) -> ValueError {
+    match *answer {
+        ValueAnswer::Written(ValueOutcome::ConditionFailed(current)) => {
+            ValueError::ConditionFailed { current }
+        }
+        ValueAnswer::TooOld(revision) => ValueError::TooOld(revision),
+        ValueAnswer::Foreign(revision) => ValueError::ForeignRevision(revision),
+        _ => ApiError::unexpected_answer().into(),
+    }
+}

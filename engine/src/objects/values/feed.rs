@@ -1,0 +1,226 @@
+//! Keeps the index and the history of values up to date. Whoever needs them processes the entries that were applied since,
+//! so no request waits for another task.
+
+use super::history::{Event, History};
+use super::index::{Holder, NameIndex, Sealed, Update};
+use crate::blocking::spawn_blocking;
+use crate::context::internal;
+use crate::objects::Objects;
+use crate::raft::DataEntry;
+use crate::timer::ticks;
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, ContentKey, Generation};
+use keyraft_core::limits;
+use keyraft_custody::envelope;
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, check_value_name};
+use keyraft_state::store::Checkpoint;
+use keyraft_state::{DataChange, DataObject, State};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tokio::time::sleep;
+use tracing::debug;
+
+/// The values as this member has applied them.
+#[derive(Default)]
+pub(super) struct View {
+    pub index: NameIndex,
+    pub history: History,
+    /// The entries that were taken from the journal, and are not processed yet.
+    waiting: VecDeque<DataEntry>,
+}
+
+/// Why an envelope cannot be read.
+#[derive(Debug)]
+enum Unreadable {
+    /// This member is about to import its generation.
+    NewGeneration,
+    /// It was replaced and deleted, is damaged, or its generation is gone.
+    Lost(ApiError),
+}
+
+/// The name of an object that is a value. One with an owner is only for that KMIP client.
+fn name_of(record: &AttributeRecord) -> Option<&str> {
+    let is_value = record.flag(A::PRIVATE) && !record.attributes.contains_key(&A::OWNER);
+    str::from_utf8(record.bytes(A::LABEL)).ok().filter(|name| is_value && check_value_name(name).is_ok())
+}
+
+impl Objects {
+    /// Reads the values together with the state that they belong to, which has all entries that were applied before.
+    pub(super) async fn read_view<T>(&self, read: impl Fn(&View, &Arc<Checkpoint>) -> T) -> ApiResult<T> {
+        let mut deadline = None;
+        loop {
+            if let Some(result) = self.try_read_view(|view, live| read(view, live)) {
+                return Ok(result);
+            }
+            let now = self.cx.clock.now();
+            if now >= *deadline.get_or_insert(now + limits::FIND_WAIT) {
+                let text = format!(
+                    "{} has not read all its data objects yet: try again, or see 'keyraft check --deep'",
+                    self.cx.named(self.cx.me)
+                );
+                return Err(ApiError::new(FailureKind::NotInSync, text));
+            }
+            sleep(limits::REPLACED_PAUSE).await;
+        }
+    }
+
+    fn try_read_view<T>(&self, read: impl FnOnce(&mut View, &Arc<Checkpoint>) -> T) -> Option<T> {
+        let mut guard = self.values.view.lock();
+        let view = guard.as_mut()?;
+        let journal = self.cx.state.data_journal();
+        let caught_up = self.process_waiting(view).and_then(|()| {
+            let Some((entries, live)) = journal.take_entries() else { return Ok(None) };
+            view.waiting = entries;
+            self.process_waiting(view).map(|()| Some(live))
+        });
+        match caught_up {
+            Ok(live) => Some(read(view, &live?)),
+            Err(Unreadable::NewGeneration) => None,
+            Err(Unreadable::Lost(failure)) => {
+                debug!(%failure, "the index of values is built again");
+                *guard = None;
+                journal.restart();
+                None
+            }
+        }
+    }
+
+    /// Builds the index after a start or a snapshot, and records changes although no request asks for them.
+    pub(in crate::objects) async fn maintain_values(self: Arc<Self>) {
+        let journal = self.cx.state.data_journal();
+        let (mut added, mut new_generations) = (journal.subscribe(), self.keys.changes());
+        let mut tick = ticks(limits::VALUE_HISTORY_CHECK_INTERVAL);
+        loop {
+            // The lock keeps requests from adding the entries after the base to the old index.
+            let base = {
+                let mut view = self.values.view.lock();
+                journal.take_base().map(|base| (base, view.take()))
+            };
+            if let Some((base, old)) = base {
+                let objects = self.clone();
+                let build = move || {
+                    drop(old);
+                    objects.build_view(&base)
+                };
+                match spawn_blocking(build).await {
+                    Ok(Ok(view)) => *self.values.view.lock() = Some(view),
+                    failed => {
+                        debug!(cause = ?failed.map(Result::err), "the index of values cannot be built yet");
+                        sleep(limits::VALUE_INDEX_RETRY_PAUSE).await;
+                        journal.restart();
+                    }
+                }
+            }
+            self.try_read_view(|_, _| ());
+            tokio::select! {
+                Ok(()) = added.changed() => {}
+                Ok(()) = new_generations.changed() => {}
+                _ = tick.tick() => {
+                    let now = self.cx.clock.now();
+                    self.try_read_view(|view, live| view.history.expire(now, |id| live.state.partition(id).is_some()));
+                }
+            }
+        }
+    }
+
+    fn build_view(&self, state: &State) -> Result<View, Unreadable> {
+        let mut view = View::default();
+        for (partition, _) in state.partitions() {
+            view.history.begin_after(partition, state.last_change_besides_puts(partition));
+        }
+        let data = state.objects().filter(|(_, row)| !row.class.is_resident());
+        for object in data.filter_map(|(id, _)| state.data_object(id)) {
+            view.history.begin_after(object.partition, object.index);
+            view.index.apply(vec![self.read_update(object)?]);
+        }
+        Ok(view)
+    }
+
+    /// After [`Unreadable::Lost`], the view is incomplete.
+    fn process_waiting(&self, view: &mut View) -> Result<(), Unreadable> {
+        while let Some(entry) = view.waiting.front() {
+            let (index, mut updates, mut purged) = (entry.index, Vec::new(), Vec::new());
+            for change in &entry.changes {
+                match *change {
+                    DataChange::Set(object) => updates.push(self.read_update(object)?),
+                    DataChange::Deleted(id) => updates.push((id, None)),
+                    DataChange::Purged(id) => purged.push(id),
+                }
+            }
+            view.waiting.pop_front();
+            for ((partition, name), mut value) in view.index.apply(updates) {
+                if let Some(holder) = value.as_mut().filter(|holder| holder.sealed.is_none()) {
+                    holder.sealed =
+                        Some(Arc::new(self.read_sealed(holder.object.content).map_err(Unreadable::Lost)?));
+                }
+                view.history.push(partition, Event { index, name, value, at: self.cx.clock.now() });
+            }
+            if !purged.is_empty() {
+                purged.sort_unstable();
+                view.history.purge(&purged);
+            }
+            view.history.trim();
+        }
+        Ok(())
+    }
+
+    fn read_update(&self, object: DataObject) -> Result<Update, Unreadable> {
+        if object.content.generation > self.keys.newest() {
+            return Err(Unreadable::NewGeneration);
+        }
+        let sealed = self.read_sealed(object.content).map_err(Unreadable::Lost)?;
+        let record = self.open_value(&sealed).map_err(Unreadable::Lost)?;
+        let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
+        let holder = Holder { object, bytes, sealed: Some(Arc::new(sealed)) };
+        Ok((holder.id(), name_of(&record).map(|name| (name.into(), holder))))
+    }
+
+    fn read_sealed(&self, content: ContentKey) -> ApiResult<Sealed> {
+        let envelope = self.cx.state.content(content).map_err(internal)?;
+        let envelope =
+            envelope.ok_or_else(|| internal(format!("the store lacks the content of object {content}")))?;
+        Ok(Sealed { content, envelope })
+    }
+
+    /// Decrypts an envelope that the log has delivered, so its generation may have been retired since.
+    pub(super) fn open_value(&self, sealed: &Sealed) -> ApiResult<AttributeRecord> {
+        let generation = sealed.content.generation;
+        let key = self.keys.get_even_if_retired(generation);
+        let key = key.ok_or_else(|| internal(format!("the envelope key of {generation} is gone")))?;
+        Ok(envelope::open(&key, self.cx.group, sealed.content, &sealed.envelope).map_err(internal)?.record)
+    }
+
+    /// True if [`Objects::open_value`] has the key.
+    pub(super) fn can_open(&self, generation: Generation) -> bool {
+        self.keys.get_even_if_retired(generation).is_some()
+    }
+
+    /// The record of an object that the index has in this state.
+    pub(super) fn record_of(&self, state: &State, holder: &Holder) -> ApiResult<AttributeRecord> {
+        match holder.sealed.as_ref().filter(|sealed| self.can_open(sealed.content.generation)) {
+            Some(sealed) => self.open_value(sealed),
+            // It may have been rewrapped since it was indexed.
+            None => self.keyring.record(state.data_object(holder.id()).unwrap_or(holder.object).content),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::domain::{AttributeValue as V, ObjectClass};
+
+    #[test]
+    fn only_private_objects_with_a_name_and_without_an_owner_are_values() {
+        let is_value = |label: &[u8], more: (A, V)| {
+            let attributes = [(A::PRIVATE, V::Bool(true)), (A::LABEL, V::Bytes(label.into())), more].into();
+            name_of(&AttributeRecord { class: ObjectClass::Data, algorithm: None, attributes }).is_some()
+        };
+        let token = || (A::TOKEN, V::Bool(true));
+        assert!(is_value(b"db/password", token()));
+        assert!(!is_value(b"", token()) && !is_value(b"\xff", token()));
+        assert!(!is_value(&[b'a'; limits::VALUE_NAME_MAX_BYTES + 1], token()));
+        assert!(
+            !is_value(b"a", (A::PRIVATE, V::Bool(false))) && !is_value(b"a", (A::OWNER, V::Bytes(vec![1])))
+        );
+    }
+}

@@ -1,0 +1,209 @@
+//! The data objects of each partition, by name. Pure.
+//!
+//! PKCS#11 lets several objects have one label. The value is then a protected one if there is any, and otherwise the one
+//! that was written last. That follows from the state alone, so all members agree, also after a restart.
+
+use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, PartitionId};
+use keyraft_core::limits::{VALUE_CACHE_MAX_BYTES, VALUE_PAGE_MAX, VALUE_PAGE_MAX_BYTES};
+use keyraft_state::DataObject;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// An envelope in memory. Values are decrypted only for an answer.
+pub(super) struct Sealed {
+    pub content: ContentKey,
+    pub envelope: Envelope,
+}
+
+/// A data object that has a name.
+#[derive(Clone)]
+pub(super) struct Holder {
+    pub object: DataObject,
+    /// The size of its CKA_VALUE.
+    pub bytes: u32,
+    /// None if the cache had no room for it.
+    pub sealed: Option<Arc<Sealed>>,
+}
+
+impl Holder {
+    pub fn id(&self) -> ObjectId {
+        self.object.content.object
+    }
+
+    pub fn sealed_bytes(&self) -> usize {
+        self.sealed.as_ref().map_or(0, |sealed| sealed.envelope.sealed.len())
+    }
+
+    fn rank(&self) -> (bool, LogIndex, ObjectId) {
+        (self.object.protected, self.object.index, self.id())
+    }
+}
+
+/// A name in its partition.
+pub(super) type Name = (PartitionId, Arc<str>);
+
+/// An object after an entry. None if it is gone, or is no value.
+pub(super) type Update = (ObjectId, Option<(Arc<str>, Holder)>);
+
+#[derive(Default)]
+pub(super) struct NameIndex {
+    /// The objects with each name, the value first.
+    holders: BTreeMap<Name, Vec<Holder>>,
+    names: BTreeMap<ObjectId, Name>,
+    cached_bytes: usize,
+}
+
+impl NameIndex {
+    /// The objects with a name, the value first.
+    pub fn holders(&self, partition: PartitionId, name: &str) -> &[Holder] {
+        self.holders.get(&(partition, name.into())).map_or(&[], Vec::as_slice)
+    }
+
+    /// The values whose names begin with `prefix` and follow `after`, in order.
+    pub fn values<'a>(
+        &'a self,
+        partition: PartitionId,
+        prefix: &'a str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (&'a str, &'a Holder)> + use<'a> {
+        let start = match after.filter(|after| *after >= prefix) {
+            Some(after) => Bound::Excluded((partition, Arc::<str>::from(after))),
+            None => Bound::Included((partition, prefix.into())),
+        };
+        let later = self.holders.range((start, Bound::Unbounded));
+        later
+            .take_while(move |((of, name), _)| *of == partition && name.starts_with(prefix))
+            .filter_map(|((_, name), holders)| Some((&**name, holders.first()?)))
+    }
+
+    /// Applies the updates of one entry. Returns the values that have changed, in the order of their names.
+    pub fn apply(&mut self, updates: Vec<Update>) -> Vec<(Name, Option<Holder>)> {
+        let (mut before, mut uncached) = (BTreeMap::new(), Vec::new());
+        let version = |holder: &Holder| (holder.id(), holder.object.index);
+        for (id, update) in updates {
+            let new = update.map(|(name, holder)| ((holder.object.partition, name), holder));
+            for name in self.names.get(&id).into_iter().chain(new.as_ref().map(|(name, _)| name)) {
+                before.entry(name.clone()).or_insert_with(|| self.value(name).map(version));
+            }
+            self.remove(id);
+            if let Some((name, holder)) = new {
+                self.cached_bytes += holder.sealed_bytes();
+                uncached.extend((self.cached_bytes > VALUE_CACHE_MAX_BYTES).then(|| (name.clone(), id)));
+                self.names.insert(id, name.clone());
+                let holders = self.holders.entry(name).or_insert_with(|| Vec::with_capacity(1));
+                holders.insert(holders.partition_point(|other| other.rank() > holder.rank()), holder);
+            }
+        }
+        let changed = before.into_iter().filter(|(name, old)| self.value(name).map(version) != *old);
+        let changed = changed.map(|(name, _)| (name.clone(), self.value(&name).cloned())).collect();
+        for (name, id) in uncached {
+            for holder in self.holders.get_mut(&name).into_iter().flatten().filter(|holder| holder.id() == id)
+            {
+                self.cached_bytes -= holder.sealed_bytes();
+                holder.sealed = None;
+            }
+        }
+        changed
+    }
+
+    fn value(&self, name: &Name) -> Option<&Holder> {
+        self.holders.get(name)?.first()
+    }
+
+    fn remove(&mut self, id: ObjectId) {
+        let Some(name) = self.names.remove(&id) else { return };
+        let Some(holders) = self.holders.get_mut(&name) else { return };
+        if let Some(at) = holders.iter().position(|holder| holder.id() == id) {
+            self.cached_bytes -= holders.remove(at).sealed_bytes();
+        }
+        if holders.is_empty() {
+            self.holders.remove(&name);
+        }
+    }
+}
+
+/// The first rows that fit into a page, and the one that follows them.
+pub(super) fn page<T>(mut rows: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> (Vec<T>, Option<T>) {
+    let (mut page, mut total) = (Vec::new(), 0);
+    loop {
+        match rows.next() {
+            Some(row) if page.len() < VALUE_PAGE_MAX && total + bytes(&row) <= VALUE_PAGE_MAX_BYTES => {
+                total += bytes(&row);
+                page.push(row);
+            }
+            next => return (page, next),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use keyraft_core::domain::{Generation, Version};
+
+    const HOME: PartitionId = PartitionId::DEFAULT;
+
+    pub fn holder(id: u64, index: u64, bytes: usize) -> Holder {
+        let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };
+        let sealed = Sealed { content, envelope: Envelope { nonce: [0; 12], sealed: vec![0; bytes] } };
+        let object = DataObject { content, partition: HOME, protected: false, index: LogIndex(index) };
+        Holder { object, bytes: 0, sealed: Some(Arc::new(sealed)) }
+    }
+
+    fn set(name: &str, holder: Holder) -> Update {
+        (holder.id(), Some((name.into(), holder)))
+    }
+
+    fn apply(index: &mut NameIndex, updates: Vec<Update>) -> Vec<String> {
+        let show =
+            |((_, name), now): (Name, Option<Holder>)| format!("{name}={}", now.map_or(0, |now| now.id().0));
+        index.apply(updates).into_iter().map(show).collect()
+    }
+
+    #[test]
+    fn value_is_the_protected_object_or_else_the_last_written_one() {
+        let mut index = NameIndex::default();
+        assert_eq!(
+            apply(&mut index, vec![set("b", holder(2, 5, 1)), set("a", holder(3, 5, 1))]),
+            ["a=3", "b=2"]
+        );
+        assert_eq!(apply(&mut index, vec![set("a", holder(1, 6, 1))]), ["a=1"]);
+        let mut protected = holder(1, 6, 1);
+        protected.object.protected = true;
+        assert_eq!(apply(&mut index, vec![set("a", protected)]), [""; 0]);
+        assert_eq!(apply(&mut index, vec![set("a", holder(2, 8, 1))]), ["b=0"], "it is renamed");
+        assert_eq!(apply(&mut index, vec![(ObjectId(3), None)]), [""; 0]);
+        assert_eq!(apply(&mut index, vec![(ObjectId(1), None)]), ["a=2"]);
+        assert_eq!(apply(&mut index, vec![(ObjectId(2), None)]), ["a=0"]);
+        assert_eq!((index.holders.len(), index.names.len(), index.cached_bytes), (0, 0, 0));
+    }
+
+    #[test]
+    fn listing_stays_within_its_prefix_and_its_partition() {
+        let mut index = NameIndex::default();
+        let mut foreign = holder(9, 1, 1);
+        foreign.object.partition = PartitionId(1);
+        index.apply(
+            ["a", "b/1", "b/2", "c"]
+                .into_iter()
+                .zip(1..)
+                .map(|(name, id)| set(name, holder(id, 1, 1)))
+                .collect(),
+        );
+        index.apply(vec![set("b/3", foreign)]);
+        let list = |prefix, after| Vec::from_iter(index.values(HOME, prefix, after).map(|(name, _)| name));
+        assert_eq!(list("", Some("b/1")), ["b/2", "c"]);
+        assert_eq!(list("b/", Some("")), ["b/1", "b/2"]);
+        assert_eq!(list("b/", Some("b/2")), [""; 0]);
+    }
+
+    #[test]
+    fn envelope_beyond_the_cache_is_only_in_its_change() {
+        let mut index = NameIndex::default();
+        let changed =
+            index.apply(vec![set("a", holder(1, 1, VALUE_CACHE_MAX_BYTES)), set("b", holder(2, 1, 1))]);
+        assert!(changed.iter().all(|(_, now)| now.as_ref().is_some_and(|now| now.sealed.is_some())));
+        assert_eq!(["a", "b"].map(|name| index.holders(HOME, name)[0].sealed.is_some()), [true, false]);
+    }
+}

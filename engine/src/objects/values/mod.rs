@@ -1,0 +1,84 @@
+//! Values: the private data objects of a partition, by their labels. Each member derives an index of their names and a
+//! history of their changes from the entries that it applies.
+
+mod feed; // keeps the index and the history up to date
+mod history; // the recent changes (pure)
+mod index; // the objects by name (pure)
+mod reads; // get and list
+mod watch; // the changes after a revision
+mod writes; // put and delete
+
+use super::Objects;
+use cryptoki_sys::CKR_FUNCTION_REJECTED;
+use keyraft_core::limits;
+use keyraft_policy::Permit;
+use keyraft_policy::key_uses::may_see_private;
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, SlotCall, ValueAnswer, ValueCall};
+use parking_lot::Mutex;
+use std::time::Instant;
+
+/// What a member keeps in memory about values.
+pub(super) struct Values {
+    /// None while it is being built.
+    view: Mutex<Option<feed::View>>,
+    /// At the primary, each is held from the lookup of a name in its bucket until the write is applied. The state machine
+    /// would reject all but one of concurrent writes, so this only spares them from trying again.
+    turns: Vec<tokio::sync::Mutex<()>>,
+}
+
+impl Default for Values {
+    fn default() -> Self {
+        Self {
+            view: Mutex::default(),
+            turns: (0..limits::VALUE_BUCKETS).map(|_| Default::default()).collect(),
+        }
+    }
+}
+
+impl Objects {
+    /// Executes a request about values. Writes run at the primary.
+    pub(super) async fn slot_values(
+        &self,
+        call: &SlotCall,
+        request: &ValueCall,
+        permit: &Permit<'_>,
+        until: Instant,
+    ) -> ApiResult<ValueAnswer> {
+        if call.is_to_member_slot() {
+            return Err(ApiError::pkcs11(
+                CKR_FUNCTION_REJECTED,
+                "values belong to the group: use the group's slot",
+            ));
+        }
+        may_see_private(true, permit)?;
+        request.check().map_err(|invalid| ApiError::new(FailureKind::BadRequest, invalid))?;
+        let partition = permit.partition();
+        match request {
+            ValueCall::Write { change, name, data, condition } => {
+                let parameters = (partition, name, data, condition);
+                let request = self.keyring.request_context(change.request, change.watermark, &parameters)?;
+                let write =
+                    writes::Write { request, name, data: data.as_ref(), condition: *condition, permit };
+                self.write_value(&write, until).await.map(ValueAnswer::Written)
+            }
+            ValueCall::Get { name, consistency } => {
+                self.get_value(partition, name, *consistency).await.map(ValueAnswer::Value)
+            }
+            ValueCall::List { prefix, after, with_data, consistency } => {
+                self.list_values(partition, prefix, after.as_ref(), *with_data, *consistency).await
+            }
+            ValueCall::Changes { prefix, after, is_second_opinion, .. } => {
+                let wait = request.wait().min(call.time_left() / 2);
+                let answer = self.wait_for_changes(partition, prefix, after.clone(), wait).await?;
+                // The login may have ended during the wait.
+                self.permit(permit.caller(), call, false)?;
+                match answer {
+                    ValueAnswer::TooOld(revision) if !is_second_opinion => {
+                        Box::pin(self.ask_for_changes(call, prefix, after, revision)).await
+                    }
+                    answer => Ok(answer),
+                }
+            }
+        }
+    }
+}
