@@ -46,5 +46,7 @@ mod support;
 mod text; // text from users
 #[path = "fuzz/topology.rs"]
 mod topology; // what applications fetch and cache
+#[path = "fuzz/values.rs"]
+mod values; // samples of messages and entries about values
 #[path = "fuzz/wire.rs"]
 mod wire; // data from members and clients

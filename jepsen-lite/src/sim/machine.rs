@@ -16,7 +16,7 @@ use keyraft_core::limits::{
 };
 use keyraft_custody::admission::{Domain, Invitation};
 use keyraft_engine::member::{
-    Engine, Environment, InitGroup, MemberConfig, data_dir, init, join_through, rejoin_through,
+    Engine, Environment, InitGroup, MemberConfig, RecoveryPlan, data_dir, init, join_through, rejoin_through,
 };
 use keyraft_engine::raft::Timings;
 use keyraft_engine::raft::model_disk::ModelDisk;
@@ -286,6 +286,20 @@ impl Machine {
             })
             .await;
             result.map(drop).map_err(|error| error.to_string())
+        }
+    }
+
+    /// A task that continues without the other members.
+    pub fn force_quorum_task(&self) -> impl Future<Output = Result<(), String>> + Send + 'static {
+        let (config, disk) = (self.config.clone(), self.disk.clone());
+        let (network, index) = (self.network.clone(), self.index);
+        async move {
+            let (subject, log) = (subject(&config)?, disk.log().map_err(|error| error.to_string())?);
+            let plan = RecoveryPlan::examine_through(&config, log, disk.store(), |_, _, directory| {
+                Arc::new(Links::new(&network, index, subject, directory))
+            });
+            let plan = plan.await.map_err(|error| error.to_string())?;
+            plan.force_new_cluster(&config).await.map(drop).map_err(|error| error.to_string())
         }
     }
 

@@ -19,3 +19,4 @@ mod scrub; // the scrub in the background
 mod service_modes; // active-passive and distributed
 mod sites; // clusters of members
 mod standby; // standby members and recovery
+mod values; // values by name, and their watches

@@ -245,6 +245,7 @@ pub fn commands() -> Vec<Command> {
         }
     });
     let (request, objects) = creation.expect("one command creates objects");
+    let of_values = crate::values::object_changes(objects[0].clone());
     let of_objects = [
         ObjectChange::Create { objects: objects.clone(), protected: true },
         ObjectChange::Replace(objects[0].clone()),
@@ -275,6 +276,7 @@ pub fn commands() -> Vec<Command> {
     commands.extend(crate::ceremonies::commands());
     commands.extend(crate::standing::commands());
     commands.extend(of_objects.map(|change| Command::of_objects(request, author(), change)));
+    commands.extend(of_values.map(|change| Command::of_objects(request, author(), change)));
     commands.extend(of_pins.map(|change| Command::of_pin(author(), Role::User, change)));
     commands.extend(management_changes().map(|change| Command::Manage { request, change: Box::new(change) }));
     commands
@@ -296,5 +298,9 @@ pub fn outcomes() -> Vec<CommandResult> {
         PartitionRejection::KeptFull(OBJECT, name(), "uid:5".into()),
         PartitionRejection::KeepsDeleted(name(), 2),
     ];
-    rejections.map(|why| CommandResult::Rejected(why.into())).into()
+    rejections
+        .map(|why| CommandResult::Rejected(why.into()))
+        .into_iter()
+        .chain(crate::values::outcomes())
+        .collect()
 }
