@@ -188,8 +188,8 @@ fn sizes_are_limited_by_the_client_and_by_the_member() {
 #[test]
 fn isolated_member_answers_only_local_reads_and_with_fencing_none() {
     let script = |group: &mut Group| {
-        let old = put(group, "a", "old");
-        assert_value(group, "a", Some(("old", old)));
+        create(group, data_object("a", "old"));
+        let (_, old) = read(group, 0, "a", Linearizable).expect("reads").expect("exists");
         group.isolate(0);
         assert!(put_if(group, 0, "a", "lost", Always).is_err(), "acknowledged without a quorum");
         put_if(group, 1, "a", "new", IfRevision(old)).expect("is stored");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// A value's name, bytes.
-pub const VALUE_NAME_MAX_BYTES: usize = 1024;
+/// A value's name, bytes. It is a CKA_LABEL.
+pub const VALUE_NAME_MAX_BYTES: usize = super::TEXT_MAX_BYTES;
 /// A value, bytes.
 pub const VALUE_MAX_BYTES: usize = super::ATTRIBUTE_MAX_BYTES;
 /// The values or changes in one page.

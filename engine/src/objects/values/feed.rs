@@ -112,12 +112,13 @@ impl Objects {
             }
             self.try_read_view(|_, _| ());
             tokio::select! {
-                Ok(()) = added.changed() => {}
-                Ok(()) = new_generations.changed() => {}
+                biased;
                 _ = tick.tick() => {
                     let now = self.cx.clock.now();
                     self.try_read_view(|view, live| view.history.expire(now, |id| live.state.partition(id).is_some()));
                 }
+                Ok(()) = added.changed() => {}
+                Ok(()) = new_generations.changed() => {}
             }
         }
     }
