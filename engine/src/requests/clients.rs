@@ -205,8 +205,14 @@ impl Dispatcher {
         }
         if !request.info().works_without_quorum {
             // One attempt, because the operator's client can continue at a member that has a quorum. Nothing was
-            // executed, also after a timeout.
-            self.quorum.wait_read_index().await.map_err(|failure| {
+            // executed, also after a timeout. Calls about values are so frequent that they share their attempts.
+            let confirmed = match &request {
+                ClientRequest::Operator(call) if call.request.values().is_some() => {
+                    self.quorum.share_confirmed_index(limits::FIND_WAIT).await
+                }
+                _ => self.quorum.wait_read_index().await,
+            };
+            confirmed.map_err(|failure| {
                 let text = format!("no quorum confirms the operator '{name}': {failure}");
                 ApiError::new(FailureKind::NotPrimary { primary: None }, text)
             })?;
