@@ -2,7 +2,7 @@
 
 use crate::link::Link;
 use crate::local_member::LocalMember;
-use crate::member_runtime::spawn;
+use crate::member_runtime::{spawn, spawn_cancellable};
 use crate::setup::SetupError;
 use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking, recovery_key};
@@ -170,7 +170,7 @@ impl Member {
     /// Resolves when this member has all keys of the group and serves. Before that, the others execute its operations.
     ///
     /// In a locked group, a new member gets the keys only by an operator's ceremony. The commands reach it with
-    /// `--socket` and the file `keyraft.sock` in its data directory.
+    /// `--socket` and its [socket](crate::MemberOptions::socket).
     ///
     /// ```
     /// # doc_group::with_member(async |member| {
@@ -183,7 +183,7 @@ impl Member {
     /// # Errors
     /// The member was stopped.
     pub async fn ready(&self) -> Result<(), Error> {
-        spawn(wait_in_sync(self.0.local.clone(), self.0.id)).await
+        spawn_cancellable(wait_in_sync(self.0.local.clone(), self.0.id)).await
     }
 
     /// True if its group has a recovery key, and so can have backups. Waits like [`Member::ready`].
@@ -197,7 +197,7 @@ impl Member {
     /// # Errors
     /// The member was stopped.
     pub async fn has_recovery_key(&self) -> Result<bool, Error> {
-        spawn(has_recovery_key(self.0.local.clone(), self.0.id)).await
+        spawn_cancellable(has_recovery_key(self.0.local.clone(), self.0.id)).await
     }
 
     /// An invitation for one new member, valid for a day. It is a secret.

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinSet;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let mut builder = Builder::new_multi_thread();
@@ -21,6 +22,15 @@ pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> BoxFuture<T> {
     let running = RUNTIME.spawn(task);
     Box::pin(async move { running.await.expect("the task does not panic") })
+}
+
+/// Like [`spawn`] for a task that only waits. It ends when the future is dropped.
+pub(crate) fn spawn_cancellable<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> BoxFuture<T> {
+    let mut running = JoinSet::new();
+    running.spawn_on(task, RUNTIME.handle());
+    Box::pin(async move { running.join_all().await.pop().expect("has one task") })
 }
 
 /// Runs a task, and blocks this thread until it ends, or for at most `limit`. Works inside async functions too.

@@ -53,14 +53,17 @@ async fn default_subscriber_gets_little_at_work_nothing_when_idle_and_all_warnin
 }
 
 #[tokio::test]
-async fn later_subscriber_that_asks_for_details_gets_them() {
-    if own_process::argument().is_some() {
+async fn later_subscriber_gets_the_details_of_raft_only_if_it_asks() {
+    if let Some(filter) = own_process::argument() {
         let (dir, member) = super::one_member().await;
         member.stop().await;
-        tracing_subscriber::fmt().with_ansi(false).with_env_filter("info,openraft=debug").init();
+        tracing_subscriber::fmt().with_ansi(false).with_env_filter(filter).init();
         options(dir.path(), "a").start().await.expect("starts").stop().await;
         return;
     }
-    let log = own_process::output(&mut own_process::command(""));
-    assert!(log.lines().any(|line| line.contains(" INFO ") && line.contains(" openraft::")), "{log}");
+    for (filter, expected) in [("info,shop=debug", false), ("info,openraft=debug", true)] {
+        let log = own_process::output(&mut own_process::command(filter));
+        let has_details = log.lines().any(|line| line.contains(" INFO ") && line.contains(" openraft::"));
+        assert!(has_details == expected && log.contains("the member is running"), "{log}");
+    }
 }
