@@ -137,7 +137,7 @@ impl MemberOptions {
     /// # doc_group::with_options(async |_| {
     /// # let options = doc_group::options("a");
     /// let mut settings = keyraft::TokenSettings::default();
-    /// settings.sessions = 4;
+    /// settings.sessions = 8;
     /// options.token_settings(settings).start().await?.ready().await?;
     /// # Ok(()) });
     /// ```

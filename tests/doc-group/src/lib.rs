@@ -44,8 +44,12 @@ pub fn with_options(example: impl AsyncFnOnce(MemberOptions) -> Outcome) {
 
 /// The options of a member whose directory has its name.
 pub fn options(name: &str) -> MemberOptions {
+    options_at(name, address())
+}
+
+fn options_at(name: &str, address: String) -> MemberOptions {
     let dir = std::path::absolute(name).expect("there is a working directory");
-    MemberOptions::new(dir, address())
+    MemberOptions::new(dir, address)
         .name(name)
         .token_pin(TOKEN_PIN)
         .domain("shop", "a secret that all members share")
@@ -82,7 +86,9 @@ async fn form_group() -> Outcome {
         "openssl genrsa -out recovery.key 2048; openssl rsa -in recovery.key -pubout -out recovery.pem";
     let made = Command::new("sh").args(["-ec", script]).output()?;
     assert!(made.status.success(), "{made:?}");
-    let options = options("a").recovery_key(std::fs::read("recovery.pem")?).user_pin(USER_PIN);
+    // A copy that finds another one at the original's address refuses to serve, so no example may listen there.
+    let original = options_at("a", format!("127.0.0.2:{}", ports::free_port()));
+    let options = original.recovery_key(std::fs::read("recovery.pem")?).user_pin(USER_PIN);
     let member = options.create_group("shop").await?;
     member.ready().await?;
     member.stop().await;
