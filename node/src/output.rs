@@ -8,14 +8,18 @@ mod lock; // ceremonies and locked groups
 mod member_state; // roles and recovery of members
 mod options; // the options of the group
 mod smk; // the generations of the SMK
-mod status; // the verdict about a group
+mod status; // the layout of `status`
 mod table; // the layout of tables
 mod vacancies; // the places of former members
 
-pub(crate) use addresses::AddressFields;
-pub use addresses::AddressRow;
+pub use crate::status::addresses::AddressRow;
+pub use crate::status::dependencies::DependencyView;
+pub use crate::status::lock::ROTATE_COMMAND;
+pub use crate::status::member_state::{domain_warnings, leave_reason, with_refused_keys};
+pub use crate::status::places::SingleMember;
+pub use crate::status::risks::Risks;
+pub(crate) use addresses::{AddressFields, address_cells};
 pub use backup::backup_status;
-pub use dependencies::DependencyView;
 pub(crate) use key_lists::{FingerprintFields, KeyFields};
 pub use key_lists::{
     deleted_objects, deleted_row, describe_fingerprint, describe_lock, describe_object, describe_objects,
@@ -23,16 +27,14 @@ pub use key_lists::{
 };
 pub(crate) use keyraft_core::escape::line as printable;
 pub(crate) use lock::ceremony_line;
-pub use lock::{
-    CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ROTATE_COMMAND, ceremony_request, receiver_name,
-};
+pub use lock::{CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ceremony_request, receiver_name};
 pub(crate) use lock::{ReceiverFields, RunningCeremony};
 pub(crate) use member_state::RecoveryFields;
-pub use member_state::{domain_warnings, leave_reason, members, recovery_text, with_refused_keys};
+pub use member_state::{members, recovery_text};
 pub use options::list_options;
 pub(crate) use options::{option_json, option_text};
 pub use smk::smk;
-pub use status::{Risks, SingleMember, can_stop, status_exit, status_with_risks};
+pub use status::{can_stop, status_exit, status_with_risks};
 pub(crate) use table::{name_value_table, table};
 
 use serde::Serialize;

@@ -128,6 +128,7 @@ mod signatures; // the async interface to signatures
 mod signing_key; // keys for other libraries
 #[cfg(feature = "member")]
 mod supervisor; // restarts the member in this process
+mod verdict; // how well a group is
 mod worker_pool; // the threads of async calls
 
 pub use admin::Admin;
@@ -150,6 +151,7 @@ pub use member::Member;
 pub use member_options::MemberOptions;
 pub use server::Server;
 pub use signing_key::{Signature, SigningKey};
+pub use verdict::Verdict;
 
 /// Compiles the program in the recipe for Rust as a documentation test.
 #[cfg(doctest)]

@@ -140,7 +140,7 @@ fn address_table(rows: &[AddressRow<'_>]) -> CommandOutput {
         );
     }
     let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "NO QUORUM"];
-    let mut text = table(&header, rows.iter().map(AddressRow::cells));
+    let mut text = table(&header, rows.iter().map(output::address_cells));
     text.extend(rows.iter().map(AddressRow::problem_lines));
     CommandOutput::new(text, json)
 }

@@ -1,6 +1,7 @@
 //! The requests of ceremonies, and the state of a locked group.
 
 use super::{CommandOutput, names, printable, to_json};
+use crate::status::lock::{due, notes};
 use crate::time_format::format_utc;
 use keyraft_core::domain::{CeremonyPurpose, Fingerprint, LockedSmk, Receiver};
 use keyraft_protocol::{CeremonyRequest, CeremonyStatus, KeyCounts, LockStatus};
@@ -12,9 +13,6 @@ pub const CEREMONY_IS_NEXT: &str =
 
 /// The command for that.
 pub const REQUEST_COMMAND: &str = "keyraft ceremony request --out REQUEST";
-
-/// The command that replaces the locked SMK.
-pub const ROTATE_COMMAND: &str = "keyraft ceremony request --rotate --out REQUEST";
 
 /// A request, and the SMK that its answer brings. Its texts are not trusted, and all fingerprints are computed here.
 pub fn ceremony_request(request: &CeremonyRequest, new: Option<&LockedSmk>) -> CommandOutput {
@@ -89,18 +87,7 @@ impl LockView {
             if lock.holds() { "holds, except for the files of a software token" } else { "does not hold" }
         );
         text.extend(lock.ceremony.iter().map(|ceremony| format!("\n{}", ceremony_line(ceremony))));
-        let reasons =
-            lock.reasons.iter().map(|why| format!("the promise of a locked group does not hold: {why}"));
-        let accepted = lock
-            .accepted_names
-            .iter()
-            .map(|name| format!("the next token of '{name}' is accepted, even if keys can be taken from it"));
-        let json = to_json(LockFields::new(lock));
-        let exposed = (unlocked > 0 && smk.is_some()).then(|| {
-            format!("unlocked keys, which a stolen host yields: {unlocked}. See 'keyraft key lock --all --dry-run'")
-        });
-        let notes = reasons.chain(accepted).chain(exposed).map(|note| printable(&note)).collect();
-        Self { problems: lock.due.iter().map(|step| printable(step)).collect(), notes, text, json }
+        Self { problems: due(lock), notes: notes(lock), text, json: to_json(LockFields::new(lock)) }
     }
 }
 

@@ -1,44 +1,12 @@
 //! The vacant places of former members.
 
-use super::{CommandOutput, printable};
-use keyraft_core::domain::{MemberId, Name, Place, Places};
-
-/// A former member with some of its places.
-pub(super) struct Vacancy<'a> {
-    member: MemberId,
-    name: &'a str,
-    places: Vec<Place>,
-}
-
-impl<'a> Vacancy<'a> {
-    /// The former members that have a place of interest.
-    pub(super) fn find(all: &'a Places, is_shown: impl Fn(&Place) -> bool) -> Vec<Self> {
-        let vacancies = all.former.iter().map(|(member, name)| Self {
-            member: *member,
-            name,
-            places: all.of(*member).into_iter().filter(&is_shown).collect(),
-        });
-        vacancies.filter(|vacancy| !vacancy.places.is_empty()).collect()
-    }
-
-    fn sentence(&self) -> String {
-        format!("vacant for a member named '{}': {}", printable(self.name), Place::list(&self.places))
-    }
-
-    /// The field `vacant_places`.
-    pub(super) fn fields(all: &[Self]) -> impl serde::Serialize + use<> {
-        Vacancies::new(all)
-    }
-
-    /// The line in `status`.
-    pub(super) fn note(&self) -> String {
-        format!("{}. If none will join, run 'keyraft member forget {}'", self.sentence(), self.member)
-    }
-}
+use super::CommandOutput;
+use crate::status::vacancies::Vacancy;
+use keyraft_core::domain::{Name, Place, Places};
 
 #[derive(serde::Serialize)]
 #[serde(untagged)]
-enum PlaceFields {
+pub(super) enum PlaceFields {
     Server { host_config: Name, cluster: Option<Name>, position: usize },
     Order { address: String, position: usize },
     Weight { weight: u32 },
@@ -68,12 +36,12 @@ impl CommandOutput {
 }
 
 fields! {
-    struct VacancyFields(it: &Vacancy<'_>) {
+    pub(super) struct VacancyFields(it: &Vacancy<'_>) {
         member: String = it.member.to_string(),
         name: String = it.name.into(),
         places: Vec<PlaceFields> = it.places.iter().map(place_fields).collect(),
     }
-    struct Vacancies(all: &[Vacancy<'_>]) {
+    pub(super) struct Vacancies(all: &[Vacancy<'_>]) {
         vacant_places: Vec<VacancyFields> = all.iter().map(VacancyFields::new).collect(),
     }
 }

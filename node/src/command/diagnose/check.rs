@@ -65,7 +65,7 @@ impl Action for Check {
         let mut view = show_findings(&lines);
         if let Some((dependencies, members)) = notes {
             let is_in_sync = |id| members.iter().any(|row| row.member == id && row.in_sync);
-            view = DependencyView::new(&dependencies, is_in_sync).append_to(view);
+            view = view.with_dependencies(&DependencyView::new(&dependencies, is_in_sync));
         }
         if let Some(report) = &report {
             view.text = format!("{}\n{}", scrub_report(report), view.text);

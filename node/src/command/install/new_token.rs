@@ -46,7 +46,7 @@ pub(crate) fn created_member_output(mut text: String, created: &CreatedMember) -
     }
     let output = CommandOutput::new(text, MemberFields::new(created));
     match &created.dependencies {
-        Some(dependencies) => output::DependencyView::new(dependencies, |_| true).append_to(output),
+        Some(dependencies) => output.with_dependencies(&output::DependencyView::new(dependencies, |_| true)),
         None => output,
     }
 }

@@ -1,9 +1,12 @@
 //! `member can-stop`: whether the group would lose anything while one member is down.
 
-use super::super::dependencies::DependencyView;
 use super::super::{CommandOutput, printable};
-use super::redundancy::Quorum;
-use super::{MemberRow, Risks, SingleMember, dependent_applications, member_rows, standing};
+use crate::status::dependencies::DependencyView;
+use crate::status::member_row::{MemberRow, member_rows};
+use crate::status::places::SingleMember;
+use crate::status::redundancy::Quorum;
+use crate::status::risks::Risks;
+use crate::status::{dependent_applications, standing};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_protocol::{GroupStatus, MemberHealth};

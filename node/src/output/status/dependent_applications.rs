@@ -1,36 +1,7 @@
-//! The connected applications that would fail with their member.
+//! The fields of an application that would fail with its member.
 
-use super::super::printable;
+use crate::status::dependent_applications::{name, warning};
 use keyraft_protocol::{Dependence, DependentApplication};
-
-/// The end of the first line of `status`. The single address of an older module may be that of a load balancer.
-pub(super) fn effect(applications: &[DependentApplication]) -> Option<String> {
-    let first = applications.iter().find(|application| application.why != Dependence::OlderRelease)?;
-    Some(format!("if {} fails, the application {} cannot use keys", first.member, printable(name(first))))
-}
-
-fn name(application: &DependentApplication) -> &str {
-    application.client.application_name().unwrap_or(&application.client.0)
-}
-
-/// The problem and its remedy.
-pub(super) fn warning(application: &DependentApplication) -> String {
-    let why = match application.why {
-        Dependence::OneSocket => {
-            ", because it knows only its socket: add the other sockets to its client.toml, or give it a folder from \
-             'keyraft client add'"
-        }
-        Dependence::FixedList => {
-            ", because its list has no other one: add members to its client.toml, or remove fixed_members. Without \
-             that setting, its next call updates the list"
-        }
-        Dependence::OlderRelease => {
-            ", unless its only address is a load balancer or a virtual address: upgrade its module, or add members to \
-             its client.toml"
-        }
-    };
-    format!("the application {} fails if {} does{why}", printable(name(application)), application.member)
-}
 
 fields! {
     pub(crate) struct DependentFields(application: &DependentApplication) {

@@ -1,8 +1,8 @@
 //! The fields of `status --json` that the member's own state has.
 
 use super::super::{list_options, smk};
-use super::MemberRow;
-use super::redundancy::{Quorum, serving};
+use crate::status::member_row::MemberRow;
+use crate::status::redundancy::{Quorum, serving};
 use data_encoding::BASE64;
 use keyraft_core::domain::{Generation, RecoveryCopy};
 use keyraft_protocol::GroupStatus;

@@ -1,7 +1,8 @@
 //! Says which mode, members, addresses and sites serve now, and why.
 
-use super::super::addresses::{AddressFields, AddressRow};
+use super::super::addresses::AddressFields;
 use super::super::{CommandOutput, names, printable};
+use crate::status::addresses::AddressRow;
 use keyraft_client::balance::required_members;
 use keyraft_core::domain::{Cluster, Distribution, HostConfig, MemberId, Server, ServiceMode, ServingRole};
 use keyraft_protocol::{Callers, ClientProcesses, GroupStatus, MemberHealth, MemberStatus};

@@ -1,7 +1,9 @@
+mod causes;
+
 use super::super::tests::group as sample;
 use super::*;
-use keyraft_core::domain::{LogIndex, ServingRole};
-use keyraft_protocol::RemovedMember;
+use keyraft_core::domain::{LeaveReason, LogIndex, MemberId, ServingRole};
+use keyraft_protocol::{Dependencies, MemberHealthReport, MemberStatus, RemovedMember};
 use serde_json::json;
 
 const NOW: UnixMillis = UnixMillis(1_709_251_199_000);

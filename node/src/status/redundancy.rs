@@ -1,13 +1,13 @@
 //! The fault tolerance of a group: whether keys can be changed, and what the loss of another member would
 //! prevent.
 
-use super::MemberRow;
-use keyraft_core::domain::IsolatedService;
-use keyraft_protocol::GroupStatus;
+use super::member_row::MemberRow;
+use keyraft_client::domain::IsolatedService;
+use keyraft_client::protocol::GroupStatus;
 
 /// Whether keys can be changed, and how many more voters may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Quorum {
+pub struct Quorum {
     voters: usize,
     reachable: usize,
     pub needed: usize,
@@ -38,7 +38,7 @@ impl Quorum {
 
 /// What the loss of any further member would prevent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NextLoss {
+pub enum NextLoss {
     Nothing,
     Changes,
     Everything,
@@ -67,6 +67,6 @@ impl NextLoss {
 }
 
 /// The members that can use keys, including standby members, which serve if no active one does.
-pub(super) fn serving(rows: &[MemberRow]) -> usize {
+pub fn serving(rows: &[MemberRow]) -> usize {
     rows.iter().filter(|row| row.serves()).count()
 }
