@@ -41,7 +41,6 @@ pub mod serve; // runs a member
 pub mod settings_plan; // what `settings push` changes (pure)
 pub mod setup; // `keyraft setup`
 mod socket_client; // sends requests to the member on this machine
-mod status; // the verdict about a group (pure)
 pub mod supervisor; // restarts a crashed member
 mod text_file; // creates and replaces files atomically
 mod token_check; // `keyraft token check`

@@ -12,12 +12,6 @@ mod status; // the layout of `status`
 mod table; // the layout of tables
 mod vacancies; // the places of former members
 
-pub use crate::status::addresses::AddressRow;
-pub use crate::status::dependencies::DependencyView;
-pub use crate::status::lock::ROTATE_COMMAND;
-pub use crate::status::member_state::{domain_warnings, leave_reason, with_refused_keys};
-pub use crate::status::places::SingleMember;
-pub use crate::status::risks::Risks;
 pub(crate) use addresses::{AddressFields, address_cells};
 pub use backup::backup_status;
 pub(crate) use key_lists::{FingerprintFields, KeyFields};
@@ -25,6 +19,12 @@ pub use key_lists::{
     deleted_objects, deleted_row, describe_fingerprint, describe_lock, describe_object, describe_objects,
     objects_with_locks, objects_with_protection,
 };
+pub use keyraft::operations::status::addresses::AddressRow;
+pub use keyraft::operations::status::dependencies::DependencyView;
+pub use keyraft::operations::status::lock::ROTATE_COMMAND;
+pub use keyraft::operations::status::member_state::{domain_warnings, leave_reason, with_refused_keys};
+pub use keyraft::operations::status::places::SingleMember;
+pub use keyraft::operations::status::risks::Risks;
 pub(crate) use keyraft_core::escape::line as printable;
 pub(crate) use lock::ceremony_line;
 pub use lock::{CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ceremony_request, receiver_name};

@@ -1,7 +1,7 @@
 //! The row and the fields of a virtual address.
 
 use super::names;
-use crate::status::addresses::AddressRow;
+use keyraft::operations::status::addresses::AddressRow;
 use keyraft_core::domain::{MemberId, WithoutQuorum};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The keys and mechanisms that depend on some of the members, in `join`, `status` and `check`.
 
 use super::CommandOutput;
-use crate::status::dependencies::DependencyView;
+use keyraft::operations::status::dependencies::DependencyView;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{Dependency, DependencyKind as Kind};
 

@@ -1,8 +1,8 @@
 //! The requests of ceremonies, and the state of a locked group.
 
 use super::{CommandOutput, names, printable, to_json};
-use crate::status::lock::{due, notes};
 use crate::time_format::format_utc;
+use keyraft::operations::status::lock::{due, notes};
 use keyraft_core::domain::{CeremonyPurpose, Fingerprint, LockedSmk, Receiver};
 use keyraft_protocol::{CeremonyRequest, CeremonyStatus, KeyCounts, LockStatus};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! The roles and the recovery of members.
 
 use super::{CommandOutput, printable, table};
-use crate::status::member_state::{leave_reason, role, sync_state};
+use keyraft::operations::status::member_state::{leave_reason, role, sync_state};
 use keyraft_core::domain::{AutoRecovery, KeyAlgorithm};
 use keyraft_protocol::{GroupStatus, MemberStatus};
 

@@ -1,7 +1,7 @@
 //! The vacant places of former members.
 
 use super::CommandOutput;
-use crate::status::vacancies::Vacancy;
+use keyraft::operations::status::vacancies::Vacancy;
 use keyraft_core::domain::{Name, Place, Places};
 
 #[derive(serde::Serialize)]

@@ -6,6 +6,8 @@
 
 #![allow(clippy::missing_errors_doc, reason = "the methods of Admin document the errors")]
 
+pub mod status; // the verdict about a group
+
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::ApiError;
 use keyraft_client::protocol::typed::TypedRequest;

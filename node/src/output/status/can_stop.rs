@@ -1,12 +1,12 @@
 //! `member can-stop`: whether the group would lose anything while one member is down.
 
 use super::super::{CommandOutput, printable};
-use crate::status::dependencies::DependencyView;
-use crate::status::member_row::{MemberRow, member_rows};
-use crate::status::places::SingleMember;
-use crate::status::redundancy::Quorum;
-use crate::status::risks::Risks;
-use crate::status::{dependent_applications, standing};
+use keyraft::operations::status::dependencies::DependencyView;
+use keyraft::operations::status::member_row::{MemberRow, member_rows};
+use keyraft::operations::status::places::SingleMember;
+use keyraft::operations::status::redundancy::Quorum;
+use keyraft::operations::status::risks::Risks;
+use keyraft::operations::status::{dependent_applications, standing};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_protocol::{GroupStatus, MemberHealth};

@@ -1,8 +1,8 @@
 //! The table and the fields of certificates.
 
 use super::super::{printable, table};
-use crate::status::certificates::{date, days_left, warning};
 use crate::time_format::format_utc;
+use keyraft::operations::status::certificates::{date, days_left, warning};
 use keyraft_protocol::{CertificateReport, Expiry, ExpiryKind};
 
 /// The part of `status` about certificates.

@@ -1,6 +1,6 @@
 //! The fields of an application that would fail with its member.
 
-use crate::status::dependent_applications::{name, warning};
+use keyraft::operations::status::dependent_applications::{name, warning};
 use keyraft_protocol::{Dependence, DependentApplication};
 
 fields! {

@@ -1,9 +1,9 @@
 //! The fields of `status --json` that the member's own state has.
 
 use super::super::{list_options, smk};
-use crate::status::member_row::MemberRow;
-use crate::status::redundancy::{Quorum, serving};
 use data_encoding::BASE64;
+use keyraft::operations::status::member_row::MemberRow;
+use keyraft::operations::status::redundancy::{Quorum, serving};
 use keyraft_core::domain::{Generation, RecoveryCopy};
 use keyraft_protocol::GroupStatus;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! The fields of a host configuration that depends on one member.
 
-use crate::status::places::SingleMember;
+use keyraft::operations::status::places::SingleMember;
 use keyraft_core::domain::Name;
 
 fields! {

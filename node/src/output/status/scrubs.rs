@@ -1,7 +1,7 @@
 //! When each member last verified its envelopes and its token.
 
-use crate::status::scrubs::find;
 use crate::time_format::{format_duration, format_utc};
+use keyraft::operations::status::scrubs::find;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{GroupStatus, ScrubStatus};

@@ -2,7 +2,7 @@
 
 use super::super::addresses::AddressFields;
 use super::super::{CommandOutput, names, printable};
-use crate::status::addresses::AddressRow;
+use keyraft::operations::status::addresses::AddressRow;
 use keyraft_client::balance::required_members;
 use keyraft_core::domain::{Cluster, Distribution, HostConfig, MemberId, Server, ServiceMode, ServingRole};
 use keyraft_protocol::{Callers, ClientProcesses, GroupStatus, MemberHealth, MemberStatus};

@@ -10,7 +10,7 @@ use super::redundancy::{NextLoss, Quorum, serving};
 use super::risks::Risks;
 use super::vacancies::Vacancy;
 use super::{causes, certificates, dependent_applications, lock, printable, scrubs, standing};
-use keyraft::Verdict;
+use crate::Verdict;
 use keyraft_client::clock::{UnixMillis, wrong_clocks};
 use keyraft_client::domain::{IsolatedService, VirtualAddress};
 use keyraft_client::events::describe_leader_changes;
