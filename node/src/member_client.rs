@@ -4,12 +4,13 @@
 use crate::exit::Result;
 use crate::secret::fill_random;
 use futures::future::{BoxFuture, FutureExt};
+use keyraft::operations::requests::{SendLimited, request_if_allowed};
+use keyraft::operations::status::gather;
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{CeremonyPurpose, Feature, ManagementChange, Name, ObjectId, PartitionId, Places};
-use keyraft_core::limits;
+use keyraft_core::domain::{ManagementChange, Name, ObjectId, PartitionId};
 use keyraft_protocol::typed::{self, TypedRequest};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow};
 use std::sync::{Arc, LazyLock};
@@ -133,48 +134,18 @@ impl<'a> Requests<'a> {
         group: &GroupStatus,
         typed: TypedRequest<T>,
     ) -> Result<Option<T>> {
-        if !group.supports(typed.request.info().feature) {
-            return Ok(None);
-        }
-        self.request_if_supported(typed).await
+        Ok(request_if_allowed(&self, group, typed).await?)
     }
 
-    /// The same for a request that only the release of the answering member has to know.
-    pub async fn request_if_supported<T>(self, typed: TypedRequest<T>) -> Result<Option<T>> {
-        match self.request(typed).await {
-            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => {
-                Ok(None)
-            }
-            result => Ok(Some(result?)),
-        }
-    }
-
-    /// The state of a locked group. None for an ordinary one, and as for [`Self::request_if_allowed`].
+    /// See [`gather::lock_status`].
     pub async fn lock_status(self, group: &GroupStatus) -> Result<Option<LockStatus>> {
-        let lock = self.request_if_allowed(group, typed::lock_status()).await?.flatten();
-        // An ordinary group also holds a ceremony to receive a key from a locked one.
-        Ok(lock.filter(|lock| {
-            lock.smk.is_some() || lock.ceremony.as_ref().is_some_and(|it| it.purpose == CeremonyPurpose::Lock)
-        }))
+        Ok(gather::lock_status(&self, group).await?)
     }
+}
 
-    /// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
-    /// without a quorum.
-    pub async fn places(self, group: &GroupStatus) -> Result<Places> {
-        if group.supports(Feature::Places) {
-            return Ok(self.request_if_allowed(group, typed::places()).await?.unwrap_or_default());
-        }
-        let weights = group.members.iter().map(|row| (row.member, row.weight)).collect();
-        let mut places = Places { weights, ..Places::default() };
-        let limit = self.limit.min(limits::PLACES_READ_TIMEOUT);
-        if group.primary.is_some()
-            && let Ok(settings) = request(self.member, limit, typed::settings()).await
-            && let Ok(addresses) = request(self.member, limit, typed::addresses()).await
-        {
-            places.host_configs = settings.host_configs;
-            places.orders = addresses.into_iter().map(|address| (address.ip, address.order)).collect();
-        }
-        Ok(places)
+impl SendLimited for Requests<'_> {
+    async fn send_limited(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+        Self { limit: self.limit.min(limit), ..*self }.send(request).await
     }
 }
 

@@ -23,7 +23,6 @@ pub use keyraft::operations::status::addresses::AddressRow;
 pub use keyraft::operations::status::dependencies::DependencyView;
 pub use keyraft::operations::status::lock::ROTATE_COMMAND;
 pub use keyraft::operations::status::member_state::{domain_warnings, leave_reason, with_refused_keys};
-pub use keyraft::operations::status::places::SingleMember;
 pub use keyraft::operations::status::risks::Risks;
 pub(crate) use keyraft_core::escape::line as printable;
 pub(crate) use lock::ceremony_line;

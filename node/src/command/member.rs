@@ -1,14 +1,13 @@
 //! `member`: the roles of members, and their removal, which leaves vacant places.
 
 use super::dependencies::warn_if_last;
-use super::diagnose::status::risks;
-use super::install::invite::{InviteLife, invitation, invite_request};
+use super::install::invite::{InviteLife, invitation};
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
 use super::repair::force_quorum::confirm_group;
-use crate::output::SingleMember;
-use keyraft_core::domain::{Feature, ManagementChange, Place, ServingRole};
-use keyraft_protocol::ExpiryKind;
+use keyraft::operations::members;
+use keyraft::operations::status::gather::risks;
+use keyraft_core::domain::{ManagementChange, Place, ServingRole};
 use std::io::stdin;
 
 /// Manage members: list, roles, recovery, removal
@@ -128,7 +127,8 @@ impl Action for Member {
                 Ok(CommandOutput::done(format!("{member} has weight {weight}")))
             }
             Self::AddStandby(options) => {
-                Ok(invitation(&client.request(invite_request(options.life, true)).await?))
+                let request = members::prepare_invitation(&client, options.life, true, None).await?;
+                Ok(invitation(&client.request(request).await?))
             }
             Self::Activate(one) | Self::Standby(one) => {
                 let (serving_role, meaning) = match self {
@@ -136,7 +136,7 @@ impl Action for Member {
                     _ => (ServingRole::Standby, "a standby: it serves only while no active member does"),
                 };
                 let member = find_member(client, &one.member).await?;
-                client.change(ClientRequest::SetServingRole { member, serving_role }).await?;
+                members::set_serving_role(&client, member, serving_role).await?;
                 Ok(CommandOutput::done(format!("{member} is {meaning}")))
             }
             Self::Readmit(one) => {
@@ -157,8 +157,8 @@ async fn can_stop(client: Requests<'_>, member: &MemberName, json: bool) -> Resu
         let remedy = "'keyraft member list' shows the names and ids of the members";
         return Err(CommandError::new(Exit::NotFound, format!("there is no member {member}"), remedy));
     }
-    let reports = async { Ok(client.request(typed::health_reports()).await?) };
-    let (reports, risks) = tokio::try_join!(reports, risks(client, &group))?;
+    let reports = client.request(typed::health_reports());
+    let (reports, risks) = tokio::try_join!(reports, risks(&client, &group))?;
     let view = output::can_stop(member, &group, &reports, &client.request(typed::addresses()).await?, &risks);
     let problem =
         CommandError::new(Exit::CheckFailed, format!("{member} cannot stop now"), "see 'keyraft status'");
@@ -169,7 +169,7 @@ async fn can_stop(client: Requests<'_>, member: &MemberName, json: bool) -> Resu
 /// `member remove`.
 async fn remove_member(client: Requests<'_>, member: &MemberName, should_ask: bool) -> Result<CommandOutput> {
     let member = find_member(client, member).await?;
-    let mut rest = client.status().await?;
+    let rest = client.status().await?;
     let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
     let mut warnings = warn_if_last(client, &rest, member).await;
     if should_ask && !warnings.is_empty() {
@@ -178,57 +178,10 @@ async fn remove_member(client: Requests<'_>, member: &MemberName, should_ask: bo
     } else if let Some(name) = name.as_ref().filter(|_| should_ask) {
         confirm(&format!("This removes {member} ('{name}'). It can return only as a new member."))?;
     }
-    // Asked before the removal, because this member may be the removed one.
-    let mut places = client.places(&rest).await?;
-    let kmip_warning = kmip_warning(client, &rest, member).await?;
-    let has_locked_smk = client.lock_status(&rest).await?.is_some_and(|lock| lock.smk.is_some());
-    rest.members.retain(|row| row.member != member);
-    let mut addresses = client.request(typed::addresses()).await?;
-    addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
-    client.change(ClientRequest::RemoveMember(member)).await?;
-
-    let mut view = CommandOutput::done(format!(
-        "{member} is removed permanently. The SMK is being rotated: see 'keyraft smk show'"
-    ));
-    warnings.extend(output::domain_warnings(&rest));
-    warnings.extend(kmip_warning);
-    warnings.extend(has_locked_smk.then(|| {
-        format!(
-            "the token of {member} keeps the locked SMK that it has, so a ceremony is due: run '{}'",
-            output::ROTATE_COMMAND
-        )
-    }));
-    let left = places.of(member);
-    if let Some(name) = name.filter(|_| rest.supports(Feature::Places)) {
-        places.vacate(member, &name);
-        places.former.retain(|(former, _)| *former == member);
-        view = view.with_vacancies(&places, |_| true);
-    } else if !left.is_empty() {
-        warnings.push(format!(
-            "below feature level {}, the places of {member} are not kept. Give them to its replacement yourself: {}",
-            Feature::Places.level(),
-            Place::list(&left)
-        ));
-    }
-    warnings.extend(SingleMember::find(&rest, &addresses, &places).iter().map(SingleMember::warning));
-    Ok(view.with_warnings(&warnings))
-}
-
-/// Says what a removal does not take from a member, if the group serves KMIP.
-async fn kmip_warning(client: Requests<'_>, group: &GroupStatus, member: MemberId) -> Result<Option<String>> {
-    let report = client.request_if_allowed(group, typed::certificates()).await?;
-    let kinds = || report.iter().flat_map(|report| &report.expiries).map(|row| row.kind);
-    // A member that is down reports no port, so those of the others count too.
-    let mut remedies = Vec::new();
-    if kinds().any(|kind| matches!(kind, ExpiryKind::KmipPort(_))) {
-        remedies.push("replace the KMIP CA with 'keyraft kmip-ca create'");
-    }
-    if kinds().any(|kind| matches!(kind, ExpiryKind::KmipOwn(_))) {
-        remedies.push("revoke its kmip_certificate if it has one");
-    }
-    let risk = format!("KMIP clients keep working, and would still trust {member}");
-    let advice = remedies.join(", and ");
-    Ok((!remedies.is_empty()).then(|| format!("{risk}. If it may be in the wrong hands, {advice}")))
+    let removed = members::remove(&client, rest, member).await?;
+    warnings.extend(removed.warnings);
+    let text = format!("{member} is removed permanently. The SMK is being rotated: see 'keyraft smk show'");
+    Ok(CommandOutput::done(text).with_vacancies(&removed.vacated, |_| true).with_warnings(&warnings))
 }
 
 /// `member forget`.

@@ -1,6 +1,7 @@
 //! Finds a member by its id or by its name, and the places of former members.
 
 use super::prelude::*;
+use keyraft::operations::status::gather::places;
 use keyraft_core::domain::{Feature, Places};
 
 /// The id of a member. It needs no quorum. An id is not checked, because it may belong to a removed member.
@@ -33,5 +34,5 @@ pub(crate) async fn vacant_places(client: Requests<'_>) -> Result<Places> {
     if !group.supports(Feature::Places) {
         return Ok(Places::default());
     }
-    client.places(&group).await
+    Ok(places(&client, &group).await?)
 }

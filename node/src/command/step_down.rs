@@ -2,6 +2,7 @@
 
 use super::member_lookup::find_optional_member;
 use super::prelude::*;
+use keyraft::operations::members::step_down;
 
 /// Transfer the role of the primary to another member
 #[derive(Debug, Args)]
@@ -17,8 +18,7 @@ impl Action for StepDown {
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let to = find_optional_member(client, self.to.as_ref()).await?;
-        client.change(ClientRequest::StepDown { to }).await?;
-        let primary = client.status().await?.primary.map(|m| m.to_string());
+        let primary = step_down(&client, to).await?.primary.map(|m| m.to_string());
         let text = primary
             .as_ref()
             .map_or("the primary has stepped down".into(), |m| format!("the primary is now {m}"));

@@ -1,9 +1,9 @@
 //! Asks a member for everything that the page shows.
 
-use crate::command::diagnose::status::risks;
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::{self, MemberClient, Requests, request};
 use crate::output::{Risks, with_refused_keys};
+use keyraft::operations::status::gather::risks;
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_core::limits;
@@ -37,8 +37,10 @@ impl Snapshot {
         let status_and_risks = async {
             let status = member_client::status(client, limit).await?;
             let client = Requests::new(client, limit);
-            let (risks, partitions) =
-                tokio::join!(risks(client, &status), client.request_if_allowed(&status, typed::partitions()));
+            let (risks, partitions) = tokio::join!(
+                risks(&client, &status),
+                client.request_if_allowed(&status, typed::partitions())
+            );
             let partitions = partitions.map(Option::unwrap_or_default).map_err(|error| error.message);
             Ok::<_, CommandError>((status, partitions, risks.map_err(|error| error.message)))
         };

@@ -6,6 +6,8 @@
 
 #![allow(clippy::missing_errors_doc, reason = "the methods of Admin document the errors")]
 
+pub mod members; // invites and removes members, and changes their roles
+pub mod requests; // optional and simultaneous requests
 pub mod status; // the verdict about a group
 
 use keyraft_client::objects::SendRequest;

@@ -1,10 +1,10 @@
 //! `status`.
 
-use crate::command::dependencies::dependencies;
 use crate::command::key::fingerprint::add_to_list;
 use crate::command::key::list::list_keys;
 use crate::command::prelude::*;
-use crate::output::Risks;
+use keyraft::operations::requests::request_if_allowed;
+use keyraft::operations::status::gather::{Answers, gather};
 use keyraft_core::escape;
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -102,14 +102,11 @@ async fn watch(global: &Global, interval: Duration) -> Result<()> {
 pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
     let group = client.status().await?;
     // At the same time, because each waits for silent members.
-    let (reports, callers, risks) = tokio::try_join!(
-        client.request_if_allowed(&group, typed::health_reports()),
-        client.request_if_allowed(&group, typed::callers()),
-        risks(client, &group)
+    let (Answers { group, reports, addresses, risks }, callers) = tokio::try_join!(
+        gather(&client, group.clone()),
+        request_if_allowed(&client, &group, typed::callers())
     )?;
-    let group = output::with_refused_keys(group, reports.as_deref().unwrap_or_default());
     let callers = callers.unwrap_or_default();
-    let addresses = if reports.is_some() { client.request(typed::addresses()).await? } else { Vec::new() };
     let mut view =
         output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix());
     if let Some(backup) = risks.backup.map(|backup| output::backup_status(backup, Clock.unix())) {
@@ -117,64 +114,6 @@ pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
         view = view.with(LastBackup { backup: backup.json });
     }
     Ok(view)
-}
-
-/// Without what this caller has no permission for, or what a release is too old for.
-pub(crate) async fn risks(client: Requests<'_>, group: &GroupStatus) -> Result<Risks> {
-    let copies = async {
-        let (is_copy, copies) =
-            client.request_if_allowed(group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
-        // A copy refuses the other requests, which would be repeated until their deadline.
-        if is_copy {
-            return Err(Ok(Risks { is_copy, copies, ..Risks::default() }));
-        }
-        // An upgrade is when this is needed most, so the group's level does not matter.
-        let standing = client.request_if_supported(typed::standing()).await.map_err(Err)?;
-        // All other findings of such a member are about a history that is not the group's.
-        if standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&group.answered_by)) {
-            return Err(Ok(Risks { standing, copies, ..Risks::default() }));
-        }
-        Ok((copies, standing))
-    };
-    let dependents = client.request_if_allowed(group, typed::dependent_applications());
-    // One after the other, because a command has five connections.
-    let in_turn = async { (client.places(group).await, dependencies(client, group).await) };
-    let others = async { Ok(tokio::join!(dependents, in_turn)) };
-    let ((copies, standing), (dependents, (places, dependencies))) = match tokio::try_join!(copies, others) {
-        Ok(all) => all,
-        Err(result) => return result,
-    };
-    // Every application depends on the only member.
-    let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
-    let backup = client.request_if_allowed(group, typed::backup_status()).await?;
-    let (certificates, lock, failed_lookups, scrubs) = tokio::try_join!(
-        client.request_if_allowed(group, typed::certificates()),
-        client.lock_status(group),
-        async { Ok(failed_lookups(client).await) },
-        // During an upgrade, the member answers for itself if its own release can.
-        client.request_if_supported(typed::scrub_status())
-    )?;
-    Ok(Risks {
-        scrubs: scrubs.unwrap_or_default(),
-        places: places?,
-        backup,
-        lock,
-        failed_lookups,
-        certificates,
-        dependencies: dependencies?,
-        dependents,
-        copies,
-        is_copy: false,
-        standing,
-    })
-}
-
-/// They only explain other findings, so any error leaves them out. The group's feature level does not matter, because
-/// a new member that reaches nobody does not know it.
-async fn failed_lookups(client: Requests<'_>) -> Vec<keyraft_protocol::FailedLookup> {
-    let typed = typed::failed_lookups();
-    let answer = client.member.call(typed.request, client.limit.min(limits::ATTEMPT)).await;
-    answer.and_then(typed.read).unwrap_or_default()
 }
 
 fields! {

@@ -1,9 +1,8 @@
 //! `invite`.
 
-use super::token::accept_token;
 use crate::command::prelude::*;
 use crate::setup;
-use keyraft_core::domain::ServingRole;
+use keyraft::operations::members::{INVITATION_LIFE_SECONDS, prepare_invitation};
 
 /// Print an invitation for one new member
 #[derive(Debug, Args)]
@@ -27,7 +26,7 @@ pub struct Invite {
 pub struct InviteLife {
     /// Lifetime of the invitation
     #[arg(long, value_name = "DURATION", default_value_t = limits::INVITE_LIFE_SECONDS,
-        value_parser = values::seconds::<u64>(1..=2_592_000))]
+        value_parser = values::seconds::<u64>(INVITATION_LIFE_SECONDS))]
     pub life: u64,
 }
 
@@ -61,16 +60,8 @@ impl Action for Invite {
 impl Invite {
     /// Accepts the new member's token if that is wanted, and returns the request for the invitation.
     async fn request(&self, client: Requests<'_>) -> Result<typed::TypedRequest<String>> {
-        if let Some(name) = &self.accept_token {
-            accept_token(client, name).await?;
-        }
-        Ok(invite_request(self.options.life, self.standby))
+        Ok(prepare_invitation(&client, self.options.life, self.standby, self.accept_token.as_deref()).await?)
     }
-}
-
-/// The request for an invitation.
-pub(crate) fn invite_request(life: u64, is_standby: bool) -> typed::TypedRequest<String> {
-    typed::invite(life, if is_standby { ServingRole::Standby } else { ServingRole::Active })
 }
 
 /// The output of an invitation.

@@ -64,7 +64,7 @@ impl Action for TokenCommand {
 }
 
 /// `token accept`.
-pub(crate) async fn accept_token(client: Requests<'_>, name: &str) -> Result<CommandOutput> {
+async fn accept_token(client: Requests<'_>, name: &str) -> Result<CommandOutput> {
     client.request(typed::accept_token(name.into())).await?;
     Ok(CommandOutput::done(format!(
         "one token of the member '{}' is accepted, even if keys can be taken from it\n\nNext, let that member join or \

@@ -7,6 +7,7 @@ pub mod certificates; // when certificates expire
 pub mod dependencies; // what depends on some of the members
 pub mod dependent_applications; // applications that could use no other member
 pub mod finding; // a problem with its cause
+pub mod gather; // asks a member for what the verdict needs
 pub mod lock; // what a locked group needs
 pub mod member_row; // a member with its report
 pub mod member_state; // whether a member is in sync, and why not

@@ -1,0 +1,133 @@
+//! Invites and removes members, and changes their roles.
+
+use super::request;
+use super::requests::{SendLimited, request_if_allowed};
+use super::status::dependencies::DependencyView;
+use super::status::gather;
+use super::status::lock::ROTATE_COMMAND;
+use super::status::member_row::member_rows;
+use super::status::member_state::domain_warnings;
+use super::status::places::SingleMember;
+use super::status::redundancy::Quorum;
+use keyraft_client::clock::UnixMillis;
+use keyraft_client::domain::{Feature, MemberId, Place, Places, ServingRole};
+use keyraft_client::objects::SendRequest;
+use keyraft_client::protocol::typed::{self, TypedRequest};
+use keyraft_client::protocol::{ApiError, ClientRequest, ExpiryKind, GroupStatus};
+use std::ops::RangeInclusive;
+
+/// An invitation is valid for at most 30 days.
+pub const INVITATION_LIFE_SECONDS: RangeInclusive<u64> = 1..=2_592_000;
+
+/// Accepts the token of the new member with the name in `accept_token`, and returns the request for the invitation.
+pub async fn prepare_invitation(
+    client: &impl SendRequest,
+    life_seconds: u64,
+    is_standby: bool,
+    accept_token: Option<&str>,
+) -> Result<TypedRequest<String>, ApiError> {
+    if let Some(name) = accept_token {
+        request(client, typed::accept_token(name.into())).await?;
+    }
+    Ok(typed::invite(life_seconds, if is_standby { ServingRole::Standby } else { ServingRole::Active }))
+}
+
+pub async fn set_serving_role(
+    client: &impl SendRequest,
+    member: MemberId,
+    serving_role: ServingRole,
+) -> Result<(), ApiError> {
+    request(client, typed::change(ClientRequest::SetServingRole { member, serving_role })).await
+}
+
+/// Transfers the role of the primary, and returns the status after that.
+pub async fn step_down(client: &impl SendRequest, to: Option<MemberId>) -> Result<GroupStatus, ApiError> {
+    request(client, typed::change(ClientRequest::StepDown { to })).await?;
+    request(client, typed::status()).await
+}
+
+/// The keys and mechanisms that only this member has, one sentence each.
+pub async fn lost_with(
+    client: &impl SendRequest,
+    group: &GroupStatus,
+    member: MemberId,
+) -> Result<Vec<String>, ApiError> {
+    Ok(DependencyView::new(&gather::dependencies(client, group).await?, |_| true).lost_with(member))
+}
+
+/// Why the other voters would be no quorum after the removal of this member. None if they would.
+pub async fn quorum_lost_with(
+    client: &impl SendRequest,
+    group: &GroupStatus,
+    member: MemberId,
+) -> Result<Option<String>, ApiError> {
+    let reports = request(client, typed::health_reports()).await?;
+    let mut rows = member_rows(group, Some(&reports), 0, UnixMillis(0));
+    rows.retain(|row| row.member.member != member);
+    Ok(Quorum::of(&rows).missing_reason(group).map(|why| format!("the group would have no quorum: {why}")))
+}
+
+/// What a removal leaves to do.
+pub struct Removed {
+    pub warnings: Vec<String>,
+    /// The places that are kept for a member with the same name.
+    pub vacated: Places,
+}
+
+/// Removes a member of this group. The caller has decided about what is [lost with it](lost_with).
+pub async fn remove(
+    client: &impl SendLimited,
+    mut group: GroupStatus,
+    member: MemberId,
+) -> Result<Removed, ApiError> {
+    let name = group.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
+    // Asked before the removal, because this member may be the removed one.
+    let mut places = gather::places(client, &group).await?;
+    let kmip_warning = kmip_warning(client, &group, member).await?;
+    let has_locked_smk = gather::lock_status(client, &group).await?.is_some_and(|lock| lock.smk.is_some());
+    group.members.retain(|row| row.member != member);
+    let mut addresses = request(client, typed::addresses()).await?;
+    addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
+    request(client, typed::change(ClientRequest::RemoveMember(member))).await?;
+
+    let mut warnings = domain_warnings(&group);
+    warnings.extend(kmip_warning);
+    warnings.extend(has_locked_smk.then(|| {
+        format!("the token of {member} keeps the locked SMK that it has, so a ceremony is due: run '{ROTATE_COMMAND}'")
+    }));
+    let (left, mut vacated) = (places.of(member), Places::default());
+    if let Some(name) = name.filter(|_| group.supports(Feature::Places)) {
+        places.vacate(member, &name);
+        places.former.retain(|(former, _)| *former == member);
+        vacated = places.clone();
+    } else if !left.is_empty() {
+        warnings.push(format!(
+            "below feature level {}, the places of {member} are not kept. Give them to its replacement yourself: {}",
+            Feature::Places.level(),
+            Place::list(&left)
+        ));
+    }
+    warnings.extend(SingleMember::find(&group, &addresses, &places).iter().map(SingleMember::warning));
+    Ok(Removed { warnings, vacated })
+}
+
+/// Says what a removal does not take from a member, if the group serves KMIP.
+async fn kmip_warning(
+    client: &impl SendRequest,
+    group: &GroupStatus,
+    member: MemberId,
+) -> Result<Option<String>, ApiError> {
+    let report = request_if_allowed(client, group, typed::certificates()).await?;
+    let kinds = || report.iter().flat_map(|report| &report.expiries).map(|row| row.kind);
+    // A member that is down reports no port, so those of the others count too.
+    let mut remedies = Vec::new();
+    if kinds().any(|kind| matches!(kind, ExpiryKind::KmipPort(_))) {
+        remedies.push("replace the KMIP CA with 'keyraft kmip-ca create'");
+    }
+    if kinds().any(|kind| matches!(kind, ExpiryKind::KmipOwn(_))) {
+        remedies.push("revoke its kmip_certificate if it has one");
+    }
+    let risk = format!("KMIP clients keep working, and would still trust {member}");
+    let advice = remedies.join(", and ");
+    Ok((!remedies.is_empty()).then(|| format!("{risk}. If it may be in the wrong hands, {advice}")))
+}
