@@ -12,12 +12,15 @@
 
 mod admin; // the handle for operators
 mod ciphers; // encryption and encapsulation with a key
+mod events; // the changes in a group
 mod group; // creates and finds keys
 mod host_config; // host configurations
 mod key; // a key of the group
+mod members; // the status and the members
 mod signatures; // signatures and public keys
 
 pub use admin::Admin;
+pub use events::Events;
 pub use group::Group;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;

@@ -96,7 +96,9 @@ pub mod blocking; // the interface without async functions
 mod ciphers; // the async interface to encryption
 mod connect_options; // members, login and timeout
 mod error; // why a call failed
+mod events; // the async interface to events
 mod group; // the async interface to the keys of a group
+mod group_event; // what has changed in a group
 mod host_config; // the async interface to host configurations
 mod key; // the async interface to a key
 mod key_spec; // descriptions of new keys
@@ -110,10 +112,12 @@ mod log_filter; // keeps openraft's details out of the program's log
 mod mechanism; // mechanisms by name
 #[cfg(feature = "member")]
 mod member; // a member in this process
+mod member_changes; // the choices and results of invitations and removals
 #[cfg(feature = "member")]
 mod member_options; // creates and starts a member in this process
 #[cfg(feature = "member")]
 mod member_runtime; // the threads of members
+mod members; // the async interface to the status and the members
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
@@ -126,6 +130,7 @@ mod server; // the servers of host configurations
 pub mod setup; // creates members
 mod signatures; // the async interface to signatures
 mod signing_key; // keys for other libraries
+mod status; // the status of a group
 #[cfg(feature = "member")]
 mod supervisor; // restarts the member in this process
 mod verdict; // how well a group is
@@ -134,7 +139,9 @@ mod worker_pool; // the threads of async calls
 pub use admin::Admin;
 pub use connect_options::ConnectOptions;
 pub use error::Error;
+pub use events::Events;
 pub use group::Group;
+pub use group_event::GroupEvent;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
 pub use key_spec::KeySpec;
@@ -147,10 +154,12 @@ pub use kmip_options::KmipOptions;
 pub use mechanism::Mechanism;
 #[cfg(feature = "member")]
 pub use member::Member;
+pub use member_changes::{InviteOptions, Removal};
 #[cfg(feature = "member")]
 pub use member_options::MemberOptions;
 pub use server::Server;
 pub use signing_key::{Signature, SigningKey};
+pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};
 pub use verdict::Verdict;
 
 /// Compiles the program in the recipe for Rust as a documentation test.

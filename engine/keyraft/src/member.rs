@@ -212,10 +212,8 @@ impl Member {
     /// # Errors
     /// There is no quorum.
     pub async fn invite(&self) -> Result<String, Error> {
-        let local = self.0.local.clone();
-        let role = keyraft_client::domain::ServingRole::Active;
-        let invite = keyraft_client::protocol::typed::invite(INVITATION_LIFE.as_secs(), role);
-        Ok(spawn(async move { local.call(invite.request).await.and_then(invite.read) }).await?)
+        let options = crate::InviteOptions::new().life(INVITATION_LIFE);
+        Ok(self.group().admin().invite(options).await?.to_string())
     }
 
     /// Resolves with the reason when the member cannot continue, for example because its disk has failed, or when

@@ -1,6 +1,7 @@
 //! Sends the requests of a library call, which share one timeout.
 
 use crate::link::Link;
+use crate::operations::requests::SendLimited;
 use crate::worker_pool::WorkerPool;
 use cryptoki_sys::CKR_PIN_INCORRECT;
 use keyraft_client::clock::Clock;
@@ -48,6 +49,11 @@ impl Call {
         let outer = CURRENT.get();
         CURRENT.set(outer.or(Some(Progress { began, has_changed: false })));
         Self { is_outermost: outer.is_none(), _stays_on_thread: PhantomData }
+    }
+
+    /// Gives each further request of the present call a timeout of its own.
+    pub fn end_shared_timeout() {
+        CURRENT.set(None);
     }
 }
 
@@ -146,5 +152,11 @@ impl Requests {
 impl SendRequest for Requests {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
         self.send_within(Duration::MAX, request).await
+    }
+}
+
+impl SendLimited for Requests {
+    async fn send_limited(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+        self.send_within(limit, request).await
     }
 }

@@ -19,6 +19,8 @@ mod recovery_key;
 mod released_callers;
 #[path = "library/simultaneous_calls.rs"]
 mod simultaneous_calls;
+#[path = "library/status.rs"]
+mod status;
 
 use keyraft::{
     ConnectOptions, Error, Group, HostSettings, KeySpec, Mechanism, Member, MemberOptions, Signature,

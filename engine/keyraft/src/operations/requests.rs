@@ -1,7 +1,6 @@
 //! Requests that may fail without stopping their caller, and requests at the same time.
 
 use super::request;
-use keyraft_client::failover::{GroupClient, Io};
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::typed::TypedRequest;
 use keyraft_client::protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus};
@@ -17,12 +16,6 @@ pub trait SendLimited: SendRequest {
         limit: Duration,
         request: ClientRequest,
     ) -> impl Future<Output = Result<Answer, ApiError>> + Send;
-}
-
-impl<I: Io> SendLimited for GroupClient<I> {
-    async fn send_limited(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
-        self.send_within(limit, request).await
-    }
 }
 
 /// The result of a request, or None if it fails or takes longer than `limit`.

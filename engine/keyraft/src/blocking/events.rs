@@ -1,0 +1,156 @@
+//! Watches the status of a group on a thread of its own, and queues the changes.
+
+use super::Admin;
+use crate::group_event::advance;
+use crate::{Error, GroupEvent, Status};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// The pause between two requests for the status.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// While this many events are unread, the group is not asked.
+const UNREAD_EVENTS_MAX: usize = 64;
+
+impl Admin {
+    /// Reports changes of the primary, of the members and their sync, of the problems and of the verdict, from now on.
+    ///
+    /// A thread asks for the [status](Self::status) once a second until the [`Events`] are dropped, and reports how it
+    /// differs from the one before. So the events always lead to the present state, but they are no history: what is
+    /// undone within a second is not reported. While 64 events are unread, the thread waits, and afterwards reports the
+    /// difference as a whole. Warnings, changes of keys, and other lines of the members' logs are not reported.
+    ///
+    /// # Errors
+    /// Like [`Admin::status`].
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let mut events = group.admin().events()?;
+    /// group.admin().standby_member("a")?;
+    /// while !matches!(events.recv()?, keyraft::GroupEvent::MemberChanged(a) if a.is_standby) {}
+    /// # Ok(()) });
+    /// ```
+    pub fn events(&self) -> Result<Events, Error> {
+        let first_status = self.status()?;
+        let ((sender, queue), (running, dropped)) = (mpsc::sync_channel(UNREAD_EVENTS_MAX), mpsc::channel());
+        let reader = Arc::new(Mutex::new(Waker::noop().clone()));
+        let (admin, known, waker) = (self.clone(), first_status.clone(), reader.clone());
+        std::thread::Builder::new()
+            .name("keyraft-events".into())
+            .spawn(move || {
+                let wake = || {
+                    let waker = waker.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                    waker.wake();
+                };
+                watch(&admin, known, sender, &dropped, wake);
+                wake();
+            })
+            .map_err(|error| {
+                Error::Unavailable(format!("the thread for events cannot be started: {error}"))
+            })?;
+        Ok(Events { first_status, queue, reader, _running: running })
+    }
+}
+
+/// Ends when the reader is dropped, or after a refusal.
+fn watch(
+    admin: &Admin,
+    mut known: Status,
+    queue: SyncSender<Result<GroupEvent, Error>>,
+    dropped: &Receiver<()>,
+    wake: impl Fn(),
+) {
+    let send = |item| queue.send(item).inspect(|()| wake()).is_ok();
+    let (mut is_unavailable, mut goes_on) = (false, true);
+    while goes_on && dropped.recv_timeout(STATUS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        goes_on = match admin.status() {
+            Ok(status) => advance(&mut known, status, std::mem::take(&mut is_unavailable))
+                .into_iter()
+                .map(Ok)
+                .all(&send),
+            Err(refusal @ Error::Refused(_)) => {
+                send(Err(refusal));
+                false
+            }
+            Err(error) => std::mem::replace(&mut is_unavailable, true) || send(Err(error)),
+        };
+    }
+}
+
+/// The changes in a group, from [`Admin::events`].
+#[derive(Debug)]
+pub struct Events {
+    first_status: Status,
+    queue: Receiver<Result<GroupEvent, Error>>,
+    /// The task that waits for an event.
+    reader: Arc<Mutex<Waker>>,
+    /// The thread ends when this is dropped.
+    _running: Sender<()>,
+}
+
+impl Events {
+    /// The status from which the first event starts.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let events = group.admin().events()?;
+    /// assert_eq!(events.first_status().primary.as_deref(), Some("a"));
+    /// # Ok(()) });
+    /// ```
+    pub fn first_status(&self) -> &Status {
+        &self.first_status
+    }
+
+    /// Waits for the next event.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] is returned once when no member answers any more. The events continue when one does, and
+    /// then include [`GroupEvent::VerdictChanged`] even if the verdict is the same. [`Error::Refused`] ends them, for
+    /// example because the member in this process was stopped.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let mut events = group.admin().events()?;
+    /// group.admin().standby_member("a")?;
+    /// println!("{:?}", events.recv()?);
+    /// # Ok(()) });
+    /// ```
+    pub fn recv(&mut self) -> Result<GroupEvent, Error> {
+        self.queue.recv().map_err(|_| ended())?
+    }
+
+    /// Like [`Events::recv`], but returns None if nothing happens in this time.
+    ///
+    /// # Errors
+    /// Like [`Events::recv`].
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let mut events = group.admin().events()?;
+    /// assert!(events.recv_timeout(std::time::Duration::from_millis(10))?.is_none());
+    /// # Ok(()) });
+    /// ```
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<GroupEvent>, Error> {
+        match self.queue.recv_timeout(timeout) {
+            Ok(item) => item.map(Some),
+            Err(RecvTimeoutError::Timeout) => Ok(None),
+            Err(RecvTimeoutError::Disconnected) => Err(ended()),
+        }
+    }
+
+    pub(crate) fn poll_recv(&mut self, context: &Context<'_>) -> Poll<Result<GroupEvent, Error>> {
+        // Before the queue is read, so that an event in between wakes this task.
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
+        match self.queue.try_recv() {
+            Ok(item) => Poll::Ready(item),
+            Err(TryRecvError::Empty) => Poll::Pending,
+            Err(TryRecvError::Disconnected) => Poll::Ready(Err(ended())),
+        }
+    }
+}
+
+fn ended() -> Error {
+    Error::Refused("these events have ended with an earlier error: call Admin::events again".into())
+}
