@@ -10,10 +10,13 @@ impl Admin {
     /// Like [`Admin::status`].
     ///
     /// ```
-    /// # doc_group::run(async |group| {
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group();
     /// let mut events = group.admin().events().await?;
-    /// group.admin().standby_member("a").await?;
-    /// while !matches!(events.recv().await?, keyraft::GroupEvent::MemberChanged(a) if a.is_standby) {}
+    /// group.admin().standby_member("b").await?;
+    /// while !matches!(events.recv().await?, keyraft::GroupEvent::MemberChanged(it) if it.is_standby) {}
     /// # Ok(()) });
     /// ```
     pub async fn events(&self) -> Result<Events, Error> {
@@ -31,7 +34,7 @@ impl Events {
     /// ```
     /// # doc_group::run(async |group| {
     /// let events = group.admin().events().await?;
-    /// assert_eq!(events.first_status().primary.as_deref(), Some("a"));
+    /// assert_eq!(events.first_status().label, "shop");
     /// # Ok(()) });
     /// ```
     pub fn first_status(&self) -> &Status {
@@ -45,9 +48,12 @@ impl Events {
     /// See [`blocking::Events::recv`].
     ///
     /// ```
-    /// # doc_group::run(async |group| {
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group();
     /// let mut events = group.admin().events().await?;
-    /// group.admin().standby_member("a").await?;
+    /// group.admin().standby_member("b").await?;
     /// println!("{:?}", events.recv().await?);
     /// # Ok(()) });
     /// ```

@@ -15,9 +15,9 @@ impl Admin {
     /// ```
     /// # doc_group::run(async |group| {
     /// let status = group.admin().status().await?;
-    /// assert_eq!(status.primary.as_deref(), Some("a"));
-    /// // A single member has no problem, but nothing replaces it.
-    /// assert_eq!(status.verdict, keyraft::Verdict::NoRedundancy);
+    /// println!("{}", status.summary);
+    /// status.problems.iter().for_each(|problem| println!("{}", problem.message));
+    /// assert_eq!(status.answered_by, "a");
     /// # Ok(()) });
     /// ```
     pub async fn status(&self) -> Result<Status, Error> {
@@ -32,7 +32,7 @@ impl Admin {
     /// ```
     /// # doc_group::run(async |group| {
     /// let members = group.admin().members().await?;
-    /// assert!(members[0].name == "a" && members[0].is_in_sync);
+    /// assert_eq!(members[0].name, "a");
     /// # Ok(()) });
     /// ```
     pub async fn members(&self) -> Result<Vec<MemberStatus>, Error> {
@@ -99,9 +99,12 @@ impl Admin {
     /// See [`Error`].
     ///
     /// ```
-    /// # doc_group::run(async |group| {
-    /// group.admin().standby_member("a").await?;
-    /// assert!(group.admin().members().await?[0].is_standby);
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group();
+    /// group.admin().standby_member("b").await?;
+    /// assert!(group.admin().members().await?[1].is_standby);
     /// # Ok(()) });
     /// ```
     pub async fn standby_member(&self, name: impl Into<String>) -> Result<(), Error> {
@@ -115,10 +118,13 @@ impl Admin {
     /// See [`Error`].
     ///
     /// ```
-    /// # doc_group::run(async |group| {
-    /// # group.admin().standby_member("a").await?;
-    /// group.admin().activate_member("a").await?;
-    /// assert!(!group.admin().members().await?[0].is_standby);
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group();
+    /// # group.admin().standby_member("b").await?;
+    /// group.admin().activate_member("b").await?;
+    /// assert!(!group.admin().members().await?[1].is_standby);
     /// # Ok(()) });
     /// ```
     pub async fn activate_member(&self, name: impl Into<String>) -> Result<(), Error> {

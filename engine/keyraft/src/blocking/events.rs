@@ -26,10 +26,13 @@ impl Admin {
     /// Like [`Admin::status`].
     ///
     /// ```
-    /// # doc_group::blocking(|group| {
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group().blocking();
     /// let mut events = group.admin().events()?;
-    /// group.admin().standby_member("a")?;
-    /// while !matches!(events.recv()?, keyraft::GroupEvent::MemberChanged(a) if a.is_standby) {}
+    /// group.admin().standby_member("b")?;
+    /// while !matches!(events.recv()?, keyraft::GroupEvent::MemberChanged(it) if it.is_standby) {}
     /// # Ok(()) });
     /// ```
     pub fn events(&self) -> Result<Events, Error> {
@@ -96,7 +99,7 @@ impl Events {
     /// ```
     /// # doc_group::blocking(|group| {
     /// let events = group.admin().events()?;
-    /// assert_eq!(events.first_status().primary.as_deref(), Some("a"));
+    /// assert_eq!(events.first_status().label, "shop");
     /// # Ok(()) });
     /// ```
     pub fn first_status(&self) -> &Status {
@@ -111,9 +114,12 @@ impl Events {
     /// example because the member in this process was stopped.
     ///
     /// ```
-    /// # doc_group::blocking(|group| {
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group().blocking();
     /// let mut events = group.admin().events()?;
-    /// group.admin().standby_member("a")?;
+    /// group.admin().standby_member("b")?;
     /// println!("{:?}", events.recv()?);
     /// # Ok(()) });
     /// ```
@@ -129,7 +135,9 @@ impl Events {
     /// ```
     /// # doc_group::blocking(|group| {
     /// let mut events = group.admin().events()?;
-    /// assert!(events.recv_timeout(std::time::Duration::from_millis(10))?.is_none());
+    /// while let Some(event) = events.recv_timeout(std::time::Duration::from_millis(100))? {
+    ///     println!("{event:?}");
+    /// }
     /// # Ok(()) });
     /// ```
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<GroupEvent>, Error> {

@@ -27,9 +27,9 @@ impl Admin {
     /// ```
     /// # doc_group::blocking(|group| {
     /// let status = group.admin().status()?;
-    /// assert_eq!(status.primary.as_deref(), Some("a"));
-    /// // A single member has no problem, but nothing replaces it.
-    /// assert_eq!(status.verdict, keyraft::Verdict::NoRedundancy);
+    /// println!("{}", status.summary);
+    /// status.problems.iter().for_each(|problem| println!("{}", problem.message));
+    /// assert_eq!(status.answered_by, "a");
     /// # Ok(()) });
     /// ```
     pub fn status(&self) -> Result<Status, Error> {
@@ -55,7 +55,7 @@ impl Admin {
     /// ```
     /// # doc_group::blocking(|group| {
     /// let members = group.admin().members()?;
-    /// assert!(members[0].name == "a" && members[0].is_in_sync);
+    /// assert_eq!(members[0].name, "a");
     /// # Ok(()) });
     /// ```
     pub fn members(&self) -> Result<Vec<MemberStatus>, Error> {
@@ -158,12 +158,15 @@ impl Admin {
     /// Makes the member with this name a standby member, which has all keys but serves only while no active member does.
     ///
     /// # Errors
-    /// There is no such member, or no quorum.
+    /// It is the last active member, there is no such member, or there is no quorum.
     ///
     /// ```
-    /// # doc_group::blocking(|group| {
-    /// group.admin().standby_member("a")?;
-    /// assert!(group.admin().members()?[0].is_standby);
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group().blocking();
+    /// group.admin().standby_member("b")?;
+    /// assert!(group.admin().members()?[1].is_standby);
     /// # Ok(()) });
     /// ```
     pub fn standby_member(&self, name: &str) -> Result<(), Error> {
@@ -176,10 +179,13 @@ impl Admin {
     /// There is no such member, or no quorum.
     ///
     /// ```
-    /// # doc_group::blocking(|group| {
-    /// # group.admin().standby_member("a")?;
-    /// group.admin().activate_member("a")?;
-    /// assert!(!group.admin().members()?[0].is_standby);
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let group = a.group().blocking();
+    /// # group.admin().standby_member("b")?;
+    /// group.admin().activate_member("b")?;
+    /// assert!(!group.admin().members()?[1].is_standby);
     /// # Ok(()) });
     /// ```
     pub fn activate_member(&self, name: &str) -> Result<(), Error> {
