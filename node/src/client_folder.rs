@@ -7,19 +7,18 @@ use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::Requests;
 use crate::text_file::{Access, replace_file};
+pub(crate) use keyraft::operations::client_folder::{CONFIG, kmip_authorities};
 use keyraft_client::config::{ClientFile, with_members};
 use keyraft_client::operator_folder::AUTHORITY;
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
-use keyraft_protocol::{FailureKind, KmipAuthorityRequest, Topology, typed};
+use keyraft_protocol::{Topology, typed};
 use std::convert::Infallible;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The module's configuration in a client folder.
-pub(crate) const CONFIG: &str = "client.toml";
 /// How often the files are compared with the member's state.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -50,14 +49,6 @@ pub(crate) async fn committed_topology(client: Requests<'_>) -> Result<Topology>
     local_topology(client).await
 }
 
-/// The certificates (DER) that KMIP clients must trust, as a member knows them. Empty if its release has no KMIP CA.
-pub(crate) async fn kmip_authorities(client: Requests<'_>) -> Result<Vec<Vec<u8>>> {
-    match client.request(typed::kmip_authority(KmipAuthorityRequest::Show)).await {
-        Err(failure) if failure.kind == FailureKind::Unsupported => Ok(Vec::new()),
-        result => Ok(result?),
-    }
-}
-
 /// Updates the configured folder, if there is one, until the future is dropped. A problem is logged once.
 pub(crate) async fn keep_updated(config: &Config) -> Infallible {
     let Some(folder) = &config.client_folder else { return std::future::pending().await };
@@ -80,13 +71,13 @@ pub(crate) async fn keep_updated(config: &Config) -> Infallible {
 /// Only problems with the files are errors. A member that is starting or has no quorum reports that itself.
 async fn update(folder: &Path, client: Requests<'_>) -> Result<()> {
     let Ok(known) = local_topology(client).await else { return Ok(()) };
-    let Ok(kmip) = kmip_authorities(client).await else { return Ok(()) };
+    let Ok(kmip) = kmip_authorities(&client).await else { return Ok(()) };
     if outdated_files(folder, &known, &kmip)?.is_empty() {
         return Ok(());
     }
     // A member that is catching up must not make applications trust a removed member again.
     let Ok(committed) = committed_topology(client).await else { return Ok(()) };
-    let Ok(kmip) = kmip_authorities(client).await else { return Ok(()) };
+    let Ok(kmip) = kmip_authorities(&client).await else { return Ok(()) };
     let folder = folder.to_path_buf();
     let write = tokio::task::spawn_blocking(move || {
         let access = Access { user: None, group: None, mode: 0o640 };

@@ -2,6 +2,8 @@
 
 use crate::exit::{CommandError, Result};
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
+pub use keyraft::operations::client_folder::authority_pem_with;
+pub(crate) use keyraft::operations::partitions::percent_encode;
 use keyraft_core::text;
 pub use keyraft_core::text::to_pem;
 
@@ -80,13 +82,6 @@ pub fn authority_pem(topology: &keyraft_protocol::Topology) -> String {
     authority_pem_with(topology, &[])
 }
 
-/// The same with the CAs of the KMIP ports. The module must not trust these, and reads only the first certificate.
-pub fn authority_pem_with(topology: &keyraft_protocol::Topology, kmip: &[Vec<u8>]) -> String {
-    let mut pem = to_pem("CERTIFICATE", &topology.authority);
-    pem.extend(kmip.iter().filter(|der| **der != topology.authority).map(|der| to_pem("CERTIFICATE", der)));
-    pem + &keyraft_client::trust::KnownMembers::from(topology).pem_lines()
-}
-
 /// True if a file has a private key in PEM, of any kind.
 pub fn has_pem_private_key(file: &[u8]) -> bool {
     text::decode(file).lines().any(|line| line.contains("-----BEGIN ") && line.contains("PRIVATE KEY"))
@@ -97,14 +92,6 @@ pub fn from_pem(file: &[u8]) -> Option<(String, Vec<u8>)> {
     let text = text::normalize(file);
     let block = text::PemBlock::take(&mut text.as_str()).ok()??;
     Some((block.label.into(), block.content().ok()?.to_vec()))
-}
-
-/// Percent-encodes a part of a URI.
-pub(crate) fn percent_encode(text: &str, kept: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c) || kept.contains(c);
-    text.bytes()
-        .map(|byte| if is_plain(byte.into()) { char::from(byte).into() } else { format!("%{byte:02X}") })
-        .collect()
 }
 
 #[cfg(test)]

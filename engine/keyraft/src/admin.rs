@@ -7,8 +7,8 @@ impl Group {
     ///
     /// ```
     /// # doc_group::run(async |group| {
-    /// let admin = group.admin();
-    /// println!("{admin:?}");
+    /// group.admin().create_partition("billing").await?;
+    /// assert_eq!(group.admin().partitions().await?.len(), 2);
     /// # Ok(()) });
     /// ```
     pub fn admin(&self) -> Admin {

@@ -11,12 +11,17 @@
 //! ```
 
 mod admin; // the handle for operators
+mod backups; // writes backups
 mod ciphers; // encryption and encapsulation with a key
+mod clients; // clients, grants and quotas
 mod events; // the changes in a group
 mod group; // creates and finds keys
 mod host_config; // host configurations
 mod key; // a key of the group
 mod members; // the status and the members
+mod partitions; // partitions and PINs
+#[cfg(feature = "member")]
+mod restore; // opens backups
 mod signatures; // signatures and public keys
 
 pub use admin::Admin;
@@ -24,3 +29,7 @@ pub use events::Events;
 pub use group::Group;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
+#[cfg(feature = "member")]
+pub(crate) use restore::open_backup;
+#[cfg(feature = "member")]
+pub use restore::verify_backup;

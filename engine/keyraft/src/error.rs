@@ -48,6 +48,9 @@ pub enum Error {
     /// A member cannot be created or started in this process.
     #[error("{0}")]
     Member(String),
+    /// A file, a folder or a writer of this program cannot be used.
+    #[error("{0}")]
+    Io(String),
 }
 
 impl From<ApiError> for Error {
@@ -66,6 +69,12 @@ impl From<ApiError> for Error {
             _ => Self::Unavailable(message),
         }
     }
+}
+
+/// Leaves out the help, which speaks of the options of a command.
+#[cfg(feature = "member")]
+pub(crate) fn file_error(error: keyraft_custody::FileError) -> Error {
+    Error::Io(error.message)
 }
 
 /// Fills the buffer with random bytes of the operating system.

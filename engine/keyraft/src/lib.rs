@@ -91,9 +91,13 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod access; // partitions, clients and quotas as results
 mod admin; // the async interface for operators
+mod backup_summary; // backups as results
+mod backups; // the async interface to backups
 pub mod blocking; // the interface without async functions
 mod ciphers; // the async interface to encryption
+mod clients; // the async interface to clients and quotas
 mod connect_options; // members, login and timeout
 mod error; // why a call failed
 mod events; // the async interface to events
@@ -118,12 +122,17 @@ mod member_options; // creates and starts a member in this process
 #[cfg(feature = "member")]
 mod member_runtime; // the threads of members
 mod members; // the async interface to the status and the members
+#[cfg(feature = "member")]
+mod new_client; // the credentials of a new client
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
+mod partitions; // the async interface to partitions and PINs
 #[cfg(feature = "member")]
 mod recovery_key; // the key for backups
 mod requests; // one timeout for the requests of a call
+#[cfg(feature = "member")]
+mod restore; // verifies and restores backups
 mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
 #[cfg(feature = "member")]
@@ -136,7 +145,9 @@ mod supervisor; // restarts the member in this process
 mod verdict; // how well a group is
 mod worker_pool; // the threads of async calls
 
+pub use access::{ClientInfo, ClientRole, PartitionInfo, QuotaScope, Quotas, Resource};
 pub use admin::Admin;
+pub use backup_summary::{Backup, BackupSummary};
 pub use connect_options::ConnectOptions;
 pub use error::Error;
 pub use events::Events;
@@ -157,6 +168,10 @@ pub use member::Member;
 pub use member_changes::{InviteOptions, Removal};
 #[cfg(feature = "member")]
 pub use member_options::MemberOptions;
+#[cfg(feature = "member")]
+pub use new_client::NewClient;
+#[cfg(feature = "member")]
+pub use restore::{Restored, verify_backup};
 pub use server::Server;
 pub use signing_key::{Signature, SigningKey};
 pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};

@@ -36,7 +36,7 @@ pub struct MemberOptions {
     recovery_key: Option<Vec<u8>>,
     user_pin: Option<Zeroizing<String>>,
     is_locked: bool,
-    accepted_tokens: Vec<String>,
+    pub(crate) accepted_tokens: Vec<String>,
     listen: Option<SocketAddr>,
     socket: Option<PathBuf>,
     socket_users: Vec<u32>,
@@ -528,7 +528,7 @@ impl MemberOptions {
 
     /// An embedded token is created with a random PIN of the security officer, which nobody needs: if the token is lost,
     /// a new one receives the keys from the group.
-    fn new_token(&self) -> Result<Option<NewToken>, Error> {
+    pub(crate) fn new_token(&self) -> Result<Option<NewToken>, Error> {
         if self.library.is_some() {
             return Ok(None);
         }

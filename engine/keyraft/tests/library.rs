@@ -1,5 +1,7 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
+#[path = "library/admin.rs"]
+mod admin;
 #[path = "library/host_log.rs"]
 mod host_log;
 #[path = "library/key_identity.rs"]

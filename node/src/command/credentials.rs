@@ -3,54 +3,18 @@
 //! The key is stored before the group is asked, and gets its final name last. So a command that timed out or was
 //! interrupted can be repeated: it finds the pending key, and the group accepts the same name with the same key.
 
-use crate::encoding::{authority_pem_with, to_pem};
+use crate::encoding::to_pem;
 use crate::exit::{CommandError, Exit, Result};
+use keyraft::operations::client_folder::certificate_files;
+use keyraft::operations::files::{NewFile, io_error, prepare_folder, stage};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_engine::transport::pki::{self, PkiError};
 use keyraft_protocol::{ApiError, RetryAdvice, typed};
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
-
-/// A file of a folder.
-pub(crate) struct NewFile {
-    pub name: &'static str,
-    content: Zeroizing<Vec<u8>>,
-    mode: u32,
-}
-
-impl NewFile {
-    pub fn public(name: &'static str, text: String) -> Self {
-        Self { name, content: text.into_bytes().into(), mode: 0o644 }
-    }
-
-    pub fn secret(name: &'static str, content: Vec<u8>) -> Self {
-        Self { name, content: content.into(), mode: 0o600 }
-    }
-
-    /// Creates or replaces it in one step.
-    pub fn write(&self, folder: &Path) -> Result<()> {
-        let path = folder.join(self.name);
-        let new = stage(folder, &self.content, self.mode);
-        new.and_then(|file| Ok(file.persist(&path)?)).map(drop).map_err(|e| io_error("writing", &path, &e))
-    }
-}
-
-/// Creates a folder, or checks that it has none of these files.
-pub(crate) fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<()> {
-    if !folder.is_dir() {
-        fs::DirBuilder::new().mode(0o700).create(folder).map_err(|e| io_error("creating", folder, &e))?;
-    }
-    match reserved.iter().map(|name| folder.join(name)).find(|path| path.exists()) {
-        Some(path) => Err(CommandError::usage(
-            format!("{} already exists, and may belong to another client or operator", path.display()),
-            "use another directory for --out",
-        )),
-        None => Ok(()),
-    }
-}
 
 /// A key that waits for its certificate.
 pub(crate) struct NewCredentials {
@@ -110,13 +74,10 @@ impl NewCredentials {
         config: &str,
         kmip_authorities: &[Vec<u8>],
     ) -> Result<()> {
-        let (certificate, topology) = answer.map_err(|failure| self.fail(failure))?;
-        let files = [
-            NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate)),
-            NewFile::public(AUTHORITY, authority_pem_with(&topology, kmip_authorities)),
-            NewFile::public(self.config_name, config.into()),
-        ];
-        self.complete(&files)
+        let certified = answer.map_err(|failure| self.fail(failure))?;
+        let [certificate, authority] = certificate_files(&certified, kmip_authorities);
+        let config = NewFile::public(self.config_name, config.into());
+        self.complete(&[certificate, authority, config])
     }
 
     /// The error of the command. The key stays if the group may know it.
@@ -130,7 +91,7 @@ impl NewCredentials {
         if !self.is_resumed
             && let Err(error) = fs::remove_file(&self.pending)
         {
-            return io_error("deleting", &self.pending, &error);
+            return io_error("deleting", &self.pending, &error).into();
         }
         failure.into()
     }
@@ -138,7 +99,8 @@ impl NewCredentials {
     /// Writes the other files, and gives the key its name.
     pub fn complete(self, files: &[NewFile]) -> Result<()> {
         files.iter().try_for_each(|file| file.write(&self.folder))?;
-        fs::rename(&self.pending, self.folder.join(KEY)).map_err(|e| io_error("renaming", &self.pending, &e))
+        fs::rename(&self.pending, self.folder.join(KEY))
+            .map_err(|e| io_error("renaming", &self.pending, &e).into())
     }
 }
 
@@ -158,19 +120,6 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
         .map_err(|why| CommandError::usage(format!("{} is not a key: {why}", path.display()), help))
 }
 
-/// A complete file under a temporary name, so that an interrupted command leaves no half of one.
-fn stage(folder: &Path, content: &[u8], mode: u32) -> io::Result<tempfile::NamedTempFile> {
-    let mut file =
-        tempfile::Builder::new().permissions(fs::Permissions::from_mode(mode)).tempfile_in(folder)?;
-    file.write_all(content)?;
-    file.as_file().sync_all()?;
-    Ok(file)
-}
-
-fn io_error(doing: &str, path: &Path, error: &io::Error) -> CommandError {
-    CommandError::io(format_args!("{doing} {}", path.display()), error)
-}
-
 fn pki_error(error: PkiError) -> CommandError {
     CommandError::new(Exit::Unexpected, error, "try again")
 }
@@ -180,6 +129,7 @@ mod tests {
     use super::*;
     use keyraft_core::domain::{ClusterEpoch, LogIndex};
     use keyraft_protocol::{FailureKind, Topology, TopologyVersion};
+    use std::os::unix::fs::PermissionsExt;
 
     fn begin(folder: &Path) -> Result<NewCredentials> {
         NewCredentials::begin(folder, "client-web", "client.toml")

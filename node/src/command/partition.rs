@@ -1,12 +1,12 @@
 //! `partition`: separates the keys of applications.
 
 use super::prelude::*;
-use crate::encoding::percent_encode;
 use crate::engine::group_pin;
 use crate::output::name_value_table;
 use crate::secret::{SecretPurpose, SecretSource};
+use keyraft::operations::partitions::{self, token_uri};
 use keyraft_core::domain::{ClientRole, PartitionChange, PartitionSettings, QuotaUsage, Resource, Role};
-use keyraft_core::limits::{KEEP_DELETED_MAX_SECONDS, PARTITION_NAME_MAX_BYTES};
+use keyraft_core::limits::KEEP_DELETED_MAX_SECONDS;
 use keyraft_protocol::{PartitionRow, SecretBytes};
 
 /// Manage partitions, which separate the keys of applications
@@ -143,8 +143,7 @@ impl Action for PartitionCommand {
 }
 
 pub(crate) async fn find_partition(client: Requests<'_>, name: &Name) -> Result<PartitionRow> {
-    let rows = client.request(typed::partitions()).await?;
-    rows.into_iter().find(|row| row.name == *name).ok_or_else(|| {
+    partitions::find(&client, name).await?.ok_or_else(|| {
         let what = format!("there is no partition '{name}'");
         CommandError::new(Exit::NotFound, what, "see 'keyraft partition list'")
     })
@@ -159,18 +158,13 @@ async fn show(client: Requests<'_>, name: &Name) -> Result<CommandOutput> {
 async fn create(
     client: Requests<'_>,
     name: &Name,
-    mut settings: PartitionSettings,
+    settings: PartitionSettings,
     pins: Vec<(Role, SecretBytes)>,
 ) -> Result<CommandOutput> {
-    if settings.keep_deleted_seconds.is_none() {
-        let rows = client.request(typed::partitions()).await?;
-        settings.keep_deleted_seconds =
-            rows.iter().find(|row| row.id.is_default()).map(|row| row.keep_deleted_seconds);
-    }
-    client.objects()?.change_partition(name, PartitionChange::Create(settings)).await?;
+    partitions::create(&client.objects()?, name, settings).await?;
     for (role, pin) in pins {
-        let request = ClientRequest::SetPin { partition: name.clone(), role, pin, keep_old_seconds: 0 };
-        client.change(request).await.map_err(|problem| {
+        partitions::set_pin(&client, name.clone(), role, pin, Duration::ZERO).await.map_err(|failure| {
+            let problem = CommandError::from(failure);
             let what =
                 format!("the partition {name} was created, but may lack its PINs: {}", problem.message);
             CommandError::new(
@@ -245,12 +239,6 @@ fn created_partition(row: &PartitionRow) -> CommandOutput {
         steps.map(|(what, command)| format!("\n- {what}:\n    keyraft {command} --partition {name}")),
     );
     CommandOutput { text, ..shown }
-}
-
-/// The PKCS#11 URI of a partition's token (RFC 7512). A group's label can be longer than a token's.
-pub(crate) fn token_uri(row: &PartitionRow) -> String {
-    let label = &row.label[..row.label.floor_char_boundary(PARTITION_NAME_MAX_BYTES)];
-    format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' '), ""))
 }
 
 /// The slot of `default` depends on each client's configuration.

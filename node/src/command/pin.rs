@@ -3,6 +3,7 @@
 use super::prelude::*;
 use crate::cli::global::default_partition;
 use crate::secret;
+use keyraft::operations::partitions::set_pin;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Role;
 
@@ -70,16 +71,8 @@ impl Action for PinCommand {
         let has_space = pin.0.starts_with(b" ") || pin.0.ends_with(b" ");
         let note = if has_space { ", including the space at its beginning or end" } else { "" };
         let done = format!("the {name} PIN{place} was set{note}");
-        let keep_old_seconds = u64::try_from(options.keep_old.unwrap_or_default().as_millis().div_ceil(1000))
-            .unwrap_or(u64::MAX);
-        client
-            .change(ClientRequest::SetPin {
-                partition: other.unwrap_or(default),
-                role,
-                pin,
-                keep_old_seconds,
-            })
-            .await?;
+        let keep_old = options.keep_old.unwrap_or_default();
+        let keep_old_seconds = set_pin(&client, other.unwrap_or(default), role, pin, keep_old).await?;
         if keep_old_seconds == 0 {
             return Ok(CommandOutput::done(done));
         }

@@ -144,7 +144,7 @@ async fn configure_group(
         add_client(client, &name, &staged, None).await.map_err(again)?;
     }
     let topology = client_folder::committed_topology(client).await?;
-    installation.install_client(&topology, &client_folder::kmip_authorities(client).await?)?;
+    installation.install_client(&topology, &client_folder::kmip_authorities(&client).await?)?;
     let lock = client.lock_status(&status).await?;
     Ok((status, lock))
 }

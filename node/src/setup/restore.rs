@@ -11,13 +11,13 @@ use crate::client_folder::committed_topology;
 use crate::command::backup::file::{describe_backup, verify_with};
 use crate::command::backup::restore::restore_group;
 use crate::command::client::add::certify_client;
-use crate::command::client::enrollment::is_kmip_client;
 use crate::command::operator::replace_operator;
 use crate::command::prelude::*;
 use crate::encoding::Encoding;
 use crate::recovery_key::{KeyInToken, PIN_VARIABLE, PrivateKeySource};
 use crate::secret::{SecretPurpose, SecretSource, shell_quote};
 use crate::text_file::Access;
+use keyraft::operations::clients::is_kmip_client;
 use keyraft_client::operator_folder::KEY;
 use keyraft_core::domain::{ApplicationName, Certification, Feature};
 use keyraft_engine::member::VerifiedBackup;
@@ -113,7 +113,7 @@ pub(super) async fn write_folders(
             .map(|()| all.join(format!("{kind}-{name}")))
     };
     for row in client.request(typed::clients()).await? {
-        if row.name != *own && is_kmip_client(client, &row.name).await? {
+        if row.name != *own && is_kmip_client(&client, &row.name).await? {
             continue;
         }
         let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };

@@ -11,8 +11,8 @@ impl Group {
     ///
     /// ```
     /// # doc_group::blocking(|group| {
-    /// let admin = group.admin();
-    /// println!("{admin:?}");
+    /// group.admin().create_partition("billing")?;
+    /// assert_eq!(group.admin().partitions()?.len(), 2);
     /// # Ok(()) });
     /// ```
     pub fn admin(&self) -> Admin {
@@ -39,7 +39,6 @@ impl Handle for Admin {
 
 impl Admin {
     /// What the functions of [`crate::operations`] take.
-    #[allow(dead_code, reason = "the methods are in other files")]
     pub(super) fn operator(&self) -> Result<&Objects, Error> {
         self.group.0.operator()
     }

@@ -308,6 +308,6 @@ impl Cluster {
     }
 }
 
-fn parse_name(text: &str) -> Result<Name, Error> {
+pub(super) fn parse_name(text: &str) -> Result<Name, Error> {
     text.parse().map_err(|why| Error::Refused(format!("'{text}' is not valid: {why}")))
 }

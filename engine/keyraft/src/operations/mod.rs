@@ -6,7 +6,14 @@
 
 #![allow(clippy::missing_errors_doc, reason = "the methods of Admin document the errors")]
 
+pub mod backups; // reads and records backups
+#[cfg(feature = "member")]
+pub mod client_folder; // the files of a client
+pub mod clients; // clients, grants and quotas
+#[cfg(feature = "member")]
+pub mod files; // writes credentials and backups
 pub mod members; // invites and removes members, and changes their roles
+pub mod partitions; // partitions and PINs
 pub mod requests; // optional and simultaneous requests
 pub mod status; // the verdict about a group
 

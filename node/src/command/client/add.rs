@@ -1,17 +1,16 @@
 //! `client add`.
 
-use super::enrollment::{CertificateOptions, Folder, is_kmip_client};
+use super::enrollment::{CertificateOptions, Folder};
 use crate::cli::global::default_partition;
-use crate::client_folder::{CONFIG, kmip_authorities};
 use crate::command::credentials::NewCredentials;
-use crate::command::partition::{find_partition, token_uri};
+use crate::command::partition::find_partition;
 use crate::command::prelude::*;
-use keyraft_client::config::ClientFile;
+use keyraft::operations::client_folder::{CONFIG, FolderContents};
+use keyraft::operations::clients::{is_kmip_client, partitions_of};
+use keyraft::operations::partitions::token_uri;
 use keyraft_client::operator_folder::KEY;
-use keyraft_core::domain::{
-    ApplicationName, Certification, ClientRole, KeyDefaults, LoginMethod, NewClient, Principal,
-};
-use keyraft_protocol::EnrollmentPurpose;
+use keyraft_core::domain::{ApplicationName, Certification, ClientRole, KeyDefaults, LoginMethod, NewClient};
+use keyraft_protocol::{EnrollmentPurpose, PartitionRow};
 
 /// Options of `client add`.
 #[derive(Debug, Args)]
@@ -74,7 +73,7 @@ pub(crate) async fn add_or_replace(client: Requests<'_>, all: &ClientAdd) -> Res
     let (out, host_config) =
         (&all.out.clone().unwrap_or_else(|| name.to_string().into()), all.host_config.clone());
     let has_options = all.kmip || all.keys.is_some() || *options != CertificateOptions::default();
-    if has_options || all.replace && is_kmip_client(client, name).await? {
+    if has_options || all.replace && is_kmip_client(&client, name).await? {
         Folder { name, out, is_for_kmip: all.kmip, options }.enroll(client, purpose_of(all)).await
     } else if all.replace {
         certify_client(client, name, out, &Certification::ReplaceClient { keep_old: false }).await
@@ -110,13 +109,11 @@ pub(crate) async fn certify_client(
             vec![find_partition(client, partition).await?],
         )
     } else {
-        let (who, mut rows) = (Principal::of_application(name), client.request(typed::partitions()).await?);
-        rows.retain(|row| row.grants.iter().any(|(granted, _)| *granted == who));
-        ("has a new key in place of its old one".into(), rows)
+        ("has a new key in place of its old one".into(), partitions_of(&client, name).await?)
     };
     let (objects, tokens) = (client.objects()?, partitions.iter().map(token_uri).collect::<Vec<_>>());
     let certify = async |request: Vec<u8>| objects.certify(name, &request, purpose).await;
-    let mut output = write_folder(client, name, out, &done, &tokens, certify).await?;
+    let mut output = write_folder(client, name, out, &done, &partitions, certify).await?;
     output.text.extend(tokens.iter().map(|uri| format!("\nIt finds a key as {uri};object=LABEL")));
     Ok(output.with(Tokens { uris: tokens }))
 }
@@ -126,18 +123,13 @@ async fn write_folder(
     name: &ApplicationName,
     out: &Path,
     done: &str,
-    token_uris: &[String],
+    partitions: &[PartitionRow],
     certify: impl AsyncFnOnce(Vec<u8>) -> Result<typed::Certified, ApiError>,
 ) -> Result<CommandOutput> {
-    let members = client.objects()?.settings().await?.members;
-    let addresses: Vec<String> = members.into_values().map(|member| member.address).collect();
-    let kmip = kmip_authorities(client).await?;
+    let contents = FolderContents::read(&client.objects()?, partitions).await?;
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
-    // Its paths are relative, because the folder is copied to another machine.
-    let mut config = ClientFile::of_folder(Path::new(""), &addresses, None).to_toml();
-    config.extend(token_uris.iter().map(|uri| format!("# Token of this client: {uri}\n")));
     let answer = certify(new.signing_request()?).await;
-    new.finish(answer, &config, &kmip)?;
+    new.finish(answer, &contents.config(), &contents.kmip_authorities)?;
     let text = format!(
         "the client {name} {done}. Copy {} to its machine in a way that keeps {KEY} secret, and set \
          KEYRAFT_CONFIG to the path of {CONFIG} there",
@@ -145,7 +137,7 @@ async fn write_folder(
     );
     Ok(CommandOutput::new(
         text,
-        Added { client: name.clone(), folder: out.display().to_string(), members: addresses },
+        Added { client: name.clone(), folder: out.display().to_string(), members: contents.members },
     ))
 }
 

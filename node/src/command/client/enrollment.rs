@@ -1,12 +1,13 @@
 //! `client renew`, and `client add` with the options of feature level 6. Each is one change, and can be repeated.
 
 use super::files;
-use crate::client_folder::{CONFIG, kmip_authorities};
-use crate::command::credentials::{self, NewCredentials, NewFile};
+use crate::command::credentials::NewCredentials;
 use crate::command::prelude::*;
 use crate::encoding::to_pem;
 use crate::output::name_value_table;
 use crate::secret;
+use keyraft::operations::client_folder::{CONFIG, kmip_authorities};
+use keyraft::operations::files::{NewFile, prepare_folder};
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
@@ -62,14 +63,6 @@ pub(crate) struct Folder<'a> {
     pub options: &'a CertificateOptions,
 }
 
-/// True if a client has only KMIP's files, so that a folder for the module would be of no use to it.
-pub(crate) async fn is_kmip_client(client: Requests<'_>, name: &Name) -> Result<bool> {
-    let all = client.request_if_allowed(&client.status().await?, typed::client_details()).await?;
-    Ok(all
-        .and_then(|mut all| all.remove(name)?.certificate)
-        .is_some_and(|it| it.used_by == CertificateUse::Kmip))
-}
-
 impl Folder<'_> {
     /// Changes the group, and writes the folder.
     pub async fn enroll(&self, client: Requests<'_>, purpose: EnrollmentPurpose) -> Result<CommandOutput> {
@@ -94,7 +87,7 @@ impl Folder<'_> {
         };
         let finish = async {
             let details = client.request(typed::client_details()).await?.remove(name).unwrap_or_default();
-            let authorities = kmip_authorities(client).await?;
+            let authorities = kmip_authorities(&client).await?;
             let mut files = vec![NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate))];
             if used_by == CertificateUse::Kmip && !out.join(CONFIG).exists() {
                 files.push(NewFile::public(AUTHORITY, certificates_pem(&authorities)));
@@ -182,7 +175,7 @@ impl Folder<'_> {
     fn prepare_for_own_key(&self, fingerprint: [u8; 32]) -> Result<()> {
         let present = self.present_certificate().and_then(|der| describe(&der, CertificateUse::Kmip).ok());
         let is_own = present.is_some_and(|present| present.tls.0 == fingerprint);
-        credentials::prepare_folder(self.out, if is_own { &[] } else { &[CERTIFICATE, AUTHORITY, CONFIG] })
+        Ok(prepare_folder(self.out, if is_own { &[] } else { &[CERTIFICATE, AUTHORITY, CONFIG] })?)
     }
 
     fn present_certificate(&self) -> Option<Vec<u8>> {
@@ -196,7 +189,7 @@ impl Folder<'_> {
             CERTIFICATE => self.present_certificate().as_deref() != Some(certificate),
             _ => true,
         });
-        files.iter().try_for_each(|file| file.write(self.out))
+        Ok(files.iter().try_for_each(|file| file.write(self.out))?)
     }
 }
 

@@ -6,7 +6,8 @@ use crate::command::own_lists::{self, Listed};
 use crate::command::partition::{Roles, roles_json, roles_text};
 use crate::command::prelude::*;
 use crate::output::name_value_table;
-use keyraft_core::domain::{ClientDetails, ClientRole, PartitionChange, PartitionId, Principal, Resource};
+use keyraft::operations::clients::{self, quotas_of, roles_by_client};
+use keyraft_core::domain::{ClientDetails, ClientRole, PartitionId, Principal, Resource};
 use keyraft_protocol::{ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 
 pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
@@ -44,12 +45,8 @@ pub(crate) async fn set_role(
     partition: &Name,
     role: Option<ClientRole>,
 ) -> Result<CommandOutput> {
-    let change = match role {
-        Some(role) => PartitionChange::Grant(who.clone(), role),
-        None => PartitionChange::Revoke(who.clone()),
-    };
     let before = client.request(typed::partitions()).await?;
-    client.objects()?.change_partition(partition, change).await?;
+    clients::set_role(&client.objects()?, who, partition, role).await?;
     Ok(changed_grants(who, partition, &before, &client.request(typed::partitions()).await?))
 }
 
@@ -140,9 +137,7 @@ fn show_client(
     );
     let roles = roles.as_ref().map_or("default (officer), unless that was revoked".into(), roles_text);
     lines.push(["partitions".into(), roles]);
-    let quotas_of =
-        |wanted| all_quotas.iter().find(|row| row.client.as_ref().map(|(client, _)| client) == wanted);
-    if let Some(own) = quotas_of(Some(who)).or_else(|| quotas_of(None)) {
+    if let Some(own) = quotas_of(all_quotas, Some(who)) {
         lines.extend(Resource::ALL.map(|resource| [resource.to_string(), quota_cell(own, resource)]));
         add_fields(&mut json, OwnQuotas { quotas: QuotaFields::new(own) });
     }
@@ -151,16 +146,6 @@ fn show_client(
 
 fn initial_role() -> (String, ClientRole) {
     (PartitionId::DEFAULT_NAME.into(), ClientRole::Officer)
-}
-
-fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Roles> {
-    let mut all = BTreeMap::<_, Roles>::new();
-    for row in rows {
-        for (client, role) in &row.grants {
-            all.entry(client.clone()).or_default().push((row.name.to_string(), *role));
-        }
-    }
-    all
 }
 
 fields! {

@@ -8,11 +8,13 @@ mod quota; // `client quota`
 
 use super::prelude::*;
 use crate::cli::names;
-use crate::client_folder::{committed_topology, kmip_authorities};
+use crate::client_folder::committed_topology;
 use crate::encoding::authority_pem_with;
 use add::{ClientAdd, add_or_replace};
 use enrollment::{CertificateOptions, Folder, certificates_pem};
 use grants::{list_all, set_role, show_one};
+use keyraft::operations::client_folder::kmip_authorities;
+use keyraft::operations::clients;
 use keyraft_client::config::ClientFile;
 use keyraft_core::domain::{
     ApplicationName, ClientChange, ClientRole, KeyDefaults, LoginMethod, ManagementChange, Principal,
@@ -218,7 +220,7 @@ impl Action for ClientCommand {
             Self::List => list_all(client).await,
             Self::Show { client: who } => show_one(client, who).await,
             Self::Remove { name } => {
-                client.change(ClientRequest::RemoveClient(name.clone())).await?;
+                clients::remove(&client, name).await?;
                 Ok(CommandOutput::done(format!(
                     "the client {name} was removed: members refuse it from now on"
                 )))
@@ -229,7 +231,7 @@ impl Action for ClientCommand {
 }
 
 async fn authority(client: Requests<'_>, only_kmip: bool) -> Result<CommandOutput> {
-    let (topology, kmip) = (committed_topology(client).await?, kmip_authorities(client).await?);
+    let (topology, kmip) = (committed_topology(client).await?, kmip_authorities(&client).await?);
     let pem = match only_kmip {
         true if kmip.is_empty() => certificates_pem(&[topology.authority]),
         true => certificates_pem(&kmip),

@@ -1,0 +1,172 @@
+//! Partitions, clients and quotas, as the functions of `Admin` describe them.
+
+use crate::operations::partitions::token_uri;
+use keyraft_client::domain::{self, LoginMethod, QuotaUsage, UNLIMITED};
+use keyraft_client::protocol::{ClientRow, PartitionRow};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A partition: a token of its own, with its keys, PINs and clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionInfo {
+    /// Its name.
+    pub name: String,
+    /// The PKCS#11 URI of its token.
+    pub uri: String,
+    /// False until [`crate::Admin::set_user_pin`] is called. Until then, no client can log in with a PIN.
+    pub has_user_pin: bool,
+    /// True if it has a security officer's PIN.
+    pub has_so_pin: bool,
+    /// How long a deleted key can be restored. Zero if it is not kept.
+    pub keep_deleted: Duration,
+    /// The number of deleted objects that are kept.
+    pub deleted_objects: u64,
+    /// What all of its clients may use together, and what they use.
+    pub quotas: Quotas,
+    /// The role of each client, by its name or `uid:N`. Users of the members' sockets whose grants were never changed
+    /// are officers of `default`, and are not listed.
+    pub grants: BTreeMap<String, ClientRole>,
+}
+
+impl PartitionInfo {
+    pub(crate) fn new(row: &PartitionRow) -> Self {
+        let grants = row.grants.iter().map(|(client, role)| {
+            (
+                client.application_name().map_or_else(|| client.to_string(), String::from),
+                ClientRole::new(*role),
+            )
+        });
+        Self {
+            name: row.name.to_string(),
+            uri: token_uri(row),
+            has_user_pin: row.user_pin,
+            has_so_pin: row.so_pin,
+            keep_deleted: Duration::from_secs(row.keep_deleted_seconds),
+            deleted_objects: row.deleted,
+            quotas: Quotas::new(&row.quotas, row.usage),
+            grants: grants.collect(),
+        }
+    }
+}
+
+/// An application that has a certificate of the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClientInfo {
+    /// Its name.
+    pub name: String,
+    /// Its role in each of its partitions.
+    pub grants: BTreeMap<String, ClientRole>,
+    /// The [host configuration](crate::HostConfig) that it is bound to.
+    pub host_config: Option<String>,
+    /// True if its certificate logs it in without a PIN.
+    pub has_certificate_login: bool,
+}
+
+impl ClientInfo {
+    pub(crate) fn new(row: ClientRow, roles: Vec<(String, domain::ClientRole)>) -> Self {
+        Self {
+            name: row.name.into(),
+            grants: roles.into_iter().map(|(partition, role)| (partition, ClientRole::new(role))).collect(),
+            host_config: row.host_config.map(String::from),
+            has_certificate_login: row.login == LoginMethod::Certificate,
+        }
+    }
+}
+
+/// What a client may do in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ClientRole {
+    /// It uses keys.
+    User,
+    /// It also creates, changes and deletes them.
+    Officer,
+}
+
+impl ClientRole {
+    fn new(role: domain::ClientRole) -> Self {
+        match role {
+            domain::ClientRole::User => Self::User,
+            domain::ClientRole::Officer => Self::Officer,
+        }
+    }
+
+    pub(crate) fn stored(self) -> domain::ClientRole {
+        match self {
+            Self::User => domain::ClientRole::User,
+            Self::Officer => domain::ClientRole::Officer,
+        }
+    }
+}
+
+/// Whose quotas are meant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QuotaScope {
+    /// The application with this name, or `uid:N` for a user of the members' sockets.
+    Client(String),
+    /// Each client that has no quota of its own.
+    Defaults,
+    /// All clients of this partition together.
+    Partition(String),
+}
+
+/// What a quota limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Resource {
+    /// Token objects. A key pair is two objects.
+    Objects,
+    /// The total size of these objects.
+    Bytes,
+    /// A client's connections to each member, 1 to 256. Partitions have no such quota.
+    Connections,
+    /// Calls per second to each member, at least 1.
+    Calls,
+}
+
+impl Resource {
+    pub(crate) fn stored(self) -> domain::Resource {
+        match self {
+            Self::Objects => domain::Resource::Objects,
+            Self::Bytes => domain::Resource::Bytes,
+            Self::Connections => domain::Resource::Connections,
+            Self::Calls => domain::Resource::Calls,
+        }
+    }
+}
+
+/// The quotas that apply to a [`QuotaScope`], and what counts against them. None is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Quotas {
+    /// The limit of [`Resource::Objects`].
+    pub objects: Option<u64>,
+    /// The limit of [`Resource::Bytes`].
+    pub bytes: Option<u64>,
+    /// The limit of [`Resource::Connections`].
+    pub connections: Option<u64>,
+    /// The limit of [`Resource::Calls`].
+    pub calls: Option<u64>,
+    /// The objects that exist. Zero for [`QuotaScope::Defaults`].
+    pub used_objects: u64,
+    /// Their size.
+    pub used_bytes: u64,
+}
+
+impl Quotas {
+    pub(crate) fn new(limits: &BTreeMap<domain::Resource, u64>, used: QuotaUsage) -> Self {
+        let limit =
+            |resource: Resource| limits.get(&resource.stored()).copied().filter(|it| *it != UNLIMITED);
+        Self {
+            objects: limit(Resource::Objects),
+            bytes: limit(Resource::Bytes),
+            connections: limit(Resource::Connections),
+            calls: limit(Resource::Calls),
+            used_objects: used.objects,
+            used_bytes: used.bytes,
+        }
+    }
+}

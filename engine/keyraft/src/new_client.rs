@@ -1,0 +1,121 @@
+//! The credentials of a client that was just added.
+
+use crate::error::file_error;
+use crate::operations::client_folder::{CONFIG, FolderContents, certificate_files};
+use crate::operations::files::{NewFile, io_error, prepare_folder};
+use crate::partition::Objects;
+use crate::{ConnectOptions, Credentials, Error};
+use keyraft_client::domain::{Certification, Name};
+use keyraft_client::operator_folder::KEY;
+use keyraft_client::protocol::PartitionRow;
+use keyraft_client::run_blocking;
+use keyraft_client::text::to_pem;
+use keyraft_engine::transport::pki::{self, PkiError};
+use std::fmt;
+use std::fs::File;
+use std::path::Path;
+
+/// The private key and the certificate of an application, from [`Admin::add_client`](crate::Admin::add_client). The group
+/// has no copy of the key, so keep it, and keep it secret.
+#[derive(Clone)]
+pub struct NewClient {
+    credentials: Credentials,
+    members: Vec<String>,
+    /// The key is the last, so a folder that has it is complete.
+    files: [NewFile; 4],
+}
+
+/// Without the key.
+impl fmt::Debug for NewClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NewClient").field("members", &self.members).finish_non_exhaustive()
+    }
+}
+
+impl NewClient {
+    /// Creates a key, and has the group sign and list it.
+    pub(crate) fn certify(
+        group: &Objects,
+        name: &Name,
+        partitions: &[PartitionRow],
+        purpose: &Certification,
+    ) -> Result<Self, Error> {
+        let contents = run_blocking(FolderContents::read(group, partitions))?;
+        let no_key = |error: PkiError| Error::Unavailable(format!("no key for the client '{name}': {error}"));
+        let key = pki::new_tls_key().map_err(no_key)?;
+        let certified =
+            run_blocking(group.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose))?;
+        let [certificate, authority] = certificate_files(&certified, &contents.kmip_authorities);
+        let key = NewFile::secret(KEY, to_pem("PRIVATE KEY", &key).into_bytes());
+        let credentials = Credentials::from_pem(&certificate.content, &key.content, &authority.content)
+            .map_err(|why| {
+                Error::Undecided(format!("the group lists a new key of the client '{name}', but {why}"))
+            })?;
+        let files = [certificate, authority, NewFile::public(CONFIG, contents.config()), key];
+        Ok(Self { credentials, members: contents.members, files })
+    }
+
+    /// The options with which it connects to all members. They still need a [PIN](ConnectOptions::pin).
+    ///
+    /// ```
+    /// # use keyraft::{ClientRole, blocking::Group};
+    /// # doc_group::blocking(|group| {
+    /// let web = group.admin().add_client("web", "default", ClientRole::User)?;
+    /// group.admin().set_certificate_login("web", true)?;
+    /// assert!(Group::connect_with(web.connect_options().pin(""))?.keys()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    pub fn connect_options(&self) -> ConnectOptions {
+        let add = |options: ConnectOptions, address| options.remote_member(address, &self.credentials);
+        self.members.iter().fold(ConnectOptions::new(), add)
+    }
+
+    /// Its key and certificate, for other addresses than those that the members advertise.
+    ///
+    /// ```
+    /// # use keyraft::{ClientRole, ConnectOptions};
+    /// # doc_group::blocking(|group| {
+    /// let web = group.admin().add_client("web", "default", ClientRole::User)?;
+    /// let options = ConnectOptions::new().remote_member("keyraft.internal:7400", web.credentials());
+    /// println!("{options:?}");
+    /// # Ok(()) });
+    /// ```
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    /// The names and contents of the files of its folder, for example for a store of secrets. `key.pem` is secret.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let web = group.admin().add_client("web", "default", keyraft::ClientRole::User)?;
+    /// let names: Vec<&str> = web.files().map(|(name, _)| name).collect();
+    /// assert_eq!(names, ["certificate.pem", "authority.pem", "client.toml", "key.pem"]);
+    /// # Ok(()) });
+    /// ```
+    pub fn files(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.files.iter().map(|file| (file.name, file.content.as_slice()))
+    }
+
+    /// Writes the folder that `keyraft client add` writes, and waits until it is on disk. The PKCS#11 module and
+    /// [`ConnectOptions::from_file`] read its `client.toml`. A missing folder is created with mode 700.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let web = group.admin().add_client("web", "default", keyraft::ClientRole::User)?;
+    /// web.write_folder("web")?;
+    /// assert!(std::fs::read_to_string("web/client.toml")?.contains("key.pem"));
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Io`] if the folder has one of the files already, or cannot be written. Another folder can be tried.
+    pub fn write_folder(&self, folder: impl AsRef<Path>) -> Result<(), Error> {
+        let folder = folder.as_ref();
+        prepare_folder(folder, &self.files.each_ref().map(|file| file.name)).map_err(file_error)?;
+        self.files.iter().try_for_each(|file| file.write(folder)).map_err(file_error)?;
+        let sync = |dir: &Path| File::open(dir)?.sync_all();
+        let synced = sync(folder).and_then(|()| sync(&folder.join("..")));
+        synced.map_err(|error| file_error(io_error("writing", folder, &error)))
+    }
+}

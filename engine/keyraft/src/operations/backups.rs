@@ -1,0 +1,134 @@
+//! Reads a backup from the group, says what it lacks, and records it as the last one.
+
+use super::request;
+use super::requests::SendLimited;
+use keyraft_client::domain::{ClusterEpoch, ConflictReport, Feature};
+use keyraft_client::limits;
+use keyraft_client::objects::SendRequest;
+use keyraft_client::protocol::{
+    ApiError, BackupId, BackupRequest, ClientRequest, FailureKind, GroupStatus, OpenedBackup, typed,
+};
+
+/// A backup whose pages were all written.
+#[derive(Debug)]
+pub struct Download {
+    /// What its member has said about it.
+    pub opened: OpenedBackup,
+    /// Tells its group from those that are restored from it.
+    pub epoch: ClusterEpoch,
+    /// If its member is in conflict: what only that member knows, or why that is unknown.
+    pub conflict: Option<Result<Box<ConflictReport>, String>>,
+}
+
+/// Passes a new backup to `write`, page by page. With `has_failover`, a member with a quorum is preferred.
+pub async fn download<E: From<ApiError>>(
+    group: &impl SendLimited,
+    has_failover: bool,
+    write: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<Download, E> {
+    let status = request(group, typed::status()).await?;
+    let opened = open(group, &status, has_failover).await?;
+    let copied = copy_pages(group, opened.id, write).await;
+    // If this is lost, the member closes the backup by itself later.
+    let _ = group.send_limited(limits::ATTEMPT, ClientRequest::Backup(BackupRequest::End(opened.id))).await;
+    copied.map(|()| Download { opened, epoch: status.epoch, conflict: None })
+}
+
+async fn open(
+    group: &impl SendLimited,
+    status: &GroupStatus,
+    has_failover: bool,
+) -> Result<OpenedBackup, ApiError> {
+    if !status.supports(Feature::BackupRecords) {
+        let (id, summary) = request(group, typed::begin_backup()).await?;
+        let left_out = status.members.iter().map(|row| (row.member, None)).collect();
+        return Ok(OpenedBackup { id, summary, has_quorum: true, point: None, left_out });
+    }
+    // The first member that answers may be cut off while the others have a quorum.
+    let (confirmed, limit) = (typed::open_backup(true), limits::QUORUM_WAIT + limits::ATTEMPT);
+    if has_failover
+        && let Ok(opened) = group.send_limited(limit, confirmed.request).await.and_then(confirmed.read)
+    {
+        return Ok(opened);
+    }
+    request(group, typed::open_backup(false)).await
+}
+
+async fn copy_pages<E: From<ApiError>>(
+    group: &impl SendRequest,
+    id: BackupId,
+    mut write: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut next = Some(0);
+    while let Some(from) = next {
+        let page = request(group, typed::backup_page(id, from)).await?;
+        if page.next.is_some_and(|next| next <= from) {
+            return Err(ApiError::unexpected_answer().into());
+        }
+        write(&page.bytes)?;
+        next = page.next;
+    }
+    Ok(())
+}
+
+impl Download {
+    /// Finds out whether its member is in conflict. The backup is complete, so nothing here is an error.
+    pub async fn check_conflict(&mut self, group: &impl SendRequest) {
+        // Below feature level 4, the answer does not say whether there is a quorum.
+        if !self.opened.has_quorum || self.opened.point.is_none() {
+            self.conflict = match request(group, typed::conflict_report()).await {
+                Ok(report) => report.map(Ok),
+                Err(failure) => (failure.kind == FailureKind::Refused).then_some(Err(failure.message)),
+            };
+        }
+    }
+
+    /// Makes it the group's last backup. The caller has stored it.
+    pub async fn record(&self, group: &impl SendRequest) -> Result<(), ApiError> {
+        let why = match self.opened.point.clone() {
+            _ if self.conflict.is_some() => "it has another history than the group",
+            Some(_) if !self.opened.has_quorum => "there is no quorum",
+            Some(point) => return request(group, typed::change(ClientRequest::RecordBackup(point))).await,
+            None => "not all members are upgraded",
+        };
+        Err(ApiError::new(FailureKind::Refused, why))
+    }
+
+    /// The members whose own objects are unknown.
+    pub fn not_asked(&self) -> Vec<String> {
+        let silent = self.opened.left_out.iter().filter(|(_, objects)| objects.is_none());
+        silent.map(|(member, _)| member.to_string()).collect()
+    }
+
+    /// What it lacks. `unrecorded` is the reason if the group has not learnt of it.
+    pub fn warnings(&self, unrecorded: Option<&str>) -> Vec<String> {
+        let (opened, not_asked, mut warnings) = (&self.opened, self.not_asked(), Vec::new());
+        if !opened.has_quorum && self.conflict.is_none() {
+            warnings.push(format!(
+                "{} has no quorum, so the backup may lack the latest changes, including deletions. Create another one \
+                 when the quorum is back",
+                opened.summary.member
+            ));
+        }
+        for (member, objects) in &opened.left_out {
+            for row in objects.iter().flatten() {
+                let why =
+                    if row.is_member_only { "cannot leave the token" } else { "is only in the own slot" };
+                warnings.push(format!("left out: '{}' ({}), which {why} of {member}", row.label, row.class));
+            }
+        }
+        if opened.point.is_none() {
+            warnings.push(format!(
+                "keys that exist only at one member are left out, and a group below feature level {} cannot name them",
+                Feature::BackupRecords.level()
+            ));
+        } else if !not_asked.is_empty() {
+            warnings.push(format!(
+                "{} could not be asked: keys that exist only there are left out",
+                not_asked.join(", ")
+            ));
+        }
+        warnings.extend(unrecorded.map(|why| format!("'keyraft status' does not count this backup: {why}")));
+        warnings
+    }
+}

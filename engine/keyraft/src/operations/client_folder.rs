@@ -1,0 +1,71 @@
+//! The files with which a client or an operator reaches the group.
+
+use super::files::NewFile;
+use super::partitions::token_uri;
+use super::request;
+use keyraft_client::config::ClientFile;
+use keyraft_client::objects::{ObjectClient, SendRequest};
+use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE};
+use keyraft_client::protocol::{ApiError, FailureKind, KmipAuthorityRequest, PartitionRow, Topology, typed};
+use keyraft_client::text::to_pem;
+use keyraft_client::trust::KnownMembers;
+use std::path::Path;
+
+/// The module's configuration in a client folder.
+pub const CONFIG: &str = "client.toml";
+
+/// What a client's folder says about the group. It is read before the client is added, so that no later failure can lose
+/// the certificate.
+pub struct FolderContents {
+    /// The addresses of the members.
+    pub members: Vec<String>,
+    /// See [`kmip_authorities`].
+    pub kmip_authorities: Vec<Vec<u8>>,
+    /// The tokens of the client's partitions.
+    pub token_uris: Vec<String>,
+}
+
+impl FolderContents {
+    /// Asks the group, for a client of these partitions.
+    pub async fn read(
+        group: &ObjectClient<impl SendRequest>,
+        partitions: &[PartitionRow],
+    ) -> Result<Self, ApiError> {
+        Ok(Self {
+            members: group.settings().await?.members.into_values().map(|member| member.address).collect(),
+            kmip_authorities: kmip_authorities(group).await?,
+            token_uris: partitions.iter().map(token_uri).collect(),
+        })
+    }
+
+    /// The text of [`CONFIG`]. Its paths are relative, because the folder is copied to another machine.
+    pub fn config(&self) -> String {
+        let mut config = ClientFile::of_folder(Path::new(""), &self.members, None).to_toml();
+        config.extend(self.token_uris.iter().map(|uri| format!("# Token of this client: {uri}\n")));
+        config
+    }
+}
+
+/// The certificates (DER) that KMIP clients must trust, as a member knows them. Empty if its release has no KMIP CA.
+pub async fn kmip_authorities(group: &impl SendRequest) -> Result<Vec<Vec<u8>>, ApiError> {
+    match request(group, typed::kmip_authority(KmipAuthorityRequest::Show)).await {
+        Err(failure) if failure.kind == FailureKind::Unsupported => Ok(Vec::new()),
+        result => result,
+    }
+}
+
+/// The files certificate.pem and authority.pem.
+pub fn certificate_files((certificate, topology): &typed::Certified, kmip: &[Vec<u8>]) -> [NewFile; 2] {
+    [
+        NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", certificate)),
+        NewFile::public(AUTHORITY, authority_pem_with(topology, kmip)),
+    ]
+}
+
+/// The content of authority.pem: the certificate of the CA, those of the KMIP ports, and the keys of the members. The
+/// module must not trust the CAs of the KMIP ports, and reads only the first certificate.
+pub fn authority_pem_with(topology: &Topology, kmip: &[Vec<u8>]) -> String {
+    let mut pem = to_pem("CERTIFICATE", &topology.authority);
+    pem.extend(kmip.iter().filter(|der| **der != topology.authority).map(|der| to_pem("CERTIFICATE", der)));
+    pem + &KnownMembers::from(topology).pem_lines()
+}

@@ -1,0 +1,84 @@
+//! Verifies a backup, and creates a group from it.
+
+use crate::member_runtime::{spawn, spawn_blocking};
+use crate::{BackupSummary, Error, Member, MemberOptions, blocking, setup};
+use std::path::PathBuf;
+use zeroize::Zeroizing;
+
+/// Checks that a backup is complete, and that the private recovery key decrypts it. See [`blocking::verify_backup`].
+///
+/// ```
+/// # doc_group::run(async |group| {
+/// let backup = group.admin().backup_to_file("keys.backup").await?;
+/// let summary = keyraft::verify_backup("keys.backup", std::fs::read("recovery.key")?).await?;
+/// assert_eq!(summary, backup.summary);
+/// # Ok(()) });
+/// ```
+///
+/// # Errors
+/// Like the blocking function.
+pub async fn verify_backup(
+    path: impl Into<PathBuf>,
+    recovery_key: impl Into<Zeroizing<Vec<u8>>>,
+) -> Result<BackupSummary, Error> {
+    let (path, key) = (path.into(), recovery_key.into());
+    spawn_blocking(move || blocking::verify_backup(path, &key)).await
+}
+
+/// What [`MemberOptions::restore_group`] has restored.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Restored {
+    /// The backup.
+    pub summary: BackupSummary,
+    /// The keys that the new token does not support, each with the reason. The group keeps them, and they can be used
+    /// when a member joins whose token supports them.
+    pub unsupported: Vec<String>,
+}
+
+impl MemberOptions {
+    /// Creates a group from a backup, with this member as its only one, and starts it. This is for a group that is lost:
+    /// its old members cannot return, and new ones join by invitation.
+    ///
+    /// The whole backup is [verified](blocking::verify_backup) before anything is written. Partitions, PINs and clients
+    /// are restored as they were then, so repeat later removals and revocations. Clients do not know the new member, and
+    /// need [new credentials](crate::Admin::replace_client_key). A locked group may need
+    /// [`MemberOptions::accept_token`].
+    ///
+    /// ```
+    /// # doc_group::with_member(async |lost| {
+    /// # lost.group().generate(keyraft::KeySpec::ec_p256().label("web")).await?;
+    /// # lost.group().admin().backup_to_file("keys.backup").await?;
+    /// # lost.stop().await;
+    /// # let options = doc_group::options("new");
+    /// let (member, restored) = options.restore_group("keys.backup", std::fs::read("recovery.key")?).await?;
+    /// assert!(restored.unsupported.is_empty());
+    /// member.group().find("web").await?.sign("message").await?;
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Like [`verify_backup`], or the data directory contains a member, or the token has other keys. After an
+    /// interruption, [start](MemberOptions::start) the member if it [exists](MemberOptions::exists), or else repeat this.
+    pub async fn restore_group(
+        &self,
+        backup: impl Into<PathBuf>,
+        recovery_key: impl Into<Zeroizing<Vec<u8>>>,
+    ) -> Result<(Member, Restored), Error> {
+        let (config, token) = (self.config()?, self.new_token()?);
+        let (path, key) = (backup.into(), recovery_key.into());
+        let backup = spawn_blocking(move || blocking::open_backup(&path, &key))
+            .await?
+            .accepting(&self.accepted_tokens);
+        let report =
+            spawn(async move { setup::restore_group(&config, token.as_ref(), backup).await }).await?;
+        let unsupported = report.unsupported.iter().map(|(object, why)| format!("object {object}: {why}"));
+        let kept =
+            report.unsupported_kept.iter().map(|object| format!("object {object}: it is deleted and kept"));
+        let restored = Restored {
+            summary: BackupSummary::new(&report.backup),
+            unsupported: unsupported.chain(kept).collect(),
+        };
+        Ok((self.start().await?, restored))
+    }
+}
