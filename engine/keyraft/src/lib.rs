@@ -92,12 +92,18 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod access; // partitions, clients and quotas as results
 mod admin; // the async interface for operators
+mod backup_summary; // backups as results
+mod backups; // the async interface to backups
 pub mod blocking; // the interface without async functions
 mod ciphers; // the async interface to encryption
+mod clients; // the async interface to clients and quotas
 mod connect_options; // members, login and timeout
 mod error; // why a call failed
+mod events; // the async interface to events
 mod group; // the async interface to the keys of a group
+mod group_event; // what has changed in a group
 mod host_config; // the async interface to host configurations
 mod key; // the async interface to a key
 mod key_spec; // descriptions of new keys
@@ -111,31 +117,44 @@ mod log_filter; // keeps openraft's details out of the program's log
 mod mechanism; // mechanisms by name
 #[cfg(feature = "hsm-member")]
 mod member; // a member in this process
+mod member_changes; // the choices and results of invitations and removals
 #[cfg(feature = "hsm-member")]
 mod member_options; // creates and starts a member in this process
 #[cfg(feature = "hsm-member")]
 mod member_runtime; // the threads of members
+mod members; // the async interface to the status and the members
+#[cfg(feature = "hsm-member")]
+mod new_client; // the credentials of a new client
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
+mod partitions; // the async interface to partitions and PINs
 #[cfg(feature = "hsm-member")]
 mod recovery_key; // the key for backups
 mod requests; // one timeout for the requests of a call
+#[cfg(feature = "hsm-member")]
+mod restore; // verifies and restores backups
 mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
 #[cfg(feature = "hsm-member")]
 pub mod setup; // creates members
 mod signatures; // the async interface to signatures
 mod signing_key; // keys for other libraries
+mod status; // the status of a group
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
 pub mod unstable; // names for types of the inner crates
+mod verdict; // how well a group is
 mod worker_pool; // the threads of async calls
 
+pub use access::{ClientInfo, ClientRole, PartitionInfo, QuotaScope, Quotas, Resource};
 pub use admin::Admin;
+pub use backup_summary::{Backup, BackupSummary};
 pub use connect_options::ConnectOptions;
 pub use error::Error;
+pub use events::Events;
 pub use group::Group;
+pub use group_event::GroupEvent;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
 pub use key_spec::KeySpec;
@@ -148,13 +167,20 @@ pub use kmip_options::KmipOptions;
 pub use mechanism::Mechanism;
 #[cfg(feature = "hsm-member")]
 pub use member::Member;
+pub use member_changes::{InviteOptions, Removal};
 #[cfg(feature = "hsm-member")]
 pub use member_options::MemberOptions;
+#[cfg(feature = "hsm-member")]
+pub use new_client::NewClient;
 #[cfg(feature = "rcgen")]
 pub use rcgen;
+#[cfg(feature = "hsm-member")]
+pub use restore::{Restored, verify_backup};
 #[cfg(feature = "rustls")]
 pub use rustls;
 pub use server::Server;
 pub use signature;
 pub use signing_key::{Signature, SigningKey};
+pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};
+pub use verdict::Verdict;
 pub use zeroize;

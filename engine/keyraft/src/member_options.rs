@@ -36,7 +36,7 @@ pub struct MemberOptions {
     recovery_key: Option<Vec<u8>>,
     user_pin: Option<Zeroizing<String>>,
     is_locked: bool,
-    accepted_tokens: Vec<String>,
+    pub(crate) accepted_tokens: Vec<String>,
     listen: Option<SocketAddr>,
     socket: Option<PathBuf>,
     socket_users: Vec<u32>,
@@ -137,7 +137,7 @@ impl MemberOptions {
     /// # doc_group::with_options(async |_| {
     /// # let options = doc_group::options("a");
     /// let mut settings = keyraft::TokenSettings::default();
-    /// settings.sessions = 4;
+    /// settings.sessions = 8;
     /// options.token_settings(settings).start().await?.ready().await?;
     /// # Ok(()) });
     /// ```
@@ -533,7 +533,7 @@ impl MemberOptions {
 
     /// An embedded token is created with a random PIN of the security officer, which nobody needs: if the token is lost,
     /// a new one receives the keys from the group.
-    fn new_token(&self) -> Result<Option<NewToken>, Error> {
+    pub(crate) fn new_token(&self) -> Result<Option<NewToken>, Error> {
         if self.library.is_some() {
             return Ok(None);
         }

@@ -1,5 +1,7 @@
 //! Groups of members in this process, and the examples as programs of their own.
 
+#[path = "library/admin.rs"]
+mod admin;
 #[path = "library/host_log.rs"]
 mod host_log;
 #[path = "library/key_identity.rs"]
@@ -17,6 +19,8 @@ mod recovery_key;
 mod released_callers;
 #[path = "library/simultaneous_calls.rs"]
 mod simultaneous_calls;
+#[path = "library/status.rs"]
+mod status;
 
 use doc_group::ports;
 use keyraft::{

@@ -1,11 +1,11 @@
 //! `check`, of a running member or of a stopped one.
 
-use crate::command::dependencies::dependencies;
 use crate::command::prelude::*;
 use crate::command::report::spinner;
 use crate::engine;
 use crate::output::DependencyView;
 use crate::secret::SecretSource;
+use keyraft::operations::status::gather::dependencies;
 use keyraft_protocol::{Damage, DamagedPart, ScrubReport};
 
 /// Test the capabilities of the token with temporary keys, and look for problems
@@ -55,7 +55,7 @@ impl Action for Check {
         let report = if self.deep { Some(scrub(client, global.json).await?) } else { None };
         let ask = async {
             let group = client.status().await.ok()?;
-            Some((dependencies(client, &group).await.ok()?, group.members))
+            Some((dependencies(&client, &group).await.ok()?, group.members))
         };
         // A copy of a member refuses this until the deadline, and its finding must still be shown.
         let notes = async { Ok(tokio::time::timeout(limits::ATTEMPT, ask).await.ok().flatten()) };
@@ -65,7 +65,7 @@ impl Action for Check {
         let mut view = show_findings(&lines);
         if let Some((dependencies, members)) = notes {
             let is_in_sync = |id| members.iter().any(|row| row.member == id && row.in_sync);
-            view = DependencyView::new(&dependencies, is_in_sync).append_to(view);
+            view = view.with_dependencies(&DependencyView::new(&dependencies, is_in_sync));
         }
         if let Some(report) = &report {
             view.text = format!("{}\n{}", scrub_report(report), view.text);

@@ -1,9 +1,12 @@
 //! `member can-stop`: whether the group would lose anything while one member is down.
 
-use super::super::dependencies::DependencyView;
 use super::super::{CommandOutput, printable};
-use super::redundancy::Quorum;
-use super::{MemberRow, Risks, SingleMember, dependent_applications, member_rows, standing};
+use keyraft::operations::status::dependencies::DependencyView;
+use keyraft::operations::status::member_row::{MemberRow, member_rows};
+use keyraft::operations::status::places::SingleMember;
+use keyraft::operations::status::redundancy::Quorum;
+use keyraft::operations::status::risks::Risks;
+use keyraft::operations::status::{dependent_applications, standing};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_protocol::{GroupStatus, MemberHealth};
