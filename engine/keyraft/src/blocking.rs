@@ -18,17 +18,21 @@ mod events; // the changes in a group
 mod group; // creates and finds keys
 mod host_config; // host configurations
 mod key; // a key of the group
+mod key_ring; // a named key with versions
 mod members; // the status and the members
 mod partitions; // partitions and PINs
 #[cfg(feature = "member")]
 mod restore; // opens backups
+mod ring_keys; // finds and adds the keys of a ring
 mod signatures; // signatures and public keys
+mod wrapping; // wraps, unwraps and derives keys
 
 pub use admin::Admin;
 pub use events::Events;
 pub use group::Group;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
+pub use key_ring::KeyRing;
 #[cfg(feature = "member")]
 pub(crate) use restore::open_backup;
 #[cfg(feature = "member")]

@@ -1,25 +1,24 @@
 //! Why a call failed.
 
 use cryptoki_sys::{
+    CKR_AEAD_DECRYPT_FAILED, CKR_DATA_INVALID, CKR_ENCRYPTED_DATA_INVALID, CKR_ENCRYPTED_DATA_LEN_RANGE,
     CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE,
-    CKR_USER_PIN_NOT_INITIALIZED,
+    CKR_USER_PIN_NOT_INITIALIZED, CKR_WRAPPED_KEY_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
 };
 use keyraft_client::protocol::{ApiError, FailureKind, RetryAdvice};
 
 /// Why a call failed. The message says what happened, why, and what helps. It never contains a secret.
 ///
-/// ```no_run
-/// use keyraft::{Error, blocking::Group};
-///
-/// # fn example(group: &Group) -> Result<(), Error> {
-/// match group.find("web") {
-///     Ok(key) => println!("{}", key.label()),
-///     Err(Error::NotFound(_)) => println!("there is no such key"),
-///     Err(Error::Unavailable(why)) => println!("try again later: {why}"),
-///     Err(other) => return Err(other),
-/// }
-/// # Ok(())
-/// # }
+/// ```
+/// # doc_group::blocking(|group| {
+/// let advice = match group.find("web") {
+///     Ok(_) => "use it",
+///     Err(keyraft::Error::NotFound(_)) => "create it",
+///     Err(keyraft::Error::Unavailable(_)) => "try again later",
+///     Err(other) => return Err(other.into()),
+/// };
+/// assert_eq!(advice, "create it");
+/// # Ok(()) });
 /// ```
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -51,6 +50,31 @@ pub enum Error {
     /// A file, a folder or a writer of this program cannot be used.
     #[error("{0}")]
     Io(String),
+    /// The ciphertext or the wrapped key was changed or truncated, or was made with another key, mechanism or associated
+    /// data. Repeating the call does not help.
+    #[error("the ciphertext was changed, or made with another key, mechanism or associated data: {0}")]
+    InvalidCiphertext(String),
+}
+
+impl Error {
+    /// The error of a call that decrypts or unwraps. Tokens have different codes for a wrong tag or padding.
+    pub(crate) fn of_decryption(error: ApiError) -> Self {
+        match error.ckr() {
+            CKR_ENCRYPTED_DATA_INVALID
+            | CKR_ENCRYPTED_DATA_LEN_RANGE
+            | CKR_AEAD_DECRYPT_FAILED
+            | CKR_SIGNATURE_INVALID
+            | CKR_DATA_INVALID
+            | CKR_WRAPPED_KEY_INVALID
+            | CKR_WRAPPED_KEY_LEN_RANGE
+                // A token that lacks something says nothing about the ciphertext.
+                if !error.is_token_limit() =>
+            {
+                Self::InvalidCiphertext(error.message)
+            }
+            _ => error.into(),
+        }
+    }
 }
 
 impl From<ApiError> for Error {

@@ -99,13 +99,17 @@ pub mod blocking; // the interface without async functions
 mod ciphers; // the async interface to encryption
 mod clients; // the async interface to clients and quotas
 mod connect_options; // members, login and timeout
+mod derivation; // the ways to derive a secret
 mod error; // why a call failed
 mod events; // the async interface to events
 mod group; // the async interface to the keys of a group
 mod group_event; // what has changed in a group
 mod host_config; // the async interface to host configurations
 mod key; // the async interface to a key
+mod key_ring; // the async interface to key rings
 mod key_spec; // descriptions of new keys
+mod key_version; // the name of a key of a ring
+mod key_wrap; // the mechanisms that wrap keys
 #[cfg(feature = "member")]
 mod kmip_options; // the KMIP port of a member
 mod link; // how requests reach the group
@@ -144,18 +148,23 @@ mod status; // the status of a group
 mod supervisor; // restarts the member in this process
 mod verdict; // how well a group is
 mod worker_pool; // the threads of async calls
+mod wrapping; // the async interface to wrapping and derivations
 
 pub use access::{ClientInfo, ClientRole, PartitionInfo, QuotaScope, Quotas, Resource};
 pub use admin::Admin;
 pub use backup_summary::{Backup, BackupSummary};
 pub use connect_options::ConnectOptions;
+pub use derivation::Derivation;
 pub use error::Error;
 pub use events::Events;
 pub use group::Group;
 pub use group_event::GroupEvent;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
+pub use key_ring::KeyRing;
 pub use key_spec::KeySpec;
+pub use key_version::KeyVersion;
+pub use key_wrap::KeyWrap;
 pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
 #[cfg(feature = "member")]

@@ -18,7 +18,7 @@ macro_rules! mechanisms {
             /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            fn named(self) -> NamedMechanism {
+            pub(crate) fn named(self) -> NamedMechanism {
                 match self { $(Self::$name => NamedMechanism::$name,)* }
             }
         }

@@ -88,6 +88,11 @@ impl PartitionClient {
         Ok(self.operator.get_or_init(|| objects))
     }
 
+    /// False for a client that logs in with a PIN.
+    pub fn is_operator(&self) -> bool {
+        self.pin.is_none()
+    }
+
     fn new_client(&self) -> Result<Objects, Error> {
         let mut nonce = [0; 8];
         fill_random(&mut nonce)?;

@@ -2,10 +2,14 @@
 
 #[path = "library/admin.rs"]
 mod admin;
+#[path = "library/ciphers.rs"]
+mod ciphers;
 #[path = "library/host_log.rs"]
 mod host_log;
 #[path = "library/key_identity.rs"]
 mod key_identity;
+#[path = "library/key_rings.rs"]
+mod key_rings;
 #[path = "library/member_settings.rs"]
 mod member_settings;
 #[path = "library/own_process.rs"]

@@ -185,7 +185,12 @@ impl Group {
     }
 
     /// The only key among the objects with a label, if it is what `spec` describes.
-    fn only_matching_key(&self, label: &str, rows: Vec<ObjectRow>, spec: &KeySpec) -> Result<Key, Error> {
+    pub(super) fn only_matching_key(
+        &self,
+        label: &str,
+        rows: Vec<ObjectRow>,
+        spec: &KeySpec,
+    ) -> Result<Key, Error> {
         let key = Self::only_key(label, self.keys_of(rows.clone()))?;
         let own = rows.iter().filter(|row| row.object == key.data.object);
         let mut differences: Vec<String> = own.flat_map(|row| spec.differences(row)).collect();
@@ -242,7 +247,7 @@ impl Group {
     }
 
     /// The secret and private keys among these objects, with the public keys that belong to them.
-    fn keys_of(&self, rows: Vec<ObjectRow>) -> Vec<Key> {
+    pub(super) fn keys_of(&self, rows: Vec<ObjectRow>) -> Vec<Key> {
         let (public, rest): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| row.class == ObjectClass::PublicKey);
         let key = |row: ObjectRow| {

@@ -1,0 +1,379 @@
+//! A named key with versions, for envelope encryption.
+
+use super::Group;
+use super::ciphers::check_associated_data;
+use super::ring_keys::{self, RingKeys};
+use crate::error::{Error, fill_random};
+use crate::key_version::HEADER_BYTES;
+use crate::partition::PartitionClient;
+use crate::requests::Call;
+use crate::runtime::Handle;
+use crate::{KeySpec, KeyVersion, Mechanism};
+use keyraft_client::domain::KeyAlgorithm;
+use keyraft_client::protocol::ApiError;
+use keyraft_client::{limits, run_blocking};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use zeroize::Zeroizing;
+
+const DATA_KEY_BYTES: usize = 32;
+/// The header is authenticated in front of it.
+const ASSOCIATED_DATA_MAX_BYTES: usize = limits::PARAMETER_MAX_BYTES - HEADER_BYTES;
+
+/// A named AES key with versions. The newest version encrypts, and each ciphertext names the version that decrypts it.
+/// [`Group::key_ring`] returns one. Keep it or its clones, because they remember the versions.
+///
+/// Each version is an ordinary key of the partition, with a label such as `key-ring/orders/v3-5f0c9a1e7b2d4c68`. So it
+/// is in backups, and can be protected and restored. Do not change its label or its CKA_ID.
+/// `docs/reference/ciphertexts.md` has the format of the ciphertexts.
+///
+/// # Rotate
+///
+/// Nonces are random, so one version may encrypt at most 2³² messages and data keys, in all programs together. Nothing
+/// counts them: [rotate](KeyRing::rotate) early enough. At 1,000 encryptions a second, that is within 49 days.
+///
+/// A handle decrypts with a new version at once. It encrypts with it at once after its own rotation, and otherwise
+/// within [`KeyRing::REFRESH`], which is 5 seconds. Without a quorum, a ring is opened, encrypts and decrypts wherever
+/// a key is found and used, but only with the versions that those members know.
+///
+/// # Retire old versions
+///
+/// The group does not know your ciphertexts. It is your duty that none needs a version that you retire:
+///
+/// 1. Rotate.
+/// 2. Wait for [`KeyRing::REFRESH`], and until your programs have stored what they had encrypted by then. Check that no
+///    member is cut off from the group: it may encrypt with an old version until it is back, even with a retired one.
+/// 3. [Rewrap](KeyRing::rewrap) each ciphertext for which [`KeyVersion::of`] is older. Remember the backups of your
+///    data.
+/// 4. Call [`KeyRing::retire_below`]. A handle that still takes a retired version for the newest changes to the right
+///    one, and its caller notices nothing.
+#[derive(Clone)]
+pub struct KeyRing {
+    keys: Arc<RingKeys>,
+    /// Describes new versions.
+    spec: KeySpec,
+}
+
+impl fmt::Debug for KeyRing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyRing").field("name", &self.name()).finish_non_exhaustive()
+    }
+}
+
+impl Handle for KeyRing {
+    fn client(&self) -> &PartitionClient {
+        &self.keys.group.0
+    }
+}
+
+impl Group {
+    /// The key ring with this name, or a new one if there is none. If several programs do this at the same time, they
+    /// receive the same ring. A name has up to 64 lowercase letters, digits and hyphens.
+    ///
+    /// `spec` describes the versions: an AES key without a label or an id, which may be
+    /// [protected](KeySpec::protected) or [extractable](KeySpec::extractable). They only encrypt and decrypt.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
+    /// assert_eq!(*orders.decrypt(&ciphertext, b"order 1")?, b"2 apples");
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the name or `spec` is unsuitable, or if the newest version differs from `spec` as in
+    /// [`Group::find_or_generate`].
+    pub fn key_ring(&self, name: &str, spec: KeySpec) -> Result<KeyRing, Error> {
+        let _call = Call::begin();
+        check_spec(&spec)?;
+        let keys = RingKeys::new(self, name)?;
+        for _ in 0..limits::CONDITION_TRIES {
+            let listing = keys.search()?;
+            if let Some(newest) = listing.versions.last() {
+                self.only_matching_key(newest.key.label(), vec![newest.row.clone()], &spec)?;
+                return Ok(KeyRing { keys: Arc::new(keys), spec });
+            }
+            keys.add(&listing, spec.clone())?;
+        }
+        Err(keys.contended())
+    }
+
+    /// The existing key ring with this name. If this handle rotates it, the new version has the size of the newest one at
+    /// this moment, and is not extractable.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// assert!(matches!(group.find_key_ring("orders"), Err(keyraft::Error::NotFound(_))));
+    /// group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// assert_eq!(group.find_key_ring("orders")?.name(), "orders");
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is none.
+    pub fn find_key_ring(&self, name: &str) -> Result<KeyRing, Error> {
+        let _call = Call::begin();
+        let keys = RingKeys::new(self, name)?;
+        let key_type = keys.with_retry(keys.last(), |listing| Ok(keys.newest(listing)?.key.key_type()))?;
+        Ok(KeyRing { keys: Arc::new(keys), spec: KeySpec { key_type, ..KeySpec::aes(256) } })
+    }
+}
+
+fn check_spec(spec: &KeySpec) -> Result<(), Error> {
+    let possible = KeySpec::aes(256).encrypt_only().extractable().attributes;
+    let has_only_possible = spec.attributes.iter().all(|(name, value)| possible.get(name) == Some(value));
+    if matches!(spec.key_type, KeyAlgorithm::Aes { .. }) && has_only_possible {
+        return Ok(());
+    }
+    let text = "a key ring has AES keys that only encrypt, and names them itself: use KeySpec::aes without a label or an id";
+    Err(Error::Refused(text.into()))
+}
+
+impl KeyRing {
+    /// The time after a rotation in which other handles of the ring may still encrypt with an earlier version.
+    pub const REFRESH: Duration = ring_keys::REFRESH;
+
+    /// Its name.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// assert_eq!(orders.name(), "orders");
+    /// # Ok(()) });
+    /// ```
+    pub fn name(&self) -> &str {
+        &self.keys.name
+    }
+
+    /// Encrypts up to 128 MiB with the newest version. The ciphertext is 44 bytes longer than the data. All of the data
+    /// travels to a token, so [`KeyRing::data_key`] is faster for much of it.
+    ///
+    /// The associated data says what the ciphertext belongs to, such as a row's primary key. It is neither secret nor
+    /// stored, and decryption needs the same bytes. It may be empty, and has at most 65,520 bytes.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
+    /// assert_eq!(ciphertext.len(), 8 + 44);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn encrypt(&self, data: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, Error> {
+        let _call = Call::begin();
+        check_associated_data(associated_data, ASSOCIATED_DATA_MAX_BYTES)?;
+        self.keys.with_retry(self.keys.recent()?, |listing| {
+            let newest = self.keys.newest(listing)?;
+            let header = newest.name.header();
+            let body =
+                newest.key.encrypt_with(Mechanism::AesGcm, data, &[&header, associated_data].concat())?;
+            Ok([header, body].concat())
+        })
+    }
+
+    /// Decrypts data or a data key with the version that encrypted it. The result is wiped from memory when it is
+    /// dropped.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
+    /// orders.rotate()?;
+    /// assert_eq!(*orders.decrypt(&ciphertext, b"order 1")?, b"2 apples");
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::InvalidCiphertext`] if it was changed, or has other associated data. [`Error::NotFound`] if the ring
+    /// lacks the key that it names: the message says how to restore a retired one.
+    pub fn decrypt(&self, ciphertext: &[u8], associated_data: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
+        let _call = Call::begin();
+        check_associated_data(associated_data, ASSOCIATED_DATA_MAX_BYTES)?;
+        let name = KeyVersion::of(ciphertext)?;
+        let (header, body) = ciphertext.split_at(HEADER_BYTES);
+        self.keys.with_retry(self.keys.last(), |listing| {
+            let version = listing.versions.iter().rfind(|version| version.name == name);
+            let key = &version.ok_or_else(|| self.missing(name))?.key;
+            key.decrypt_with(Mechanism::AesGcm, body, &[header, associated_data].concat())
+        })
+    }
+
+    /// Returns a random key of 32 bytes, and its ciphertext of 76 bytes. Encrypt your data with the key in your own
+    /// process, store the ciphertext beside the result, and drop the key. [`KeyRing::decrypt`] returns it again. The key
+    /// comes from the operating system, and the group does not store it.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let (data_key, wrapped) = orders.data_key(b"invoice.pdf")?;
+    /// assert_eq!(orders.decrypt(&wrapped, b"invoice.pdf")?, data_key);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn data_key(&self, associated_data: &[u8]) -> Result<(Zeroizing<Vec<u8>>, Vec<u8>), Error> {
+        let mut key = Zeroizing::new(vec![0; DATA_KEY_BYTES]);
+        fill_random(&mut key)?;
+        let wrapped = self.encrypt(&key, associated_data)?;
+        Ok((key, wrapped))
+    }
+
+    /// Encrypts the content of a ciphertext again, with the newest version. Data that a rewrapped data key has encrypted
+    /// stays as it is. The content passes through this program's memory, and is wiped there.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
+    /// let newest = orders.rotate()?;
+    /// assert_eq!(keyraft::KeyVersion::of(&orders.rewrap(&ciphertext, b"order 1")?)?, newest);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Like [`KeyRing::decrypt`].
+    pub fn rewrap(&self, ciphertext: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, Error> {
+        let _call = Call::begin();
+        self.encrypt(&self.decrypt(ciphertext, associated_data)?, associated_data)
+    }
+
+    /// Adds a version, which encrypts from then on. Programs that rotate at the same time may share one new version. It is
+    /// in no backup yet, so create one.
+    ///
+    /// After a protected version, an operator or a member creates a protected one. A client with a PIN cannot.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// assert_eq!(orders.rotate()?.number(), 2);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the ring has 10,000 versions that are not retired, or see [`Error`].
+    pub fn rotate(&self) -> Result<KeyVersion, Error> {
+        let _call = Call::begin();
+        // Only a version after one that a quorum has confirmed as the newest is known to be later than this call.
+        let mut confirmed = None;
+        for _ in 0..limits::CONDITION_TRIES {
+            let listing = self.keys.search()?;
+            let newest = match self.keys.newest(&listing) {
+                Err(_) if !listing.is_confirmed => return Err(self.keys.unconfirmed()),
+                newest => newest?,
+            };
+            if confirmed.is_some_and(|number| newest.name.number() > number) {
+                return Ok(newest.name);
+            }
+            confirmed = confirmed.or(listing.is_confirmed.then_some(newest.name.number()));
+            let partition = &self.keys.group.0;
+            let is_protected = self.spec.is_protected
+                || partition.is_operator()
+                    && run_blocking(partition.objects()?.protected())?.contains(&newest.row.object);
+            if let Some(added) = self.keys.add(&listing, KeySpec { is_protected, ..self.spec.clone() })? {
+                return Ok(added);
+            }
+        }
+        Err(self.keys.contended())
+    }
+
+    /// Asks the group for the newest version. A member without a quorum names the newest one that it knows.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let rotated = orders.rotate()?;
+    /// assert_eq!(orders.current()?, rotated);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if all versions were deleted.
+    pub fn current(&self) -> Result<KeyVersion, Error> {
+        let _call = Call::begin();
+        self.keys.with_retry(self.keys.search()?, |listing| Ok(self.keys.newest(listing)?.name))
+    }
+
+    /// Asks the group for the versions that decrypt, the oldest first. A member without a quorum names those that it
+    /// knows.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let (first, second) = (orders.current()?, orders.rotate()?);
+    /// assert_eq!(orders.versions()?, [first, second]);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn versions(&self) -> Result<Vec<KeyVersion>, Error> {
+        let _call = Call::begin();
+        let mut names: Vec<_> = self.keys.search()?.versions.iter().map(|version| version.name).collect();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// Deletes the versions whose number is lower than this one, and returns them. **Their ciphertexts cannot be decrypted
+    /// afterwards**, so follow the [steps](KeyRing#retire-old-versions). The newest version always remains.
+    ///
+    /// `keyraft key restore` brings a version back only if the partition keeps deleted keys, and not every partition does.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let (first, second) = (orders.current()?, orders.rotate()?);
+    /// assert_eq!(orders.retire_below(second.number())?, [first]);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the ring has not reached this number, or a version is protected. Versions are deleted one
+    /// by one, the oldest first, so after an error some may be gone. The call can be repeated.
+    pub fn retire_below(&self, number: u32) -> Result<Vec<KeyVersion>, Error> {
+        let _call = Call::begin();
+        let listing = self.keys.search()?;
+        if !listing.is_confirmed {
+            return Err(self.keys.unconfirmed());
+        }
+        let (name, newest) = (self.name(), self.keys.newest(&listing)?.name.number());
+        if number > newest {
+            return Err(Error::Refused(format!(
+                "version {newest} is the newest of the key ring '{name}', and cannot be retired: rotate first"
+            )));
+        }
+        let mut retired = Vec::new();
+        for version in listing.versions.iter().filter(|version| version.name.number() < number) {
+            let (partition, object) = (&self.keys.group.0, version.row.object);
+            // What an operator deletes in this way stays kept, however much else is deleted later.
+            let deleted = if partition.is_operator() {
+                run_blocking(partition.objects()?.delete_manually(object))
+            } else {
+                run_blocking(partition.objects()?.delete(object))
+            };
+            match deleted {
+                Err(failure) if !failure.is_not_found() => {
+                    let message = format!("cannot retire '{}': {failure}", version.key.label());
+                    return Err(ApiError { message, ..failure }.into());
+                }
+                _ => retired.push(version.name),
+            }
+        }
+        retired.dedup();
+        Ok(retired)
+    }
+
+    fn missing(&self, version: KeyVersion) -> Error {
+        let (name, number, label) = (self.name(), version.number(), version.label(&self.keys.id));
+        Error::NotFound(format!(
+            "the key of this ciphertext, version {number} of the key ring '{name}', is not in the group. If it was \
+             retired, 'keyraft key restore {label}' brings it back while the partition keeps deleted keys. Otherwise \
+             use 'keyraft backup restore' with a backup that has this label. If none has, the ciphertext belongs to \
+             another ring, or its header was changed"
+        ))
+    }
+}

@@ -1,0 +1,196 @@
+//! Finds the keys of a ring, remembers them, and adds one.
+//!
+//! Searches compare whole values, so the keys of a ring share a CKA_ID. Their labels differ, as the commands and Java's
+//! key store require.
+
+use super::{Group, Key};
+use crate::error::{Error, fill_random};
+use crate::{KeySpec, KeyVersion};
+use keyraft_client::clock::Clock;
+use keyraft_client::domain::{AttributeType as A, AttributeValue, KeyAlgorithm, Name, ObjectId};
+use keyraft_client::objects::{NewObject, ObjectRow};
+use keyraft_client::protocol::Condition;
+use keyraft_client::{limits, run_blocking};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// For how long encryptions rely on one search.
+pub(super) const REFRESH: Duration = Duration::from_secs(5);
+/// The versions of a ring that are not retired.
+const VERSIONS_MAX: usize = 10_000;
+
+pub(super) struct Version {
+    pub name: KeyVersion,
+    pub key: Key,
+    pub row: ObjectRow,
+}
+
+/// The result of a search.
+#[derive(Clone, Default)]
+pub(super) struct Listing {
+    /// All objects with the ring's CKA_ID, also those that are no versions.
+    objects: Arc<[ObjectId]>,
+    /// The oldest first.
+    pub versions: Arc<[Version]>,
+    /// False if the member had no quorum, so that versions may be missing.
+    pub is_confirmed: bool,
+}
+
+impl Listing {
+    fn has_same_versions(&self, other: &Self) -> bool {
+        let identity = |version: &Version| (version.name, version.row.object);
+        self.versions.iter().map(identity).eq(other.versions.iter().map(identity))
+    }
+}
+
+struct Known {
+    listing: Listing,
+    /// A search that began earlier may be outdated by `listing`, or by a change of this program.
+    since: Instant,
+    /// When encryptions search again.
+    until: Instant,
+}
+
+/// The keys of one ring. No lock is held while the group is asked, so each caller has its own timeout.
+pub(super) struct RingKeys {
+    pub group: Group,
+    pub name: String,
+    /// The CKA_ID of its keys, with which their labels begin.
+    pub id: String,
+    known: Mutex<Known>,
+}
+
+impl RingKeys {
+    pub fn new(group: &Group, name: &str) -> Result<Self, Error> {
+        name.parse::<Name>()
+            .map_err(|why| Error::Refused(format!("the key ring's name is invalid: {why}")))?;
+        let (id, now) = (format!("key-ring/{name}"), Clock.now());
+        let known = Mutex::new(Known { listing: Listing::default(), since: now, until: now });
+        Ok(Self { group: group.clone(), name: name.into(), id, known })
+    }
+
+    /// The last listing, however old it is.
+    pub fn last(&self) -> Listing {
+        self.known.lock().listing.clone()
+    }
+
+    /// A listing that is no older than [`REFRESH`].
+    pub fn recent(&self) -> Result<Listing, Error> {
+        let last = match &*self.known.lock() {
+            known if Clock.now() < known.until => return Ok(known.listing.clone()),
+            known => known.listing.clone(),
+        };
+        self.search_after(&last)
+    }
+
+    /// Asks the group, and reads all labels again.
+    pub fn search(&self) -> Result<Listing, Error> {
+        self.search_after(&Listing::default())
+    }
+
+    fn search_after(&self, last: &Listing) -> Result<Listing, Error> {
+        let began = Clock.now();
+        let listing = self.list(last)?;
+        // A search without a quorum is slow, and must not delay every encryption.
+        let until = if listing.is_confirmed { began + REFRESH } else { Clock.now() + REFRESH };
+        let mut known = self.known.lock();
+        if began >= known.since {
+            *known = Known { listing: listing.clone(), since: began, until };
+        }
+        Ok(listing)
+    }
+
+    /// Reads no object if they are still those of `last`.
+    fn list(&self, last: &Listing) -> Result<Listing, Error> {
+        let client = self.group.0.objects()?;
+        let template = [(A::ID, AttributeValue::Bytes(self.id.clone().into()))].into();
+        let mut found = run_blocking(client.search(&template, None))?;
+        while found.more {
+            let page = run_blocking(client.search(&template, found.objects.last().copied()))?;
+            found.objects.extend(page.objects);
+            found.more = page.more;
+            found.is_confirmed &= page.is_confirmed;
+        }
+        if found.objects[..] == last.objects[..] {
+            return Ok(Listing { is_confirmed: found.is_confirmed, ..last.clone() });
+        }
+        let rows = run_blocking(client.read_all(&found.objects))?;
+        let mut versions: Vec<Version> = rows.into_iter().filter_map(|row| self.version_of(row)).collect();
+        versions.sort_by_key(|version| version.name);
+        Ok(Listing {
+            objects: found.objects.into(),
+            versions: versions.into(),
+            is_confirmed: found.is_confirmed,
+        })
+    }
+
+    fn version_of(&self, row: ObjectRow) -> Option<Version> {
+        let key = self.group.keys_of(vec![row.clone()]).pop()?;
+        let name = KeyVersion::of_label(&self.id, key.label())?;
+        matches!(key.key_type(), KeyAlgorithm::Aes { .. }).then_some(Version { name, key, row })
+    }
+
+    /// Works with a listing, and with a new one as long as a key is not found and the ring has changed. A key can have
+    /// been added, retired, or restored under another object id.
+    pub fn with_retry<T>(
+        &self,
+        mut listing: Listing,
+        work: impl Fn(&Listing) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        for _ in 0..limits::CONDITION_TRIES {
+            let missing = match work(&listing) {
+                Err(missing @ Error::NotFound(_)) => missing,
+                result => return result,
+            };
+            let next = self.search()?;
+            if next.has_same_versions(&listing) {
+                return Err(if next.is_confirmed { missing } else { self.unconfirmed() });
+            }
+            listing = next;
+        }
+        Err(self.contended())
+    }
+
+    pub fn newest<'a>(&self, listing: &'a Listing) -> Result<&'a Version, Error> {
+        listing
+            .versions
+            .last()
+            .ok_or_else(|| Error::NotFound(format!("there is no key ring '{}'", self.name)))
+    }
+
+    /// Generates the version after those of the listing. None if the ring has got another key since then, which the
+    /// primary checks.
+    pub fn add(&self, listing: &Listing, spec: KeySpec) -> Result<Option<KeyVersion>, Error> {
+        let number = listing.versions.last().map_or(Some(1), |newest| newest.name.number().checked_add(1));
+        let Some(number) = number.filter(|_| listing.versions.len() < VERSIONS_MAX) else {
+            let name = &self.name;
+            return Err(Error::Refused(format!(
+                "the key ring '{name}' has {VERSIONS_MAX} versions, or the last number: retire some, or use a new ring"
+            )));
+        };
+        let mut random = [0; 8];
+        fill_random(&mut random)?;
+        let version = KeyVersion::new(number, u64::from_be_bytes(random));
+        let spec = spec.encrypt_only().label(version.label(&self.id)).id(self.id.as_str());
+        let except = listing.objects.iter().copied().collect();
+        let condition = Condition { unused: [(A::ID, self.id.clone().into())].into(), except };
+        let client = if spec.is_protected { self.group.0.protecting()? } else { self.group.0.objects()? };
+        let new = [(NewObject::Generated(spec.key_type), spec.attributes)];
+        let created = run_blocking(client.create_together(&new, &condition));
+        let (mut known, now) = (self.known.lock(), Clock.now());
+        (known.since, known.until) = (now, now);
+        Ok(created?.map(|_| version))
+    }
+
+    pub fn unconfirmed(&self) -> Error {
+        let name = &self.name;
+        Error::Unavailable(format!(
+            "a member without a quorum may lack versions of the key ring '{name}': try again"
+        ))
+    }
+
+    pub fn contended(&self) -> Error {
+        Error::Unavailable(format!("other programs keep changing the key ring '{}': try again", self.name))
+    }
+}

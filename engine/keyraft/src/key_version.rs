@@ -1,0 +1,91 @@
+//! The name of a key of a ring, as ciphertexts and labels contain it. Pure. docs/reference/ciphertexts.md has both
+//! formats.
+
+use crate::Error;
+use std::fmt;
+
+/// The first bytes of a ciphertext. The last of them is the number of the format.
+const FORMAT: [u8; 4] = *b"KRC\x01";
+/// The format, the version's number, and its random part.
+pub(crate) const HEADER_BYTES: usize = 16;
+/// The nonce and the tag of AES-GCM.
+const GCM_OVERHEAD_BYTES: usize = 12 + 16;
+
+/// One key of a [`KeyRing`](crate::KeyRing). Later versions compare as greater.
+///
+/// Its text, such as `v3-5f0c9a1e7b2d4c68`, is the same in every program and after every restore. It has a random part,
+/// so it differs even from a key that got the same number after an older backup was restored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct KeyVersion {
+    number: u32,
+    random: u64,
+}
+
+impl KeyVersion {
+    /// The version that a ciphertext of a key ring names. This needs no group, and does not check the ciphertext.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
+    /// assert_eq!(keyraft::KeyVersion::of(&ciphertext)?, orders.current()?);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::InvalidCiphertext`] if it is no ciphertext of a key ring.
+    pub fn of(ciphertext: &[u8]) -> Result<Self, Error> {
+        let parse = || {
+            let (number, rest) = ciphertext.strip_prefix(&FORMAT)?.split_first_chunk()?;
+            let (random, rest) = rest.split_first_chunk()?;
+            let version = Self::new(u32::from_be_bytes(*number), u64::from_be_bytes(*random));
+            (rest.len() >= GCM_OVERHEAD_BYTES).then_some(version)
+        };
+        let why = "it is too short, or is in no format of key rings that this release knows";
+        parse().ok_or_else(|| Error::InvalidCiphertext(why.into()))
+    }
+
+    /// Its number. A ring begins with 1, and each rotation adds one.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
+    /// assert_eq!(orders.current()?.number(), 1);
+    /// # Ok(()) });
+    /// ```
+    pub fn number(self) -> u32 {
+        self.number
+    }
+
+    pub(crate) fn new(number: u32, random: u64) -> Self {
+        Self { number, random }
+    }
+
+    pub(crate) fn header(self) -> Vec<u8> {
+        [&FORMAT[..], &self.number.to_be_bytes(), &self.random.to_be_bytes()].concat()
+    }
+
+    /// The label of its key in the ring with this CKA_ID.
+    pub(crate) fn label(self, ring_id: &str) -> String {
+        format!("{ring_id}/{self}")
+    }
+
+    /// None unless [`KeyVersion::label`] returns exactly this label.
+    pub(crate) fn of_label(ring_id: &str, label: &str) -> Option<Self> {
+        let (number, random) = label.strip_prefix(ring_id)?.strip_prefix("/v")?.split_once('-')?;
+        let version = Self::new(number.parse().ok()?, u64::from_str_radix(random, 16).ok()?);
+        (version.label(ring_id) == label).then_some(version)
+    }
+}
+
+impl fmt::Display for KeyVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "v{}-{:016x}", self.number, self.random)
+    }
+}
+
+impl fmt::Debug for KeyVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

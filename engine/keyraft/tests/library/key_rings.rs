@@ -1,0 +1,236 @@
+//! Key rings lose no data, and their ciphertexts keep the documented format.
+
+use super::ciphers::{assert_invalid, assert_refused, hex, known_key};
+use super::{one_member, sockets, three_members};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use keyraft::blocking::{Group, KeyRing};
+use keyraft::{ConnectOptions, Error, KeySpec, KeyVersion};
+use keyraft_client::domain::{PartitionChange, PartitionSettings};
+use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::objects::ObjectClient;
+use keyraft_client::{MemberAddress, Sockets, run_blocking};
+use std::path::Path;
+use std::sync::Barrier;
+use std::time::Duration;
+
+/// The example of docs/reference/ciphertexts.md, which was made with Python's `cryptography`.
+const RECORDED: &str = "4b524301 00000003 5f0c9a1e7b2d4c68 a0a1a2a3a4a5a6a7a8a9aaab d4381d5d35a767cc 3a24bf4868a0de0b8543ab0fc80eda03";
+
+/// A handle that shares nothing with the others, like that of another program.
+fn orders(group: &Group) -> KeyRing {
+    group.key_ring("orders", KeySpec::aes(256)).expect("opens the ring")
+}
+
+fn version_of_new_ciphertext(ring: &KeyRing) -> KeyVersion {
+    KeyVersion::of(&ring.encrypt(b"", b"").expect("encrypts")).expect("has a header")
+}
+
+fn operator(dir: &Path) -> ObjectClient<GroupClient<Sockets>> {
+    let socket = Sockets::new(vec![MemberAddress::Socket(dir.join("a/keyraft.sock"))], |_| {});
+    ObjectClient::new(GroupClient::new(socket, ClientOptions::new(1, Duration::from_secs(20))), 1)
+}
+
+#[track_caller]
+fn assert_missing(ring: &KeyRing, ciphertext: &[u8]) {
+    let command =
+        format!("keyraft key restore key-ring/orders/{}", KeyVersion::of(ciphertext).expect("has a header"));
+    let result = ring.decrypt(ciphertext, b"");
+    assert!(matches!(&result, Err(Error::NotFound(why)) if why.contains(&command)), "{result:?}");
+}
+
+#[tokio::test]
+async fn ciphertexts_have_the_documented_format_and_every_change_is_noticed() {
+    let (_dir, member) = one_member().await;
+    let group = member.group().blocking();
+    let spec = KeySpec::aes(256).label("key-ring/orders/v3-5f0c9a1e7b2d4c68").id("key-ring/orders");
+    group.import(spec, &known_key()).expect("imports");
+    let (ring, recorded) = (orders(group), hex(RECORDED));
+    assert_eq!(*ring.decrypt(&recorded, b"order 1").expect("decrypts"), b"2 apples");
+    assert_eq!(KeyVersion::of(&recorded).expect("has a header").to_string(), "v3-5f0c9a1e7b2d4c68");
+
+    let mut fresh = ring.encrypt(b"3 pears", b"order 2").expect("encrypts");
+    let (header, rest) = fresh.split_at_mut(16);
+    let (nonce, rest) = rest.split_at_mut(12);
+    assert_eq!(header[..], recorded[..16]);
+    let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &known_key()).expect("is a key"));
+    let nonce = Nonce::try_assume_unique_for_key(nonce).expect("has 12 bytes");
+    let opened = cipher.open_in_place(nonce, Aad::from([&header[..], b"order 2"].concat()), rest);
+    assert_eq!(opened.expect("decrypts").to_vec(), b"3 pears");
+
+    for place in 0..recorded.len() {
+        assert_invalid(ring.decrypt(&recorded[..place], b"order 1"));
+        for mask in [1, 0x80, 0xff] {
+            let mut changed = recorded.clone();
+            changed[place] ^= mask;
+            match place {
+                4..16 => assert_missing(&ring, &changed),
+                _ => assert_invalid(ring.decrypt(&changed, b"order 1")),
+            }
+        }
+    }
+    assert_invalid(ring.decrypt(&[&recorded[..], &[0]].concat(), b"order 1"));
+    assert_invalid(ring.rewrap(&recorded, b"order 2"));
+
+    // The header is authenticated, even if it names a key with the same value.
+    let spec = KeySpec::aes(256).label("key-ring/orders/v2-5f0c9a1e7b2d4c68").id("key-ring/orders");
+    group.import(spec, &known_key()).expect("imports");
+    assert_invalid(ring.decrypt(&[&recorded[..7], &[2], &recorded[8..]].concat(), b"order 1"));
+
+    for (data, context) in [(vec![], vec![1; 65_520]), (vec![7; 2 << 20], vec![1])] {
+        let ciphertext = ring.encrypt(&data, &context).expect("encrypts");
+        assert!(*ring.decrypt(&ciphertext, &context).expect("decrypts") == data);
+    }
+    assert_refused(ring.encrypt(b"", &[1; 65_521]), "65520 bytes");
+}
+
+#[tokio::test]
+async fn programs_that_create_and_rotate_together_agree_on_each_version() {
+    const PROGRAMS: usize = 6;
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let _members = three_members(dir.path()).await;
+    let connect = || Group::connect(sockets(dir.path())).expect("has members");
+    let start = Barrier::new(PROGRAMS);
+    let program = || {
+        let group = connect();
+        start.wait();
+        let ring = orders(&group);
+        let mut made = vec![ring.data_key(b"").expect("encrypts")];
+        for _ in 0..3 {
+            let before = ring.current().expect("has a version");
+            let rotated = ring.rotate().expect("rotates");
+            assert!(rotated.number() > before.number() && version_of_new_ciphertext(&ring) >= rotated);
+            made.push(ring.data_key(b"").expect("encrypts"));
+        }
+        made
+    };
+    let made = std::thread::scope(|scope| {
+        [(); PROGRAMS].map(|()| scope.spawn(program)).map(|thread| thread.join().expect("succeeds")).concat()
+    });
+    let ring = connect().find_key_ring("orders").expect("exists");
+    let numbers: Vec<u32> = ring.versions().expect("lists").iter().map(|version| version.number()).collect();
+    assert_eq!(numbers, Vec::from_iter(1..=numbers.len() as u32));
+    assert_eq!(connect().keys().expect("lists").len(), numbers.len());
+    for (data_key, wrapped) in made {
+        assert_eq!(ring.decrypt(&wrapped, b"").expect("decrypts"), data_key);
+    }
+}
+
+#[tokio::test]
+async fn stale_handles_follow_rotations_retirements_and_restores() {
+    let (dir, member) = one_member().await;
+    let (group, operator) = (member.group().blocking(), operator(dir.path()));
+    let keep = PartitionSettings { keep_deleted_seconds: Some(3600), ..Default::default() };
+    let default = "default".parse().expect("is a name");
+    let ring = orders(group);
+    run_blocking(operator.change_partition(&default, PartitionChange::Set(keep))).expect("sets it");
+    let [writer, reader, idle, rotator] = [(); 4].map(|()| orders(group));
+    let old = ring.encrypt(b"2 apples", b"").expect("encrypts");
+    assert_refused(ring.retire_below(2), "rotate first");
+    assert_eq!(ring.retire_below(1).expect("has nothing to do"), []);
+
+    let second = ring.rotate().expect("rotates");
+    let new = ring.rewrap(&old, b"").expect("rewraps");
+    assert_eq!(KeyVersion::of(&new).expect("has a header"), second);
+    assert_eq!(*orders(group).decrypt(&new, b"").expect("decrypts"), b"2 apples");
+    assert_eq!(ring.retire_below(2).expect("retires"), [KeyVersion::of(&old).expect("has a header")]);
+    assert_eq!(version_of_new_ciphertext(&writer), second);
+    assert_missing(&reader, &old);
+
+    let kept = run_blocking(operator.deleted()).expect("lists");
+    run_blocking(operator.restore(&[kept[0].object])).expect("restores");
+    for handle in [&ring, &reader, &idle] {
+        assert_eq!(*handle.decrypt(&old, b"").expect("decrypts again"), b"2 apples");
+    }
+    let third = rotator.rotate().expect("rotates");
+    assert_eq!(third.number(), 3);
+    reader
+        .decrypt(&rotator.encrypt(b"", b"").expect("encrypts"), b"")
+        .expect("finds the new version at once");
+    std::thread::sleep(KeyRing::REFRESH);
+    assert_eq!(version_of_new_ciphertext(&idle), third);
+}
+
+/// The restore of an older backup has the same effect as this deletion.
+#[tokio::test]
+async fn another_key_with_the_same_number_is_not_taken_for_a_lost_one() {
+    let (_dir, member) = one_member().await;
+    let group = member.group().blocking();
+    let ring = orders(group);
+    let lost = ring.rotate().expect("rotates");
+    let ciphertext = ring.encrypt(b"2 apples", b"").expect("encrypts");
+    group.find(&format!("key-ring/orders/{lost}")).expect("is an ordinary key").delete().expect("deletes");
+    let successor = orders(group).rotate().expect("rotates");
+    assert!(successor.number() == lost.number() && successor != lost);
+    assert_missing(&ring, &ciphertext);
+    assert_eq!(version_of_new_ciphertext(&ring), successor);
+
+    group.keys().expect("lists").into_iter().for_each(|key| key.delete().expect("deletes"));
+    assert!(matches!(ring.encrypt(b"", b""), Err(Error::NotFound(_))));
+    assert!(matches!(ring.rotate(), Err(Error::NotFound(_))));
+}
+
+#[tokio::test]
+async fn other_keys_are_neither_used_nor_retired() {
+    let (_dir, member) = one_member().await;
+    let group = member.group().blocking();
+    let (aes, id) = (|label: &str| KeySpec::aes(256).label(label), "key-ring/orders");
+    let foreign = [
+        aes("orders"),
+        aes("key-ring/orders/v1-0000000000000000"),
+        aes("key-ring/orders/v9-0000000000000000"),
+        aes("key-ring/orders/v01-0000000000000000").id(id),
+        aes("key-ring/orders/v1-0").id(id),
+        aes("key-ring/orders/v99999999999-0000000000000000").id(id),
+        KeySpec::hmac(32).label("key-ring/orders/v0-0000000000000000").id(id),
+    ];
+    let count = foreign.map(|spec| group.generate(spec).expect("generates")).len();
+    group.key_ring("orders-2", KeySpec::aes(128)).expect("creates another ring");
+    let ring = orders(group);
+    let (first, second) = (ring.current().expect("exists"), ring.rotate().expect("rotates"));
+    assert_eq!((first.number(), ring.versions().expect("lists")), (1, vec![first, second]));
+    assert_eq!(ring.retire_below(2).expect("retires"), [first]);
+    assert_eq!(group.keys().expect("lists").len(), count + 2);
+    group.find("orders").expect("is not ambiguous");
+}
+
+#[tokio::test]
+async fn versions_are_what_the_specification_says() {
+    let (_dir, member) = one_member().await;
+    let (group, aes) = (member.group().blocking(), || KeySpec::aes(128));
+    for spec in [KeySpec::rsa(2048), aes().label("a"), aes().id([1]), aes().sign_only(), aes().derives()] {
+        assert_refused(group.key_ring("orders", spec), "KeySpec::aes");
+    }
+    for name in ["", "orders/v1", &"a".repeat(65)] {
+        assert_refused(group.key_ring(name, aes()), "name is invalid");
+    }
+    group.key_ring("orders", aes().protected()).expect("creates it");
+    assert_refused(group.key_ring("orders", KeySpec::aes(256)), "its type is aes:128");
+    let found = group.find_key_ring("orders").expect("exists");
+    found.rotate().expect("rotates");
+    group.key_ring("orders", aes().encrypt_only().protected()).expect("the new version is like the first");
+    assert_refused(found.retire_below(2), "protected");
+    assert_eq!(found.versions().expect("lists").len(), 2);
+}
+
+#[tokio::test]
+async fn known_versions_work_without_a_quorum() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let mut members = three_members(dir.path()).await;
+    let ring = orders(&Group::connect(sockets(dir.path())).expect("has members"));
+    let old = ring.encrypt(b"2 apples", b"").expect("encrypts");
+    let newest = ring.rotate().expect("rotates");
+    drop(members.split_off(1));
+    std::thread::sleep(KeyRing::REFRESH);
+
+    let options =
+        ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).timeout(Duration::from_secs(5));
+    let late = orders(&Group::connect_with(options).expect("has a member"));
+    for ring in [&ring, &late, &orders(members[0].group().blocking())] {
+        assert_eq!(*ring.decrypt(&old, b"").expect("decrypts"), b"2 apples");
+        assert_eq!(version_of_new_ciphertext(ring), newest);
+    }
+    let unknown = late.decrypt(&hex(RECORDED), b"");
+    assert!(matches!(unknown, Err(Error::Unavailable(_))), "the others may have it: {unknown:?}");
+    assert!(matches!(late.retire_below(2), Err(Error::Unavailable(_))));
+    assert!(matches!(late.rotate(), Err(Error::Unavailable(_) | Error::Undecided(_))));
+}
