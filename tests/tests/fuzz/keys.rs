@@ -247,3 +247,8 @@ fn decrypted_session_objects() {
         true
     });
 }
+
+#[test]
+fn ciphertexts_of_key_rings() {
+    fuzz(vec![[&b"KRC\x01"[..], &[7; 48]].concat()], |bytes| keyraft::KeyVersion::of(bytes).is_ok());
+}

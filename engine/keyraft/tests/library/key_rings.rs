@@ -234,3 +234,20 @@ async fn known_versions_work_without_a_quorum() {
     assert!(matches!(late.retire_below(2), Err(Error::Unavailable(_))));
     assert!(matches!(late.rotate(), Err(Error::Unavailable(_) | Error::Undecided(_))));
 }
+
+#[tokio::test]
+async fn example_opens_what_it_sealed_before_a_rotation() {
+    let (dir, _member) = one_member().await;
+    let run = |command: &[&str], input: &[u8]| {
+        let file = dir.path().join("input");
+        std::fs::write(&file, input).expect("writes");
+        let mut program = super::example("envelope");
+        program.arg(dir.path().join("a/keyraft.sock")).args(command);
+        let output = program.stdin(std::fs::File::open(file).expect("exists")).output().expect("runs");
+        output.status.success().then_some(output.stdout)
+    };
+    let sealed = run(&["seal", "order 1"], b"2 apples").expect("seals");
+    assert_eq!(run(&["rotate"], b"").expect("rotates"), b"version 2\n");
+    assert_eq!(run(&["open", "order 1"], &sealed).expect("opens"), b"2 apples");
+    assert_eq!(run(&["open", "order 2"], &sealed), None);
+}

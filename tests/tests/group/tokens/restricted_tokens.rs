@@ -7,7 +7,7 @@ use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::{Embedded, Shim};
-use keyraft_tests::clients::{Target, add_client, set_user_pin};
+use keyraft_tests::clients::{PIN, Target, add_client, set_user_pin};
 use keyraft_tests::commands::{make_primary, remove_member_at};
 use keyraft_tests::group::Member;
 use keyraft_tests::keys::{check_usable, create_at};
@@ -91,6 +91,26 @@ async fn another_member_creates_rewraps_copies_and_releases_for_a_primary_that_o
     assert!(removed.contains("m2 is the last member that can wrap 1 key type: ec:p256"), "{removed}");
     wait_for_status(&group, Exit::Degraded, &["the rotation cannot finish, because no member can wrap"])
         .await;
+}
+
+/// SoftHSM also has another code for a wrong tag than the embedded token.
+#[tokio::test]
+async fn key_ring_of_an_application_works_with_generated_ivs() -> Result<(), keyraft::Error> {
+    let (group, _) = found("cloudhsm").await;
+    let options = keyraft::ConnectOptions::from_file(add_client(&group).await.join("client.toml"))?;
+    group.json(0, &["partition", "set", "default", "--keep-deleted", "1d"]).await;
+    let application = keyraft::Group::connect_with(options.pin(PIN))?;
+    let orders = application.key_ring("orders", keyraft::KeySpec::aes(256)).await?;
+    let (data_key, wrapped) = orders.data_key("order 1").await?;
+    let swapped = orders.decrypt(wrapped.clone(), "order 2").await;
+    assert!(matches!(swapped, Err(keyraft::Error::InvalidCiphertext(_))), "{swapped:?}");
+
+    let retired = orders.retire_below(orders.rotate().await?.number()).await?;
+    let missing = orders.decrypt(wrapped.clone(), "order 1").await;
+    assert!(matches!(missing, Err(keyraft::Error::NotFound(_))), "{missing:?}");
+    group.json(0, &["key", "restore", &format!("key-ring/orders/{}", retired[0])]).await;
+    assert_eq!(orders.decrypt(wrapped, "order 1").await?, data_key);
+    Ok(())
 }
 
 #[tokio::test]
