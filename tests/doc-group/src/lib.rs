@@ -3,6 +3,8 @@
 
 #[path = "../../launcher/src/ports.rs"]
 pub mod ports;
+#[path = "../../src/root.rs"]
+pub mod root;
 
 use keyraft::{Group, Member, MemberOptions, blocking};
 use std::fs::File;

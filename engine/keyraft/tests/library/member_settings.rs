@@ -1,9 +1,7 @@
 //! The effects of the settings of a member, and members that are shared.
 
-#[path = "../../../../tests/src/root.rs"]
-mod root;
-
 use super::{one_member, options, own_process, ports};
+use doc_group::root;
 use keyraft::{ConnectOptions, Error, Group, KeySpec, KmipOptions, Member, MemberOptions};
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::objects::SendRequest;
