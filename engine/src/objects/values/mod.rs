@@ -53,6 +53,8 @@ impl Objects {
         may_see_private(true, permit)?;
         request.check().map_err(|invalid| ApiError::new(FailureKind::BadRequest, invalid))?;
         let partition = permit.partition();
+        // The entries that a read waits for may end the caller's login, and then store what it must not see.
+        let check_login = || may_see_private(true, &self.permit(permit.caller(), call, false)?);
         match request {
             ValueCall::Write { change, name, data, condition } => {
                 let parameters = (partition, name, data, condition);
@@ -62,16 +64,18 @@ impl Objects {
                 self.write_value(&write, until).await.map(ValueAnswer::Written)
             }
             ValueCall::Get { name, consistency } => {
-                self.get_value(partition, name, *consistency).await.map(ValueAnswer::Value)
+                let value = self.get_value(partition, name, *consistency).await?;
+                check_login().map(|()| ValueAnswer::Value(value))
             }
             ValueCall::List { prefix, after, with_data, consistency } => {
-                self.list_values(partition, prefix, after.as_ref(), *with_data, *consistency).await
+                let page =
+                    self.list_values(partition, prefix, after.as_ref(), *with_data, *consistency).await?;
+                check_login().map(|()| page)
             }
             ValueCall::Changes { prefix, after, is_second_opinion, .. } => {
                 let wait = request.wait().min(call.time_left() / 2);
                 let answer = self.wait_for_changes(partition, prefix, after.clone(), wait).await?;
-                // The login may have ended during the wait.
-                self.permit(permit.caller(), call, false)?;
+                check_login()?;
                 match answer {
                     ValueAnswer::TooOld(revision) if !is_second_opinion => {
                         Box::pin(self.ask_for_changes(call, prefix, after, revision)).await
