@@ -9,8 +9,8 @@ use cryptoki_sys::{
 use keyraft_client::objects::{NewObject, ObjectClient, ValueError};
 use keyraft_core::domain::PartitionChange::{self, Create, Grant, Move, Protect, Purge, Revoke, Unprotect};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, ClientRole, GroupOption, IsolatedService, ObjectId,
-    PartitionId, PartitionSettings, Principal, Resource, Revision,
+    AttributeType as A, AttributeValue as V, Attributes, ClientRole, ContentKey, Generation, GroupOption,
+    IsolatedService, ObjectId, PartitionId, PartitionSettings, Principal, Resource, Revision, Role, Version,
 };
 use keyraft_core::limits::*;
 use keyraft_core::mutant::Mutant;
@@ -475,5 +475,48 @@ fn logins_roles_and_quotas_apply_and_a_revoked_watcher_sees_nothing_more() {
         change(group, "default", Revoke(Principal::of_user(0)));
         put(group, "a", "three");
         assert_eq!(group.finish(waiting).map_err(kind_of), refusal(CKR_TOKEN_NOT_PRESENT));
+    });
+}
+
+#[test]
+fn damaged_envelope_stops_only_the_values_of_its_partition_until_it_is_repaired() {
+    scenario(1, |group| {
+        change(group, "ca", Create(PartitionSettings::default()));
+        let (revision, object) = (put(group, "a", "one"), object_of(group, "a"));
+        group.machine(0).send_command(MemberCommand::Snapshot);
+        group.advance(KEPT_CHECK_INTERVAL);
+        let key = ContentKey { object, version: Version(1), generation: Generation(1) };
+        let store = group.machine(0).disk.store();
+        let original = store.content(key).expect("reads").expect("exists");
+        let mut altered = original.clone();
+        altered.sealed[20] ^= 1;
+        store.put_contents(&[(key, altered)]).expect("writes");
+        store.sync().expect("syncs");
+        group.kill(0);
+        group.start(0);
+        group.wait_until(|group| {
+            let ca = group.socket(0).objects().in_partition(PartitionId(1));
+            group.run(async move { ca.get_value("a", Linearizable).await }) == Ok(None)
+        });
+        assert!(read(group, 0, "a", Linearizable).is_err());
+        assert!(put_if(group, 0, "a", "twin", IfAbsent).is_err());
+
+        group.machine(0).disk.store().put_contents(&[(key, original)]).expect("writes");
+        assert_value(group, "a", Some(("one", revision)));
+    });
+}
+
+#[test]
+fn member_that_is_behind_gives_no_new_value_to_a_login_that_has_ended() {
+    scenario(3, |group| {
+        let ticket = group.run(group.socket(2).login(Role::User, PIN, 1)).expect("logs in");
+        let get = ValueCall::Get { name: "a".into(), consistency: Linearizable };
+        let call = first_attempt(Some(&ticket), SlotRequest::Values(get.into()));
+        group.slot(2, call.clone()).expect("is logged in");
+        group.isolate(2);
+        group.call(0, ClientRequest::set_default_pin(Role::User, secret("another"))).expect("is set");
+        put(group, "a", "new");
+        group.heal();
+        assert!(group.slot(2, call).is_err());
     });
 }

@@ -8,13 +8,15 @@ use crate::context::internal;
 use crate::objects::Objects;
 use crate::raft::DataEntry;
 use crate::timer::ticks;
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, ContentKey, Generation};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, ContentKey, Generation, ObjectId, PartitionId,
+};
 use keyraft_core::limits;
 use keyraft_custody::envelope;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, check_value_name};
 use keyraft_state::store::Checkpoint;
 use keyraft_state::{DataChange, DataObject, State};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::sleep;
 use tracing::debug;
@@ -26,16 +28,21 @@ pub(super) struct View {
     pub history: History,
     /// The entries that were taken from the journal, and are not processed yet.
     waiting: VecDeque<DataEntry>,
+    /// The objects whose envelopes could not be read. Each may have any name, so the index and the history of its
+    /// partition are not used.
+    unread: BTreeSet<(PartitionId, ObjectId)>,
 }
 
-/// Why an envelope cannot be read.
-#[derive(Debug)]
-enum Unreadable {
-    /// This member is about to import its generation.
-    NewGeneration,
-    /// It was replaced and deleted, is damaged, or its generation is gone.
-    Lost(ApiError),
+impl View {
+    fn first_unread(&self, partition: PartitionId) -> Option<ObjectId> {
+        let (of, id) = *self.unread.range((partition, ObjectId(0))..).next()?;
+        (of == partition).then_some(id)
+    }
 }
+
+/// This member is about to import the generation of an envelope.
+#[derive(Debug)]
+struct NewGeneration;
 
 /// The name of an object that is a value. One with an owner is only for that KMIP client.
 fn name_of(record: &AttributeRecord) -> Option<&str> {
@@ -44,12 +51,20 @@ fn name_of(record: &AttributeRecord) -> Option<&str> {
 }
 
 impl Objects {
-    /// Reads the values together with the state that they belong to, which has all entries that were applied before.
-    pub(super) async fn read_view<T>(&self, read: impl Fn(&View, &Arc<Checkpoint>) -> T) -> ApiResult<T> {
+    /// Reads the values of a partition together with the state that they belong to, which has all entries that were
+    /// applied before.
+    pub(super) async fn read_view<T>(
+        &self,
+        partition: PartitionId,
+        read: impl Fn(&View, &Arc<Checkpoint>) -> T,
+    ) -> ApiResult<T> {
         let mut deadline = None;
         loop {
-            if let Some(result) = self.try_read_view(|view, live| read(view, live)) {
-                return Ok(result);
+            let result = self.try_read_view(|view, live| {
+                self.read_again(view, &live.state, partition).map(|()| read(view, live))
+            });
+            if let Some(result) = result {
+                return result;
             }
             let now = self.cx.clock.now();
             if now >= *deadline.get_or_insert(now + limits::FIND_WAIT) {
@@ -66,22 +81,41 @@ impl Objects {
     fn try_read_view<T>(&self, read: impl FnOnce(&mut View, &Arc<Checkpoint>) -> T) -> Option<T> {
         let mut guard = self.values.view.lock();
         let view = guard.as_mut()?;
-        let journal = self.cx.state.data_journal();
-        let caught_up = self.process_waiting(view).and_then(|()| {
-            let Some((entries, live)) = journal.take_entries() else { return Ok(None) };
-            view.waiting = entries;
-            self.process_waiting(view).map(|()| Some(live))
-        });
-        match caught_up {
-            Ok(live) => Some(read(view, &live?)),
-            Err(Unreadable::NewGeneration) => None,
-            Err(Unreadable::Lost(failure)) => {
-                debug!(%failure, "the index of values is built again");
-                *guard = None;
-                journal.restart();
-                None
+        self.process_waiting(view).ok()?;
+        let (entries, live) = self.cx.state.data_journal().take_entries()?;
+        view.waiting = entries;
+        self.process_waiting(view).ok()?;
+        Some(read(view, &live))
+    }
+
+    /// Completes the index of a partition with the envelopes that were repaired or rewrapped since they could not be read.
+    fn read_again(&self, view: &mut View, state: &State, partition: PartitionId) -> ApiResult<()> {
+        while let Some(id) = view.first_unread(partition) {
+            if let Some(object) = state.data_object(id).filter(|object| object.partition == partition) {
+                let update = self.read_update(object).map_err(|failure| {
+                    let text = format!(
+                        "{} cannot read the data object {id}, which may be any value of its partition: \
+                         {failure}. 'keyraft check --deep' repairs damaged objects",
+                        self.cx.named(self.cx.me)
+                    );
+                    ApiError::new(FailureKind::NotInSync, text)
+                })?;
+                view.index.apply(vec![update]);
+            }
+            view.unread.remove(&(partition, id));
+            view.history.begin_after(partition, state.applied());
+        }
+        Ok(())
+    }
+
+    /// Drops old changes, and lets the history of a partition begin again although no request asks for it.
+    fn tidy_view(&self, view: &mut View, state: &State) {
+        for partition in BTreeSet::from_iter(view.unread.iter().map(|(partition, _)| *partition)) {
+            if let Err(failure) = self.read_again(view, state, partition) {
+                debug!(%failure, "the index of values is incomplete");
             }
         }
+        view.history.expire(self.cx.clock.now(), |id| state.partition(id).is_some());
     }
 
     /// Builds the index after a start or a snapshot, and records changes although no request asks for them.
@@ -114,8 +148,7 @@ impl Objects {
             tokio::select! {
                 biased;
                 _ = tick.tick() => {
-                    let now = self.cx.clock.now();
-                    self.try_read_view(|view, live| view.history.expire(now, |id| live.state.partition(id).is_some()));
+                    self.try_read_view(|view, live| self.tidy_view(view, &live.state));
                 }
                 Ok(()) = added.changed() => {}
                 Ok(()) = new_generations.changed() => {}
@@ -123,7 +156,7 @@ impl Objects {
         }
     }
 
-    fn build_view(&self, state: &State) -> Result<View, Unreadable> {
+    fn build_view(&self, state: &State) -> Result<View, NewGeneration> {
         let mut view = View::default();
         for (partition, _) in state.partitions() {
             view.history.begin_after(partition, state.last_change_besides_puts(partition));
@@ -131,18 +164,18 @@ impl Objects {
         let data = state.objects().filter(|(_, row)| !row.class.is_resident());
         for object in data.filter_map(|(id, _)| state.data_object(id)) {
             view.history.begin_after(object.partition, object.index);
-            view.index.apply(vec![self.read_update(object)?]);
+            let update = self.update_or_note(object, &mut view.unread)?;
+            view.index.apply(vec![update]);
         }
         Ok(view)
     }
 
-    /// After [`Unreadable::Lost`], the view is incomplete.
-    fn process_waiting(&self, view: &mut View) -> Result<(), Unreadable> {
+    fn process_waiting(&self, view: &mut View) -> Result<(), NewGeneration> {
         while let Some(entry) = view.waiting.front() {
             let (index, mut updates, mut purged) = (entry.index, Vec::new(), Vec::new());
             for change in &entry.changes {
                 match *change {
-                    DataChange::Set(object) => updates.push(self.read_update(object)?),
+                    DataChange::Set(object) => updates.push(self.update_or_note(object, &mut view.unread)?),
                     DataChange::Deleted(id) => updates.push((id, None)),
                     DataChange::Purged(id) => purged.push(id),
                 }
@@ -150,8 +183,11 @@ impl Objects {
             view.waiting.pop_front();
             for ((partition, name), mut value) in view.index.apply(updates) {
                 if let Some(holder) = value.as_mut().filter(|holder| holder.sealed.is_none()) {
-                    holder.sealed =
-                        Some(Arc::new(self.read_sealed(holder.object.content).map_err(Unreadable::Lost)?));
+                    let Ok(sealed) = self.read_sealed(holder.object.content) else {
+                        view.unread.insert((partition, holder.id()));
+                        continue;
+                    };
+                    holder.sealed = Some(Arc::new(sealed));
                 }
                 view.history.push(partition, Event { index, name, value, at: self.cx.clock.now() });
             }
@@ -164,12 +200,24 @@ impl Objects {
         Ok(())
     }
 
-    fn read_update(&self, object: DataObject) -> Result<Update, Unreadable> {
+    /// An envelope is unreadable if it is damaged, or was replaced and deleted. Its object is added to `unread` then.
+    fn update_or_note(
+        &self,
+        object: DataObject,
+        unread: &mut BTreeSet<(PartitionId, ObjectId)>,
+    ) -> Result<Update, NewGeneration> {
         if object.content.generation > self.keys.newest() {
-            return Err(Unreadable::NewGeneration);
+            return Err(NewGeneration);
         }
-        let sealed = self.read_sealed(object.content).map_err(Unreadable::Lost)?;
-        let record = self.open_value(&sealed).map_err(Unreadable::Lost)?;
+        Ok(self.read_update(object).unwrap_or_else(|_| {
+            unread.insert((object.partition, object.content.object));
+            (object.content.object, None)
+        }))
+    }
+
+    fn read_update(&self, object: DataObject) -> ApiResult<Update> {
+        let sealed = self.read_sealed(object.content)?;
+        let record = self.open_value(&sealed)?;
         let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
         let holder = Holder { object, bytes, sealed: Some(Arc::new(sealed)) };
         Ok((holder.id(), name_of(&record).map(|name| (name.into(), holder))))
@@ -209,6 +257,12 @@ impl Objects {
 mod tests {
     use super::*;
     use keyraft_core::domain::{AttributeValue as V, ObjectClass};
+
+    #[test]
+    fn unread_object_concerns_only_its_partition() {
+        let view = View { unread: [(PartitionId(1), ObjectId(7))].into(), ..View::default() };
+        assert_eq!([0, 1, 2].map(|id| view.first_unread(PartitionId(id))), [None, Some(ObjectId(7)), None]);
+    }
 
     #[test]
     fn only_private_objects_with_a_name_and_without_an_owner_are_values() {

@@ -37,7 +37,7 @@ impl Events {
     fn drop_oldest(&mut self, count: usize) {
         for event in self.kept.drain(..count) {
             self.bytes -= event.bytes();
-            self.missing = event.index;
+            self.missing = self.missing.max(event.index);
         }
     }
 }
@@ -159,6 +159,15 @@ mod tests {
             assert_eq!(names(&history, BUSY, 1, None), None);
             assert_eq!(names(&history, BUSY, 2, None).map(|names| names.len() as u64), Some(count - 1));
         }
+    }
+
+    #[test]
+    fn gap_stays_when_changes_before_it_are_dropped() {
+        let mut history = History::default();
+        put(&mut history, QUIET, 1, "a", 1);
+        history.begin_after(QUIET, LogIndex(3));
+        history.purge(&[ObjectId(1)]);
+        assert_eq!([2, 3].map(|index| names(&history, QUIET, index, None)), [None, Some(String::new())]);
     }
 
     #[test]

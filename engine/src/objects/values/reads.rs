@@ -38,7 +38,9 @@ impl Objects {
     ) -> ApiResult<Option<Value>> {
         self.wait_readable(consistency, Mutant::GetWithoutReadIndex).await?;
         let (holder, live) = self
-            .read_view(|view, live| (view.index.holders(partition, name).first().cloned(), live.clone()))
+            .read_view(partition, |view, live| {
+                (view.index.holders(partition, name).first().cloned(), live.clone())
+            })
             .await?;
         let Some(holder) = holder else { return Ok(None) };
         Ok(Some(value_of(&live.state, &holder, &self.record_of(&live.state, &holder)?)))
@@ -54,7 +56,7 @@ impl Objects {
     ) -> ApiResult<ValueAnswer> {
         self.wait_readable(consistency, Mutant::ListWithoutReadIndex).await?;
         let ((rows, following), live) = self
-            .read_view(|view, live| {
+            .read_view(partition, |view, live| {
                 let values = view.index.values(partition, prefix, after.and_then(|at| at.name.as_deref()));
                 let rows = values.map(|(name, holder)| (name.to_string(), holder.clone()));
                 let data_bytes = |holder: &Holder| if with_data { holder.bytes as usize } else { 0 };

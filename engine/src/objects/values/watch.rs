@@ -82,7 +82,7 @@ impl Objects {
         after: Option<&Position>,
     ) -> ApiResult<ValueAnswer> {
         let (found, live) = self
-            .read_view(|view, live| {
+            .read_view(partition, |view, live| {
                 let state = &live.state;
                 let found = after.map_or(Ok(Default::default()), |Position { revision, name }| {
                     match state.index_of(*revision) {

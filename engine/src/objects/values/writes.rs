@@ -91,7 +91,9 @@ impl Objects {
         let bucket = u16::from_be_bytes([hash[0], hash[1]]) % limits::VALUE_BUCKETS;
         let turn = self.values.turns[usize::from(bucket)].lock().await;
         let (holders, live) = self
-            .read_view(|view, live| (view.index.holders(partition, write.name).to_vec(), live.clone()))
+            .read_view(partition, |view, live| {
+                (view.index.holders(partition, write.name).to_vec(), live.clone())
+            })
             .await?;
         let state = &live.state;
         if state.generation() < Some(generation) {
