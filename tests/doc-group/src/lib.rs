@@ -5,6 +5,10 @@
 mod ports;
 
 use keyraft::{Group, Member, MemberOptions, blocking};
+use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::objects::SendRequest;
+use keyraft_client::protocol::{Answer, ClientRequest};
+use keyraft_client::{MemberAddress, Sockets, limits, run_blocking};
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
@@ -31,8 +35,10 @@ pub fn blocking(example: impl FnOnce(blocking::Group) -> Outcome) {
 /// Runs an example that uses the member "a". Its socket is `a/keyraft.sock`.
 pub fn with_member(example: impl AsyncFnOnce(Member) -> Outcome) {
     in_copy_of_group(async || {
-        let member = options("a").start().await?;
+        let address = address();
+        let member = options_at("a", address.clone()).start().await?;
         member.ready().await?;
+        wait_until_listed(&address);
         example(member).await
     });
 }
@@ -58,6 +64,19 @@ fn options_at(name: &str, address: String) -> MemberOptions {
 /// An address on which a server can listen.
 pub fn address() -> String {
     format!("127.0.0.1:{}", ports::free_port())
+}
+
+/// Until the member has announced its address, invitations and credentials would name that of the original.
+fn wait_until_listed(address: &str) {
+    let sockets = Sockets::new([MemberAddress::Socket("a/keyraft.sock".into())], |_| {});
+    let group = GroupClient::new(sockets, ClientOptions::new(1, limits::OVERALL));
+    for _ in 0..3000 {
+        match run_blocking(group.send(ClientRequest::Status)) {
+            Ok(Answer::Status(status)) if status.members.iter().any(|row| row.address == address) => return,
+            _ => std::thread::sleep(std::time::Duration::from_millis(10)),
+        }
+    }
+    panic!("the member does not announce {address}");
 }
 
 fn in_copy_of_group(example: impl AsyncFnOnce() -> Outcome) {
