@@ -1,35 +1,48 @@
 //! A small certificate authority. Its key is in the tokens of a group, so it survives the loss of a machine and cannot
 //! be copied.
 //!
-//! `certificate_authority [--ml-dsa] SOCKET... HOST` prints the certificate of the authority, and a certificate for the
-//! host with its private key. `--ml-dsa` selects a second authority, whose signatures are post-quantum.
+//! `certificate_authority COMMAND KEY_TYPE SOCKET...` has one authority for each key type, such as `ec:p384` or
+//! `ml-dsa:65`. `root` prints its certificate, `issue` signs the request on standard input, and `crl` prints an empty
+//! revocation list for one week.
 
-use keyraft::blocking::Group;
-use keyraft::{KeySpec, SigningKey};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use keyraft::{KeySpec, SigningKey, blocking::Group};
+use rcgen::*;
+use std::time::{Duration, SystemTime};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (label, name, spec) = if arguments.first().is_some_and(|first| first == "--ml-dsa") {
-        arguments.remove(0);
-        ("ML-DSA certificate authority", "Example ML-DSA CA", KeySpec::ml_dsa_65())
-    } else {
-        ("certificate authority", "Example CA", KeySpec::ec_p384())
-    };
-    let host = arguments.pop().ok_or("usage: certificate_authority [--ml-dsa] SOCKET... HOST")?;
-    let group = Group::connect(arguments)?;
-    let key = group.find_or_generate(label, spec)?;
-    let key = SigningKey::try_from(key)?;
+    let usage = "usage: certificate_authority root|issue|crl KEY_TYPE SOCKET...";
+    let mut arguments = std::env::args().skip(1);
+    let (command, key_type) = arguments.next().zip(arguments.next()).ok_or(usage)?;
+    let (name, spec) = (format!("Example CA {key_type}"), key_type.parse::<KeySpec>()?.sign_only());
+    let key = SigningKey::try_from(Group::connect(arguments)?.find_or_generate(&name, spec)?)?;
 
-    let mut authority = CertificateParams::default();
-    authority.distinguished_name.push(DnType::CommonName, name);
-    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    print!("{}", authority.self_signed(&key)?.pem());
-
-    let host_key = KeyPair::generate()?;
-    let issuer = Issuer::new(authority, key);
-    let certificate = CertificateParams::new([host])?.signed_by(&host_key, &issuer)?;
-    print!("{}{}", certificate.pem(), host_key.serialize_pem());
+    let mut root = CertificateParams::default();
+    root.distinguished_name.push(DnType::CommonName, name);
+    root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    root.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let issuer = Issuer::from_params(&root, &key);
+    match command.as_str() {
+        "root" => print!("{}", root.self_signed(&key)?.pem()),
+        "issue" => {
+            let pem = std::io::read_to_string(std::io::stdin())?;
+            let mut request = CertificateSigningRequestParams::from_pem(&pem)?;
+            // A request can ask to become an authority.
+            request.params.is_ca = IsCa::ExplicitNoCa;
+            print!("{}", request.signed_by(&issuer)?.pem());
+        }
+        "crl" => {
+            let now = SystemTime::now();
+            let list = CertificateRevocationListParams {
+                this_update: now.into(),
+                next_update: (now + Duration::from_hours(7 * 24)).into(),
+                crl_number: SystemTime::UNIX_EPOCH.elapsed()?.as_secs().into(),
+                issuing_distribution_point: None,
+                revoked_certs: Vec::new(),
+                key_identifier_method: KeyIdMethod::Sha256,
+            };
+            print!("{}", list.signed_by(&issuer)?.pem()?);
+        }
+        _ => return Err(usage.into()),
+    }
     Ok(())
 }

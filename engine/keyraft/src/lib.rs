@@ -105,9 +105,11 @@ mod events; // the async interface to events
 mod group; // the async interface to the keys of a group
 mod group_event; // what has changed in a group
 mod host_config; // the async interface to host configurations
+mod jose; // JOSE algorithms and JSON Web Keys
 mod key; // the async interface to a key
 mod key_ring; // the async interface to key rings
 mod key_spec; // descriptions of new keys
+mod key_type; // the type of a key
 mod key_version; // the name of a key of a ring
 mod key_wrap; // the mechanisms that wrap keys
 #[cfg(feature = "member")]
@@ -141,8 +143,9 @@ mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
 #[cfg(feature = "member")]
 pub mod setup; // creates members
+mod signature_traits; // keys for x509-cert and its relatives
 mod signatures; // the async interface to signatures
-mod signing_key; // keys for other libraries
+mod signing_key; // keys for rustls and rcgen
 mod status; // the status of a group
 #[cfg(feature = "member")]
 mod supervisor; // restarts the member in this process
@@ -163,6 +166,7 @@ pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
 pub use key_ring::KeyRing;
 pub use key_spec::KeySpec;
+pub use key_type::KeyType;
 pub use key_version::KeyVersion;
 pub use key_wrap::KeyWrap;
 pub use keyraft_client::Credentials;
@@ -182,7 +186,9 @@ pub use new_client::NewClient;
 #[cfg(feature = "member")]
 pub use restore::{Restored, verify_backup};
 pub use server::Server;
-pub use signing_key::{Signature, SigningKey};
+pub use signature_traits::{AsyncSigningKey, Signature, VerifyingKey};
+pub use signing_key::SigningKey;
+pub use spki;
 pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};
 pub use verdict::Verdict;
 

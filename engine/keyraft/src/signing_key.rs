@@ -1,48 +1,60 @@
-//! Lets libraries sign with a key of the group.
+//! Lets rustls and rcgen sign with a key of the group.
 
-use crate::{Error, Key, Mechanism, blocking};
-use keyraft_client::domain::{Curve, KeyAlgorithm, MlDsa};
+use crate::{Error, Key, KeyType, Mechanism, blocking};
+use keyraft_client::events::Event;
 use keyraft_client::key_encoding::PublicKey;
 use rcgen::PublicKeyData;
-use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::pki_types::{AlgorithmIdentifier, SubjectPublicKeyInfoDer, alg_id};
 use rustls::{SignatureAlgorithm, SignatureScheme};
 
-/// A key pair for libraries that sign: it implements [`signature::Signer`], [`rustls::sign::SigningKey`] and
-/// [`rcgen::SigningKey`]. The private key stays in the tokens. Each signature blocks its thread for as long as a token
-/// needs, and up to the timeout of the group if no member can be reached. With an RSA key, `signature` uses RSA-PSS, and `rcgen` PKCS#1 v1.5.
-/// Of the post-quantum keys it accepts ML-DSA, because neither rustls nor rcgen supports SLH-DSA.
+/// A key pair for libraries that sign: rustls, rcgen, and those that take the traits of the crate `signature`, such as
+/// x509-cert. The private key stays in the tokens.
 ///
-/// ```no_run
-/// use keyraft::{Signature, SigningKey, blocking::Group};
-/// use signature::Signer;
+/// The key is a P-256, P-384, P-521, Ed25519, RSA or ML-DSA key. With an RSA key, `signature` uses RSA-PSS with SHA-256,
+/// and rcgen PKCS#1 v1.5. If a signature for rustls or rcgen fails, its cause is logged as a warning with the code KR2701.
 ///
-/// # fn example(group: &Group) -> Result<(), Box<dyn std::error::Error>> {
-/// let key = SigningKey::try_from(group.find("web")?)?;
-/// let signature: Signature = key.try_sign(b"message")?;
-/// let certificate = rcgen::CertificateParams::new(["www.example.com".to_string()])?.self_signed(&key)?;
-/// # let _ = (signature, certificate);
-/// # Ok(())
-/// # }
 /// ```
+/// # use keyraft::{KeySpec, Signature, SigningKey};
+/// use signature::{Signer, Verifier};
+///
+/// # doc_group::blocking(|group| {
+/// let key = SigningKey::try_from(group.generate(KeySpec::ec_p256())?)?;
+/// let signature: Signature = key.try_sign(b"message")?;
+/// key.verify(b"message", &signature)?;
+///
+/// let certificate = rcgen::CertificateParams::new(["www.example.com".into()])?.self_signed(&key)?;
+/// let identity = rustls::sign::CertifiedKey::new(vec![certificate.into()], std::sync::Arc::new(key));
+/// identity.keys_match()?;
+/// # Ok(()) });
+/// ```
+///
+/// # In async code
+///
+/// Each signature blocks its thread for as long as a token needs, and up to the timeout of the group if no member
+/// answers. That is also true of `signature::AsyncSigner`, which that crate derives from `Signer`. So in async code, give
+/// each TLS handshake to `keyraft::offload_handshake`, use [`AsyncSigningKey`](crate::AsyncSigningKey) with x509-cert,
+/// and call rcgen in your runtime's `spawn_blocking`.
 #[derive(Clone, Debug)]
 pub struct SigningKey {
-    key: blocking::Key,
-    spki: Vec<u8>,
+    pub(crate) key: blocking::Key,
+    pub(crate) spki: Vec<u8>,
     /// The content of the BIT STRING in `spki`.
     public: Vec<u8>,
-    kind: &'static Kind,
+    pub(crate) kind: &'static Kind,
 }
 
 /// What the libraries have to know about a key type.
 #[derive(Debug)]
-struct Kind {
+pub(crate) struct Kind {
     /// The algorithm of TLS.
     tls: SignatureAlgorithm,
     /// The schemes of TLS, best first.
-    schemes: &'static [(SignatureScheme, Mechanism)],
+    pub schemes: &'static [(SignatureScheme, Mechanism)],
     /// The algorithm of certificates.
     certificate: &'static rcgen::SignatureAlgorithm,
     certificate_mechanism: Mechanism,
+    /// How X.509 names the signatures of [`blocking::Key::sign`], without the SEQUENCE around it.
+    pub identifier: AlgorithmIdentifier,
 }
 
 static P256: Kind = Kind {
@@ -50,24 +62,28 @@ static P256: Kind = Kind {
     schemes: &[(SignatureScheme::ECDSA_NISTP256_SHA256, Mechanism::EcdsaSha256)],
     certificate: &rcgen::PKCS_ECDSA_P256_SHA256,
     certificate_mechanism: Mechanism::EcdsaSha256,
+    identifier: alg_id::ECDSA_SHA256,
 };
 static P384: Kind = Kind {
     tls: SignatureAlgorithm::ECDSA,
     schemes: &[(SignatureScheme::ECDSA_NISTP384_SHA384, Mechanism::EcdsaSha384)],
     certificate: &rcgen::PKCS_ECDSA_P384_SHA384,
     certificate_mechanism: Mechanism::EcdsaSha384,
+    identifier: alg_id::ECDSA_SHA384,
 };
 static P521: Kind = Kind {
     tls: SignatureAlgorithm::ECDSA,
     schemes: &[(SignatureScheme::ECDSA_NISTP521_SHA512, Mechanism::EcdsaSha512)],
     certificate: &rcgen::PKCS_ECDSA_P521_SHA512,
     certificate_mechanism: Mechanism::EcdsaSha512,
+    identifier: alg_id::ECDSA_SHA512,
 };
 static ED25519: Kind = Kind {
     tls: SignatureAlgorithm::ED25519,
     schemes: &[(SignatureScheme::ED25519, Mechanism::Eddsa)],
     certificate: &rcgen::PKCS_ED25519,
     certificate_mechanism: Mechanism::Eddsa,
+    identifier: alg_id::ED25519,
 };
 static RSA: Kind = Kind {
     tls: SignatureAlgorithm::RSA,
@@ -81,24 +97,28 @@ static RSA: Kind = Kind {
     ],
     certificate: &rcgen::PKCS_RSA_SHA256,
     certificate_mechanism: Mechanism::RsaPkcsSha256,
+    identifier: alg_id::RSA_PSS_SHA256,
 };
 static ML_DSA_44: Kind = Kind {
     tls: ONLY_TLS_1_3,
     schemes: &[(SignatureScheme::ML_DSA_44, Mechanism::MlDsa)],
     certificate: &rcgen::PKCS_ML_DSA_44,
     certificate_mechanism: Mechanism::MlDsa,
+    identifier: alg_id::ML_DSA_44,
 };
 static ML_DSA_65: Kind = Kind {
     tls: ONLY_TLS_1_3,
     schemes: &[(SignatureScheme::ML_DSA_65, Mechanism::MlDsa)],
     certificate: &rcgen::PKCS_ML_DSA_65,
     certificate_mechanism: Mechanism::MlDsa,
+    identifier: alg_id::ML_DSA_65,
 };
 static ML_DSA_87: Kind = Kind {
     tls: ONLY_TLS_1_3,
     schemes: &[(SignatureScheme::ML_DSA_87, Mechanism::MlDsa)],
     certificate: &rcgen::PKCS_ML_DSA_87,
     certificate_mechanism: Mechanism::MlDsa,
+    identifier: alg_id::ML_DSA_87,
 };
 
 /// ML-DSA has no number among the algorithms of TLS 1.2. rustls uses this value for its own ML-DSA keys.
@@ -117,27 +137,22 @@ impl TryFrom<blocking::Key> for SigningKey {
 
     fn try_from(key: blocking::Key) -> Result<Self, Error> {
         let kind = match key.key_type() {
-            KeyAlgorithm::Ec(Curve::P256) => &P256,
-            KeyAlgorithm::Ec(Curve::P384) => &P384,
-            KeyAlgorithm::Ec(Curve::P521) => &P521,
-            KeyAlgorithm::Ed25519 => &ED25519,
-            KeyAlgorithm::Rsa { .. } => &RSA,
-            KeyAlgorithm::MlDsa(MlDsa::MlDsa44) => &ML_DSA_44,
-            KeyAlgorithm::MlDsa(MlDsa::MlDsa65) => &ML_DSA_65,
-            KeyAlgorithm::MlDsa(MlDsa::MlDsa87) => &ML_DSA_87,
-            other @ (KeyAlgorithm::Ec(_)
-            | KeyAlgorithm::Ed448
-            | KeyAlgorithm::X25519
-            | KeyAlgorithm::X448
-            | KeyAlgorithm::MlKem(_)
-            | KeyAlgorithm::SlhDsa(_)) => {
-                let label = key.label();
+            KeyType::EcP256 => &P256,
+            KeyType::EcP384 => &P384,
+            KeyType::EcP521 => &P521,
+            KeyType::Ed25519 => &ED25519,
+            KeyType::Rsa { .. } => &RSA,
+            KeyType::MlDsa44 => &ML_DSA_44,
+            KeyType::MlDsa65 => &ML_DSA_65,
+            KeyType::MlDsa87 => &ML_DSA_87,
+            KeyType::Aes { .. } | KeyType::Hmac { .. } => {
+                return Err(Error::Refused(format!("'{}' is a secret key, not a key pair", key.label())));
+            }
+            _ => {
+                let (label, other) = (key.label(), key.algorithm());
                 return Err(Error::Refused(format!(
                     "rustls and rcgen cannot sign with '{label}', a key of type {other}"
                 )));
-            }
-            KeyAlgorithm::Aes { .. } | KeyAlgorithm::GenericSecret { .. } | KeyAlgorithm::Hmac { .. } => {
-                return Err(Error::Refused(format!("'{}' is a secret key, not a key pair", key.label())));
             }
         };
         let unreadable = || Error::Refused(format!("the public key of '{}' cannot be read", key.label()));
@@ -159,7 +174,7 @@ impl PublicKeyData for SigningKey {
 
 impl rcgen::SigningKey for SigningKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        let signed = self.key.sign_with(self.kind.certificate_mechanism, message);
+        let signed = sign_or_log(&self.key, self.kind.certificate_mechanism, message);
         signed.map_err(|_| rcgen::Error::RemoteKeyError)
     }
 }
@@ -189,7 +204,8 @@ struct TlsSigner {
 
 impl rustls::sign::Signer for TlsSigner {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rustls::Error> {
-        self.key.sign_with(self.mechanism, message).map_err(|error| rustls::Error::General(error.to_string()))
+        sign_or_log(&self.key, self.mechanism, message)
+            .map_err(|error| rustls::Error::General(error.to_string()))
     }
 
     fn scheme(&self) -> SignatureScheme {
@@ -197,46 +213,9 @@ impl rustls::sign::Signer for TlsSigner {
     }
 }
 
-/// A signature, as [`blocking::Key::sign`] returns it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Signature(Vec<u8>);
-
-impl From<Signature> for Vec<u8> {
-    fn from(signature: Signature) -> Self {
-        signature.0
-    }
-}
-
-impl TryFrom<&[u8]> for Signature {
-    type Error = signature::Error;
-
-    fn try_from(bytes: &[u8]) -> Result<Self, signature::Error> {
-        Ok(Self(bytes.to_vec()))
-    }
-}
-
-impl signature::SignatureEncoding for Signature {
-    type Repr = Vec<u8>;
-}
-
-impl signature::Signer<Signature> for SigningKey {
-    fn try_sign(&self, message: &[u8]) -> Result<Signature, signature::Error> {
-        self.key.sign(message).map(Signature).map_err(signature::Error::from_source)
-    }
-}
-
-/// The hash function follows from the length of the digest: SHA-256, SHA-384 or SHA-512.
-impl signature::hazmat::PrehashSigner<Signature> for SigningKey {
-    fn sign_prehash(&self, digest: &[u8]) -> Result<Signature, signature::Error> {
-        let mechanisms = self.kind.schemes.iter().map(|(_, mechanism)| *mechanism);
-        let mechanism = mechanisms.into_iter().find(|mechanism| mechanism.for_digest(digest).is_some());
-        let mechanism = mechanism.ok_or_else(signature::Error::new)?;
-        self.key.sign_digest(mechanism, digest).map(Signature).map_err(signature::Error::from_source)
-    }
-}
-
-impl signature::Verifier<Signature> for SigningKey {
-    fn verify(&self, message: &[u8], signature: &Signature) -> Result<(), signature::Error> {
-        self.key.verify(message, &signature.0).map_err(signature::Error::from_source)
-    }
+/// rcgen's error has no room for a cause, and servers seldom show the errors of handshakes.
+fn sign_or_log(key: &blocking::Key, mechanism: Mechanism, message: &[u8]) -> Result<Vec<u8>, Error> {
+    key.sign_with(mechanism, message).inspect_err(|error| {
+        tracing::warn!(code = Event::SignatureFailed.code(), key = key.label(), %error, "a key could not sign");
+    })
 }

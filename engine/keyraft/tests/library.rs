@@ -23,6 +23,8 @@ mod post_quantum;
 mod recovery_key;
 #[path = "library/released_callers.rs"]
 mod released_callers;
+#[path = "library/signatures.rs"]
+mod signatures;
 #[path = "library/simultaneous_calls.rs"]
 mod simultaneous_calls;
 #[path = "library/status.rs"]
@@ -361,21 +363,15 @@ fn request(address: &str) -> String {
 #[tokio::test]
 async fn certificate_authority_signs_with_a_key_of_the_group() {
     let (dir, _member) = one_member().await;
-    let run = || {
-        let mut authority = example("certificate_authority");
-        authority.arg(dir.path().join("a/keyraft.sock")).arg("www.example.com").output().expect("runs")
-    };
-    let (first, second) = (run(), run());
-    assert!(first.status.success() && second.status.success(), "{first:?} {second:?}");
-    let printed = String::from_utf8(second.stdout).expect("is PEM");
-    let parts: Vec<&str> = printed.split_inclusive("-----END CERTIFICATE-----\n").collect();
-    let [authority, certificate, _] = parts[..] else { panic!("{printed}") };
-    let (ca, leaf) = (dir.path().join("ca.pem"), dir.path().join("leaf.pem"));
-    std::fs::write(&ca, authority).expect("writes");
-    std::fs::write(&leaf, certificate).expect("writes");
-    let verified =
-        Command::new("openssl").arg("verify").arg("-CAfile").args([&ca, &leaf]).output().expect("runs");
-    assert!(verified.status.success(), "{verified:?}");
+    for (command, file) in [("root", "ca.pem"), ("issue", "leaf.pem"), ("crl", "crl.pem")] {
+        let printed = signatures::run_authority(command, "ec:p384", &dir.path().join("a/keyraft.sock"));
+        std::fs::write(dir.path().join(file), printed).expect("writes");
+    }
+    let verify =
+        "verify -CAfile ca.pem -CRLfile crl.pem -crl_check -verify_hostname www.example.com leaf.pem";
+    signatures::openssl(dir.path(), verify);
+    let constraints = signatures::openssl(dir.path(), "x509 -in leaf.pem -noout -ext basicConstraints");
+    assert!(constraints.contains("CA:FALSE"), "{constraints}");
     #[cfg(feature = "post-quantum")]
     post_quantum::check_certificate_authority(&dir.path().join("a/keyraft.sock"));
 }

@@ -117,10 +117,6 @@ impl Key {
         Ok(())
     }
 
-    pub(crate) fn key_type(&self) -> KeyAlgorithm {
-        self.data.key_type
-    }
-
     pub(super) fn mechanism(&self, purpose: Purpose) -> Result<NamedMechanism, Error> {
         let found = NamedMechanism::default_for(self.data.key_type, purpose);
         found.ok_or_else(|| Error::Refused(format!("a key of type {} cannot do this", self.data.key_type)))

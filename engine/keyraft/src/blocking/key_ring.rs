@@ -116,7 +116,7 @@ impl Group {
     pub fn find_key_ring(&self, name: &str) -> Result<KeyRing, Error> {
         let _call = Call::begin();
         let keys = RingKeys::new(self, name)?;
-        let key_type = keys.with_retry(keys.last(), |listing| Ok(keys.newest(listing)?.key.key_type()))?;
+        let key_type = keys.with_retry(keys.last(), |listing| Ok(keys.newest(listing)?.key.data.key_type))?;
         Ok(KeyRing { keys: Arc::new(keys), spec: KeySpec { key_type, ..KeySpec::aes(256) } })
     }
 }

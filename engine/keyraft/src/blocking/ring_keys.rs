@@ -128,7 +128,7 @@ impl RingKeys {
     fn version_of(&self, row: ObjectRow) -> Option<Version> {
         let key = self.group.keys_of(vec![row.clone()]).pop()?;
         let name = KeyVersion::of_label(&self.id, key.label())?;
-        matches!(key.key_type(), KeyAlgorithm::Aes { .. }).then_some(Version { name, key, row })
+        matches!(key.data.key_type, KeyAlgorithm::Aes { .. }).then_some(Version { name, key, row })
     }
 
     /// Works with a listing, and with a new one as long as a key is not found and the ring has changed. A key can have

@@ -101,11 +101,10 @@ async fn check_context(key: &Key) {
 
 /// The example's authority has an ML-DSA key, and rustls accepts the certificate that it issues.
 pub fn check_certificate_authority(socket: &Path) {
-    let mut example = super::example("certificate_authority");
-    let output = example.arg("--ml-dsa").arg(socket).arg("www.example.com").output().expect("runs");
-    assert!(output.status.success(), "{output:?}");
-    let mut printed = CertificateDer::pem_slice_iter(&output.stdout).map(|pem| pem.expect("is PEM"));
-    let (authority, certificate) = printed.next().zip(printed.next()).expect("prints two certificates");
+    let [authority, certificate] = ["root", "issue"].map(|command| {
+        let printed = super::signatures::run_authority(command, "ml-dsa:65", socket);
+        CertificateDer::from_pem_slice(&printed).expect("is PEM")
+    });
     let roots = roots(&authority);
     let algorithm: &[u8] = &rustls::pki_types::alg_id::ML_DSA_65;
     let key_info: &[u8] = &roots.roots[0].subject_public_key_info;
