@@ -3,48 +3,35 @@
 //! `tls_server LISTEN SOCKET...` creates the key when it starts for the first time. `curl --insecure https://LISTEN`
 //! shows the answer.
 
-use keyraft::{Group, KeySpec, SigningKey};
-use rcgen::CertificateParams;
-use rustls::ServerConfig;
-use rustls::sign::CertifiedKey;
-use std::sync::Arc;
+use keyraft::{Group, KeySpec, SigningKey, offload_handshake};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use std::{sync::Arc, time::Duration};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::TlsAcceptor;
-
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\nConnection: close\r\n\r\nhello\n";
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let listen = arguments.next().ok_or("usage: tls_server LISTEN SOCKET...")?;
     let group = Group::connect(arguments)?;
-    let key = group.find_or_generate("tls_server", KeySpec::ec_p256()).await?;
+    let key = SigningKey::try_from(group.find_or_generate("tls_server", KeySpec::ec_p256()).await?)?;
+    let certificate = rcgen::CertificateParams::new(["localhost".into()])?.self_signed(&key)?;
+    let identity = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.into()], Arc::new(key)));
+    // rustls has no default provider if another dependency of the program enables ring.
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config =
+        rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let config = config.with_no_client_auth().with_cert_resolver(Arc::new(identity));
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
 
-    let key = SigningKey::try_from(key)?;
-    let certificate = CertificateParams::new(["localhost".to_string()])?.self_signed(&key)?;
-    let certified = CertifiedKey::new(vec![certificate.der().clone()], Arc::new(key));
-    let resolver = rustls::sign::SingleCertAndKey::from(certified);
-    let config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(Arc::new(resolver));
-    let acceptor = TlsAcceptor::from(Arc::new(config));
-
-    let listener = TcpListener::bind(&listen).await?;
+    let listener = tokio::net::TcpListener::bind(listen).await?;
     println!("listening on {}", listener.local_addr()?);
     loop {
-        let (stream, _) = listener.accept().await?;
-        let acceptor = acceptor.clone();
-        tokio::spawn(async move {
-            if let Err(error) = answer(acceptor, stream).await {
-                eprintln!("a connection failed: {error}");
-            }
-        });
+        let handshake = offload_handshake(acceptor.accept(listener.accept().await?.0));
+        tokio::spawn(tokio::time::timeout(Duration::from_secs(30), async {
+            let mut stream = handshake.await?;
+            let _request_bytes = stream.read(&mut [0; 4096]).await?;
+            stream.write_all(b"HTTP/1.0 200 OK\r\nContent-Length: 6\r\n\r\nhello\n").await?;
+            stream.shutdown().await
+        }));
     }
-}
-
-async fn answer(acceptor: TlsAcceptor, stream: TcpStream) -> std::io::Result<()> {
-    let mut stream = acceptor.accept(stream).await?;
-    let mut request = [0; 4096];
-    let _ = stream.read(&mut request).await?;
-    stream.write_all(ANSWER).await?;
-    stream.shutdown().await
 }

@@ -104,6 +104,8 @@ mod error; // why a call failed
 mod events; // the async interface to events
 mod group; // the async interface to the keys of a group
 mod group_event; // what has changed in a group
+#[cfg(feature = "rustls")]
+mod handshake; // TLS handshakes outside the async workers
 mod host_config; // the async interface to host configurations
 mod jose; // JOSE algorithms and JSON Web Keys
 mod key; // the async interface to a key
@@ -162,6 +164,8 @@ pub use error::Error;
 pub use events::Events;
 pub use group::Group;
 pub use group_event::GroupEvent;
+#[cfg(feature = "rustls")]
+pub use handshake::offload_handshake;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
 pub use key_ring::KeyRing;

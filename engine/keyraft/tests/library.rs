@@ -4,6 +4,9 @@
 mod admin;
 #[path = "library/ciphers.rs"]
 mod ciphers;
+#[cfg(feature = "rustls")]
+#[path = "library/handshakes.rs"]
+mod handshakes;
 #[path = "library/host_log.rs"]
 mod host_log;
 #[path = "library/key_identity.rs"]
