@@ -105,10 +105,14 @@ mod error; // why a call failed
 mod events; // the async interface to events
 mod group; // the async interface to the keys of a group
 mod group_event; // what has changed in a group
+#[cfg(feature = "rustls")]
+mod handshake; // TLS handshakes outside the async workers
 mod host_config; // the async interface to host configurations
+mod jose; // JOSE algorithms and JSON Web Keys
 mod key; // the async interface to a key
 mod key_ring; // the async interface to key rings
 mod key_spec; // descriptions of new keys
+mod key_type; // the type of a key
 mod key_version; // the name of a key of a ring
 mod key_wrap; // the mechanisms that wrap keys
 #[cfg(feature = "hsm-member")]
@@ -142,8 +146,9 @@ mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
 #[cfg(feature = "hsm-member")]
 pub mod setup; // creates members
+mod signature_traits; // keys for x509-cert and its relatives
 mod signatures; // the async interface to signatures
-mod signing_key; // keys for other libraries
+mod signing_key; // keys for rustls and rcgen
 mod status; // the status of a group
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
@@ -161,10 +166,13 @@ pub use error::Error;
 pub use events::Events;
 pub use group::Group;
 pub use group_event::GroupEvent;
+#[cfg(feature = "rustls")]
+pub use handshake::offload_handshake;
 pub use host_config::{Cluster, HostConfig};
 pub use key::Key;
 pub use key_ring::KeyRing;
 pub use key_spec::KeySpec;
+pub use key_type::KeyType;
 pub use key_version::KeyVersion;
 pub use key_wrap::KeyWrap;
 pub use keyraft_client::Credentials;
@@ -189,7 +197,9 @@ pub use restore::{Restored, verify_backup};
 pub use rustls;
 pub use server::Server;
 pub use signature;
-pub use signing_key::{Signature, SigningKey};
+pub use signature_traits::{AsyncSigningKey, Signature, VerifyingKey};
+pub use signing_key::SigningKey;
+pub use spki;
 pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};
 pub use verdict::Verdict;
 pub use zeroize;
