@@ -4,8 +4,10 @@ use super::model::{Outcome, Versions};
 use super::run::{Check, Checked, Life, NEW_TOKEN, RECOVERY_KEY, recovery_key};
 use super::site::{Action, MACHINES};
 use super::state::{Change, Key, Permissions, Place};
-use keyraft_core::domain::{AttributeType as A, Feature, ObjectDifference, ObjectId};
+use super::view::content_of;
+use keyraft_core::domain::{AttributeType as A, Feature, ObjectClass, ObjectDifference, ObjectId};
 use keyraft_engine::member::VerifiedBackup;
+use keyraft_protocol::SecretBytes;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -29,12 +31,24 @@ impl Backup {
     }
 }
 
-/// The keys in a file with the value 0, and whether its group is locked.
-fn list(path: &Path) -> Result<(BTreeMap<ObjectId, Key>, bool), Box<dyn Error>> {
+/// What a backup's file has.
+struct Listing {
+    /// Each with the value 0.
+    keys: BTreeMap<ObjectId, Key>,
+    contents: BTreeMap<Place, u32>,
+    is_locked: bool,
+}
+
+fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
+    let mut contents = BTreeMap::new();
     let (mut backup, mut keys) =
         (VerifiedBackup::open(std::fs::File::open(path)?, recovery_key())?, BTreeMap::new());
     backup.for_each_object(|object| {
         let place = Place { partition: object.partition.to_string(), label: object.content.record.label() };
+        if object.content.record.class == ObjectClass::Data {
+            let content = content_of(&SecretBytes(object.content.record.bytes(A::VALUE).to_vec().into()));
+            return contents.extend((!object.deleted).then_some((place, content)));
+        }
         let [decrypts, extractable] =
             [A::DECRYPT, A::EXTRACTABLE].map(|flag| object.content.record.flag(flag));
         let key = Key {
@@ -45,7 +59,7 @@ fn list(path: &Path) -> Result<(BTreeMap<ObjectId, Key>, bool), Box<dyn Error>> 
         };
         keys.extend((!object.deleted).then_some((object.name.object, key)));
     })?;
-    Ok((keys, backup.state().is_locked()))
+    Ok(Listing { keys, contents, is_locked: backup.state().is_locked() })
 }
 
 impl Life<'_> {
@@ -58,7 +72,7 @@ impl Life<'_> {
             Err(_) => return Ok(false),
         };
         let listed = list(&self.site.dir().join(format!("backup-{number}")));
-        let (mut keys, is_locked) =
+        let Listing { mut keys, contents, is_locked } =
             listed.or_else(|error| Check::Effects.fails(format!("the backup: {error}")))?;
         let has_quorum = created["quorum"] == true;
         let possible = if has_quorum { self.model.possible() } else { self.model.possible_at(at) };
@@ -69,11 +83,13 @@ impl Life<'_> {
             let mut own =
                 Vec::from_iter(version.state.keys.iter().map(|key| Key { value: 0, ..key.clone() }));
             own.sort();
-            own == sorted
+            own == sorted && version.state.contents == contents
         });
         if versions.is_empty() {
-            return Check::Effects
-                .fails(format!("the backup has {sorted:?}, and the model {:?}", self.model.state()));
+            return Check::Effects.fails(format!(
+                "the backup has {sorted:?} and {contents:?}, and the model {:?}",
+                self.model.state()
+            ));
         }
         keys.retain(|_, key| {
             let place = key.place.clone();
@@ -185,6 +201,7 @@ impl Life<'_> {
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
         self.model.begin_epoch(versions);
         self.unlocked_versions.clear();
+        self.watches.values_mut().for_each(|watch| watch.is_foreign = true);
         // Members of an earlier epoch have to stay down.
         self.snapshots.clear();
         self.compares_histories = false;

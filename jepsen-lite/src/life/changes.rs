@@ -6,7 +6,7 @@ use super::run::{Check, Checked, Life};
 use super::script::Step;
 use super::site::block_on;
 use super::state::{Change, Client, Key, Permissions, Place};
-use super::view::{Values, encrypt};
+use super::view::{Values, encrypt, pin};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ClientRole, KeyAlgorithm};
 use keyraft_core::limits::OVERALL;
@@ -24,10 +24,6 @@ pub fn outcome<T>(result: &Result<T, CommandError>) -> Outcome {
         Err(text) if text.contains("may still") || text.contains("may have happened") => Outcome::Undecided,
         Err(_) => Outcome::Failed,
     }
-}
-
-fn pin(number: u32) -> Vec<u8> {
-    format!("user-pin-{number}").into()
 }
 
 fn labelled(label: &str) -> Attributes {

@@ -165,6 +165,10 @@ impl Life<'_> {
                 let [has, lacks] = first.state.difference(&second.state);
                 return fails(format!("m{one} has {has:?} where m{other} has {lacks:?}"));
             }
+            if first.revisions != second.revisions {
+                let (first, second) = (&first.revisions, &second.revisions);
+                return fails(format!("m{one} has the revisions {first:?}, and m{other} {second:?}"));
+            }
             if first.handles != second.handles {
                 return fails(format!(
                     "m{one} has the handles {:?}, and m{other} {:?}",

@@ -26,7 +26,7 @@ const USES: Coverage = Neutral("it uses a key, or changes only a session");
 const ROUTES: Coverage = Neutral("it decides which member serves a call, and not what the call does");
 const CERTIFIES: Coverage =
     Neutral("it concerns certificates and connections, and leaves keys and roles alone");
-const LIMITS: Coverage = Neutral("the model has no quotas, and none are set");
+const LIMITS: Coverage = Neutral("the model has only the quotas of partitions, and none of clients are set");
 const NO_GROUP: Coverage = Neutral("it works without the group");
 const OTHER_GROUP: Coverage = Missing("it needs a second group");
 const FOREIGN_KEYS: Coverage = Missing("it needs keys that were put into a token directly");
@@ -59,6 +59,8 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["partition list", "partition show", "backup verify", "member list", "kmip-ca show"]),
     (READS, &["option list", "option get", "operator list", "host-config show", "host-config list"]),
     (READS, &["address list", "domain list", "audit verify", "audit export"]),
+    (READS, &["value get", "value list", "value watch"]),
+    (Neutral("it sends the same request as a client, which is drawn"), &["value put", "value delete"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
     (USES, &["key csr"]),
     (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),
@@ -184,6 +186,7 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         | R::Destroy { .. }
         | R::Use { .. }
         | R::Wrap { .. }
+        | R::Values(_)
         | R::Manage(K::Destroy(..) | K::ForceDestroy(..) | K::Restore(..)) => Drawn,
         R::Info
         | R::Find { .. }
@@ -196,8 +199,6 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         }
         R::Renew | R::Random { .. } | R::Reseal { .. } | R::Stream { .. } => USES,
         R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => OFFICER,
-        R::Values(call) if call.is_write() => Missing("the model has no values"),
-        R::Values(_) => READS,
     }
 }
 

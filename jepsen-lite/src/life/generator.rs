@@ -58,6 +58,8 @@ const EPISODES: &[(Topic, &[&str])] = &[
 
 pub struct Generator {
     rng: Rng,
+    /// For the steps of [`Topic::Values`], so that they do not change which others a seed draws.
+    value_rng: Rng,
     topics: Vec<Topic>,
     /// The beginnings of the next steps.
     planned: VecDeque<String>,
@@ -72,6 +74,7 @@ impl Generator {
         topics.dedup();
         topics.retain(|topic| match topic {
             Topic::Keys => true,
+            Topic::Values => false,
             Topic::SimulatedFaults if !is_simulated => false,
             Topic::Locking => rng.below(3) == 0,
             _ => !is_simulated || rng.below(3) > 0,
@@ -87,7 +90,7 @@ impl Generator {
         planned.extend((rng.below(2) == 0).then(|| "keep-deleted m0 default 30d".into()));
         planned.extend((rng.below(3) == 0).then(|| "set-pin m0 default".into()));
         planned.extend(topics.contains(&Topic::Backups).then(|| "backup".into()));
-        Self { rng, topics, planned, serial: 0 }
+        Self { rng, value_rng: Rng::new(seed.rotate_left(32) ^ 1), topics, planned, serial: 0 }
     }
 
     pub fn next(&mut self, life: &Life<'_>) -> Step {
@@ -96,6 +99,26 @@ impl Generator {
             self.complete(&beginning, life)
         });
         drawn.unwrap_or_else(|| "wait 100".into()).parse().expect("drawn arguments are valid")
+    }
+
+    /// The step about values that follows, after one of three other steps.
+    pub fn next_about_values(&mut self, life: &Life<'_>) -> Option<Step> {
+        if self.value_rng.below(3) > 0 {
+            return None;
+        }
+        let mut own = Self {
+            rng: Rng::new(self.value_rng.below(u64::MAX)),
+            value_rng: self.value_rng.clone(),
+            topics: vec![Topic::Values],
+            planned: VecDeque::new(),
+            serial: self.serial,
+        };
+        let line = (0..TRIES).find_map(|_| {
+            let name = own.draw_operation(|_| true);
+            own.complete(&name, life)
+        });
+        self.serial = own.serial;
+        Some(line?.parse().expect("drawn arguments are valid"))
     }
 
     fn pick<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {

@@ -279,6 +279,8 @@ impl Life<'_> {
             self.machines[machine].may_lack_token = lacked_token || !with_token;
             self.model.disks[machine] = disk;
             (self.model.may_have_forked, self.is_damaged) = (true, true);
+            self.watches.clear();
+            self.earlier_revisions.clear();
             self.count("disks rolled back");
         }
         Ok(())

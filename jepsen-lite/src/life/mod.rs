@@ -16,6 +16,7 @@ mod run; // one life
 mod script; // steps as text (pure)
 mod site; // where the members run
 mod state; // keys, partitions and roles, and their changes (pure)
+mod values; // puts, deletes, reads and watches of values
 mod view; // reads the state of one member by using it
 
 pub use run::{Check, Counts, Progress, Steps, Violation, live};

@@ -23,6 +23,8 @@ pub enum Topic {
     /// Faults that only the simulation has.
     SimulatedFaults,
     Rollbacks,
+    /// Its steps are drawn between the others, with random numbers of their own.
+    Values,
 }
 
 pub struct Operation {
@@ -48,6 +50,10 @@ const CLIENT: Argument = OneOf(&["user", "user", "web"]);
 const LABEL: Argument = OneOf(&["a", "b", "c"]);
 const OPTION: Argument =
     OneOf(&["isolated_service=fence", "isolated_service=serve", "primary_override=true"]);
+const NAME: Argument = OneOf(&["x", "x", "y"]);
+const PUT_IF: Argument =
+    OneOf(&["always", "always", "always", "if-absent", "if-current", "if-current", "if-earlier"]);
+const DELETE_IF: Argument = OneOf(&["always", "always", "if-current", "if-earlier"]);
 
 operations! {
     Keys {
@@ -161,5 +167,21 @@ operations! {
         4 "snapshot" [Serial] |life, s| life.save(s.number(0));
         2 "roll-back" [Members, Snapshot, OneOf(&["machine", "machine", "machine", "directory"])]
             |life, s| life.roll_back(&s.machines(0), s.number(1), s.word(2) == "machine");
+    }
+    Values {
+        10 "put" [Running, Partition, NAME, Serial, PUT_IF]
+            |life, s| life.write_value(s, None, s.word(2), Some(s.number(3)), s.word(4));
+        3 "delete-value" [Running, Partition, NAME, DELETE_IF]
+            |life, s| life.write_value(s, None, s.word(2), None, s.word(3));
+        1 "get" [Running, Partition, NAME] |life, s| life.get_value(s, None, s.word(2));
+        2 "get-locally" [Member, Partition, NAME] |life, s| life.get_local_value(s, s.word(2));
+        7 "watch" [Running, Partition] |life, s| life.watch(s);
+        3 "user-puts" [Running, Partition, Pin, NAME, Serial, PUT_IF]
+            |life, s| life.write_value(s, Some(s.number(2)), s.word(3), Some(s.number(4)), s.word(5));
+        2 "user-gets" [Running, Partition, Pin, NAME] |life, s| life.get_value(s, Some(s.number(2)), s.word(3));
+        1 "quota" [Running, Partition, OneOf(&["1", "4", "8", "unlimited", "unlimited"])] |life, s| {
+            let line = format!("partition set {} --objects {}", s.word(1), s.word(2));
+            life.change(s.machine(0), &line, &Change::SetQuota(s.word(1).into(), s.word(2).parse().ok()))
+        };
     }
 }

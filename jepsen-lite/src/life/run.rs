@@ -6,10 +6,12 @@ use super::machines::{Machine, Snapshot};
 use super::model::Model;
 use super::script::{Argument, Step};
 use super::site::{Action, MACHINES, Site, block_on};
+use super::state::Place;
+use super::values::Watch;
 use super::view::{Values, View};
 use super::{coverage, operations::Topic};
 use derive_more::Display;
-use keyraft_core::domain::Release;
+use keyraft_core::domain::{Release, Revision};
 use keyraft_core::simulation::RELEASE;
 use keyraft_node::encoding::to_pem;
 use keyraft_node::exit::CommandError;
@@ -37,6 +39,9 @@ pub enum Check {
     /// An acknowledged key is in the group, or it is named and can be got back, unless every copy is gone.
     #[display("no lost key")]
     Keys,
+    /// A watch gets every write once and in order, or is told that its revision is too old or from an earlier epoch.
+    #[display("watches")]
+    Watches,
     /// The documented steps bring the group back to OK. Without a loss or a rollback, no member has to be replaced.
     #[display("recovery")]
     Recovery,
@@ -72,7 +77,7 @@ pub enum Steps<'a> {
     Drawn {
         /// The seed of the generator.
         seed: u64,
-        /// Their number.
+        /// Their number, without the steps about values that are drawn between them.
         count: usize,
     },
     /// They are those of a script.
@@ -112,6 +117,10 @@ pub struct Life<'a> {
     pub is_interrupted: bool,
     /// The last version of each key before `key lock` has locked it.
     pub unlocked_versions: Vec<keyraft_core::domain::ContentKey>,
+    /// The watch of each partition that has one.
+    pub watches: BTreeMap<String, Watch>,
+    /// The revision that each value had before the last step that tried to write it.
+    pub earlier_revisions: BTreeMap<Place, Revision>,
     files: u32,
     counts: &'a mut Counts,
     progress: &'a mut dyn FnMut(Progress<'_>),
@@ -145,6 +154,8 @@ pub fn live(
         interruption: None,
         is_interrupted: false,
         unlocked_versions: Vec::new(),
+        watches: BTreeMap::new(),
+        earlier_revisions: BTreeMap::new(),
         files: 0,
         counts,
         progress,
@@ -162,6 +173,7 @@ pub fn live(
             for _ in 0..count {
                 let step = generator.next(&life);
                 life.take_step(&step)?;
+                generator.next_about_values(&life).map_or(Ok(()), |step| life.take_step(&step))?;
             }
         }
     }

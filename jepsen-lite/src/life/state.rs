@@ -1,4 +1,4 @@
-//! Which keys exist, with which values, and who may do what. Pure.
+//! Which keys exist, with which values, what was put, and who may do what. Pure.
 
 use derive_more::Display;
 use keyraft_core::domain::{ClientRole, PartitionId};
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const DEFAULT: &str = PartitionId::DEFAULT_NAME;
 
-/// Where commands find a key.
+/// Where commands find a key, or what was put.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
 #[display("{partition}/{label}")]
 pub struct Place {
@@ -51,6 +51,8 @@ pub struct Partition {
     pub roles: BTreeMap<Client, ClientRole>,
     /// The number of its user PIN.
     pub pin: Option<u32>,
+    /// Its quota of objects.
+    pub objects_max: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +62,22 @@ pub struct State {
     pub keys: Vec<Key>,
     /// The deleted keys that are kept, sorted.
     pub deleted: Vec<Key>,
+    /// The number that the last put of each name has stored.
+    pub contents: BTreeMap<Place, u32>,
+    /// The names of the deleted contents that are kept, sorted.
+    pub deleted_contents: Vec<Place>,
     pub has_application: bool,
+}
+
+/// The condition of a put or a delete. Within a cluster epoch, each content has one revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Always,
+    Absent,
+    /// The revision of this content.
+    Has(u32),
+    /// A revision that was replaced, or is from an earlier epoch.
+    Never,
 }
 
 #[derive(Clone, Debug)]
@@ -87,6 +104,15 @@ pub enum Change {
     DecryptWithCopy(Place),
     /// The same with the key wrapped and unwrapped again.
     DecryptWithUnwrapped(Place),
+    /// A put, or without a content a delete.
+    WriteValue {
+        place: Place,
+        content: Option<u32>,
+        condition: Condition,
+    },
+    /// A get, a listing or a watch in this partition.
+    ReadValues(String),
+    SetQuota(String, Option<u64>),
     CreatePartition(String),
     DeletePartition(String),
     KeepDeleted(String, bool),
@@ -145,7 +171,17 @@ impl State {
         next.apply(change)?;
         next.keys.sort();
         next.deleted.sort();
+        next.deleted_contents.sort();
+        let exceeds_quota = |(name, partition): (&String, &Partition)| {
+            partition.objects_max.is_some_and(|max| next.objects_in(name) > max.max(self.objects_in(name)))
+        };
+        require(!next.partitions.iter().any(exceeds_quota))?;
         Some(next)
+    }
+
+    fn objects_in(&self, partition: &str) -> u64 {
+        let places = self.keys.iter().map(|key| &key.place).chain(self.contents.keys());
+        places.filter(|place| place.partition == partition).count() as u64
     }
 
     fn add(&mut self, key: Key) -> Option<()> {
@@ -201,14 +237,33 @@ impl State {
                 require(key.permits.decrypts || may_change)?;
                 require(key.permits.extractable || matches!(change, Change::DecryptWithCopy(_)))?;
             }
+            Change::WriteValue { place, content, condition } => {
+                let keeps_deleted = self.partitions.get(&place.partition)?.keeps_deleted;
+                let before = self.contents.remove(place);
+                require(match *condition {
+                    Condition::Always => true,
+                    Condition::Absent => before.is_none(),
+                    Condition::Has(content) => before == Some(content),
+                    Condition::Never => false,
+                })?;
+                self.contents.extend(content.map(|content| (place.clone(), content)));
+                let is_kept = keeps_deleted && before.is_some() && content.is_none();
+                self.deleted_contents.extend(is_kept.then(|| place.clone()));
+            }
+            Change::ReadValues(name) => require(self.partitions.contains_key(name))?,
+            Change::SetQuota(name, max) => self.partitions.get_mut(name)?.objects_max = *max,
             Change::CreatePartition(name) => {
                 let keeps_deleted = self.partitions.get(DEFAULT)?.keeps_deleted;
                 let new = Partition { keeps_deleted, ..Partition::default() };
                 require(self.partitions.insert(name.clone(), new).is_none())?;
             }
             Change::DeletePartition(name) => {
-                let mut all = self.keys.iter().chain(&self.deleted);
-                require(name != DEFAULT && all.all(|key| key.place.partition != *name))?;
+                let mut kept = self.deleted.iter().map(|key| &key.place).chain(&self.deleted_contents);
+                require(
+                    name != DEFAULT
+                        && self.objects_in(name) == 0
+                        && kept.all(|place| place.partition != *name),
+                )?;
                 self.partitions.remove(name)?;
             }
             Change::KeepDeleted(name, keeps) => self.partitions.get_mut(name)?.keeps_deleted = *keeps,
@@ -232,7 +287,10 @@ impl State {
             Change::AsUser { partition, pin, change } => {
                 let is_use = matches!(
                     **change,
-                    Change::Use(_) | Change::DecryptWithCopy(_) | Change::DecryptWithUnwrapped(_)
+                    Change::Use(_)
+                        | Change::DecryptWithCopy(_)
+                        | Change::DecryptWithUnwrapped(_)
+                        | Change::ReadValues(_)
                 );
                 let needed = if is_use { ClientRole::User } else { ClientRole::Officer };
                 let partition = self.partitions.get(partition)?;
@@ -260,6 +318,8 @@ impl State {
         let deleted = self.deleted.iter().map(|key| format!("deleted key {}", key.place));
         let partitions = self.partitions.iter().map(|(name, partition)| format!("{name}: {partition:?}"));
         keys.chain(deleted)
+            .chain(self.contents.iter().map(|(place, content)| format!("{place} with the content {content}")))
+            .chain(self.deleted_contents.iter().map(|place| format!("deleted content {place}")))
             .chain(partitions)
             .chain(self.has_application.then(|| "the application".into()))
             .collect()

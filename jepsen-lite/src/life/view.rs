@@ -1,4 +1,4 @@
-//! Reads the state of one member: its keys by using them, and the user's roles by trying them.
+//! Reads the state of one member: its keys by using them, its values, and the user's roles by trying them.
 
 use super::state::{Client, Key, Partition, Permissions, Place, State};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
@@ -6,12 +6,13 @@ use cryptoki_sys::{CKM_AES_ECB, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED
 use futures::future::try_join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Mechanism, ObjectId, PartitionId,
-    RequestId, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Feature, Mechanism, ObjectClass,
+    ObjectId, PartitionId, RequestId, Resource, Revision, UseKind,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
-    ApiError, Change, ClientRequest, GroupStatus, PartitionRow, SecretBytes, SlotCall, SlotRequest, typed,
+    ApiError, Change, ClientRequest, Consistency, GroupStatus, PartitionRow, SecretBytes, SlotCall,
+    SlotRequest, typed,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,8 @@ pub struct Values {
     known: RefCell<BTreeMap<Vec<u8>, u32>>,
     /// Generated keys that were not used yet. Each has the label of its number.
     unseen: RefCell<BTreeSet<u32>>,
+    /// True once a step has tried to write a value. Until then, the listing of objects shows that there is none.
+    pub has_contents: bool,
 }
 
 impl Values {
@@ -63,6 +66,26 @@ pub struct View {
     pub state: State,
     /// The value of each handle.
     pub handles: BTreeMap<ObjectId, u32>,
+    pub revisions: BTreeMap<Place, Revision>,
+}
+
+/// What a member holds in one partition.
+struct PartitionView {
+    partition: Partition,
+    keys: Vec<(ObjectId, Key)>,
+    deleted: Vec<Key>,
+    contents: Vec<(Place, u32, Revision)>,
+    deleted_contents: Vec<Place>,
+}
+
+/// The user PIN with this number.
+pub fn pin(number: u32) -> Vec<u8> {
+    format!("user-pin-{number}").into()
+}
+
+/// The number that a put has stored.
+pub fn content_of(data: &SecretBytes) -> u32 {
+    String::from_utf8_lossy(&data.0).parse().unwrap_or(UNKNOWN)
 }
 
 pub async fn encrypt(objects: &ObjectClient<Requests<'_>>, key: ObjectId) -> Result<Vec<u8>, ApiError> {
@@ -76,17 +99,25 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
     let (rows, clients) =
         futures::try_join!(member.request(typed::partitions()), member.request(typed::clients()))?;
     let mut state = State { has_application: !clients.is_empty(), ..State::default() };
-    let mut handles = BTreeMap::new();
-    let contents = try_join_all(rows.iter().map(|row| read_partition(member, &status, row, values))).await?;
-    for (row, (partition, keys, deleted)) in rows.iter().zip(contents) {
+    let (mut handles, mut revisions) = (BTreeMap::new(), BTreeMap::new());
+    let views = try_join_all(rows.iter().map(|row| read_partition(member, &status, row, values))).await?;
+    for (row, PartitionView { partition, keys, deleted, contents, deleted_contents }) in
+        rows.iter().zip(views)
+    {
         state.partitions.insert(row.name.to_string(), partition);
         handles.extend(keys.iter().map(|(object, key)| (*object, key.value)));
         state.keys.extend(keys.into_iter().map(|(_, key)| key));
         state.deleted.extend(deleted);
+        state.deleted_contents.extend(deleted_contents);
+        for (place, content, revision) in contents {
+            revisions.insert(place.clone(), revision);
+            state.contents.insert(place, content);
+        }
     }
     state.keys.sort();
     state.deleted.sort();
-    Ok(View { status, state, handles })
+    state.deleted_contents.sort();
+    Ok(View { status, state, handles, revisions })
 }
 
 async fn read_partition(
@@ -94,15 +125,23 @@ async fn read_partition(
     status: &GroupStatus,
     row: &PartitionRow,
     values: &Values,
-) -> Result<(Partition, Vec<(ObjectId, Key)>, Vec<Key>), ApiError> {
+) -> Result<PartitionView, ApiError> {
     let objects = ObjectClient::new(member, 0).in_partition(row.id).at(Some(status.answered_by));
     let all = Attributes::new();
-    let ((listed, _), protected, deleted, role) = futures::try_join!(
+    let ((mut listed, _), protected, deleted, role) = futures::try_join!(
         objects.list(&all, usize::MAX),
         objects.protected(),
         objects.deleted(),
         try_role(member, status, row.id)
     )?;
+    let stored = match values.has_contents && status.feature_level.supports(Feature::Values) {
+        true => objects.list_values("", None, true, Consistency::Linearizable).await?.values,
+        false => Vec::new(),
+    };
+    // Any other data object is taken for a key, which then cannot be used.
+    listed.retain(|object| stored.iter().all(|value| value.object != object.object));
+    let (deleted_contents, deleted): (Vec<_>, Vec<_>) =
+        deleted.into_iter().partition(|kept| kept.record.class == ObjectClass::Data);
     let ciphertexts = try_join_all(listed.iter().map(|key| encrypt(&objects, key.object))).await?;
     let place = |label: String| Place { partition: row.name.to_string(), label };
     let keys = listed.iter().zip(ciphertexts).map(|(key, ciphertext)| {
@@ -128,8 +167,18 @@ async fn read_partition(
         keeps_deleted: row.keep_deleted_seconds > 0,
         roles: roles.collect(),
         pin: row.user_pin.then_some(0),
+        objects_max: row.quotas.get(&Resource::Objects).copied(),
     };
-    Ok((partition, keys.collect(), deleted.collect()))
+    let contents = stored
+        .into_iter()
+        .map(|value| (place(value.name), value.data.as_ref().map_or(UNKNOWN, content_of), value.revision));
+    Ok(PartitionView {
+        partition,
+        keys: keys.collect(),
+        deleted: deleted.collect(),
+        contents: contents.collect(),
+        deleted_contents: deleted_contents.iter().map(|kept| place(kept.record.label())).collect(),
+    })
 }
 
 /// The refusal of a deletion without a login shows the user's role.

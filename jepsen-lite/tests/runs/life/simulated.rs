@@ -24,7 +24,10 @@ fn drawn_lives_pass() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let (code, output) = life(dir.path(), &["--seed", "1..20"]);
     assert_eq!(code, Some(0), "{output}");
-    assert_counted(&output, ["checks with OK", "failed changes", "disks rolled back"].map(String::from));
+    assert_counted(
+        &output,
+        ["checks with OK", "failed changes", "disks rolled back", "changes watched"].map(String::from),
+    );
 }
 
 #[test]
@@ -46,6 +49,11 @@ fn scripts_pass_and_have_every_operation() {
         "lost keys named",
         "keys got back",
         "checks of erased versions",
+        "values written",
+        "values read",
+        "earlier revisions refused",
+        "changes watched",
+        "watches from an earlier epoch refused",
     ];
     let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));
     assert_counted(&outputs, operation_names().chain(situations).map(String::from).chain(commands));

@@ -1,0 +1,283 @@
+//! Puts, deletes, reads and watches of values. Each content is a number that no other put has.
+
+use super::model::Versions;
+use super::run::{Check, Checked, Life};
+use super::script::Step;
+use super::site::block_on;
+use super::state::{Change, Condition, Place};
+use super::view::{content_of, pin};
+use keyraft_client::objects::ValueError;
+use keyraft_core::domain::{Feature, PartitionId, Revision};
+use keyraft_node::exit::CommandError;
+use keyraft_node::member_client::{Objects, Requests};
+use keyraft_protocol::{ApiError, Consistency, SecretBytes, ValueCondition, typed};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The revision of a write, the value's name, and its new content.
+type Write = (Revision, String, Option<u32>);
+
+/// A program that keeps a copy of a partition's values.
+pub struct Watch {
+    partition: PartitionId,
+    revision: Revision,
+    contents: BTreeMap<String, u32>,
+    /// The acknowledged writes that it has still to see.
+    due: Vec<Write>,
+    /// True once a new cluster epoch has begun.
+    pub is_foreign: bool,
+}
+
+/// Who makes a call, and where.
+#[derive(Clone, Copy)]
+struct Caller<'a> {
+    at: usize,
+    partition: &'a str,
+    /// The number of the user's PIN. None for an operator.
+    pin: Option<u32>,
+}
+
+impl<'a> Caller<'a> {
+    /// For a step that begins with a machine and a partition.
+    fn of(step: &'a Step, pin: Option<u32>) -> Self {
+        Self { at: step.machine(0), partition: step.word(1), pin }
+    }
+
+    fn place(self, name: &str) -> Place {
+        Place { partition: self.partition.into(), label: name.into() }
+    }
+}
+
+fn contents_in(versions: Versions, partition: &str) -> Vec<BTreeMap<String, u32>> {
+    let of_partition =
+        |(place, content): (Place, u32)| (place.partition == partition).then_some((place.label, content));
+    versions
+        .into_iter()
+        .map(|one| one.state.contents.into_iter().filter_map(of_partition).collect())
+        .collect()
+}
+
+impl Life<'_> {
+    fn call<T: std::fmt::Debug>(
+        &mut self,
+        caller: Caller<'_>,
+        call: impl AsyncFnOnce(Objects<'_>) -> Result<T, ValueError>,
+    ) -> Result<T, CommandError> {
+        let socket = self.site.socket(caller.at);
+        let mut objects = Requests::new(&socket, self.patience(3)).objects()?;
+        if let Some(number) = caller.pin {
+            objects = objects.with_pin(SecretBytes(pin(number).into()));
+        }
+        let partition = caller.partition.parse().map_err(CommandError::unexpected)?;
+        let result = block_on(self.site, async { call(objects.in_partition_named(&partition).await?).await });
+        self.note(format_args!("m{}: the call about values gives {result:?}", caller.at));
+        Ok(result.map_err(ApiError::from)?)
+    }
+
+    fn has_values(&self, at: usize) -> bool {
+        self.confirmed.get(&at).is_some_and(|view| view.status.feature_level.supports(Feature::Values))
+    }
+
+    /// Makes a call that needs a quorum, and compares its outcome with the model's. None if it has failed.
+    fn predicted_call<T: std::fmt::Debug>(
+        &mut self,
+        caller: Caller<'_>,
+        change: Change,
+        call: impl AsyncFnOnce(Objects<'_>) -> Result<T, ValueError>,
+    ) -> Checked<Option<T>> {
+        let change = match caller.pin {
+            // Without a quorum, a member may check a login in an old state.
+            Some(_) if !self.confirmed.contains_key(&caller.at) => return Ok(None),
+            Some(pin) => Change::AsUser { partition: caller.partition.into(), pin, change: change.into() },
+            None => change,
+        };
+        let (is_due, mut answer) = (self.has_values(caller.at), None);
+        self.change_by(caller.at, &change, is_due, |life| {
+            life.call(caller, call).map(|done| answer = Some(done))
+        })?;
+        Ok(answer)
+    }
+
+    /// The condition with this name, for the model and for the member. None if the life knows no such revision.
+    fn condition(&mut self, at: usize, place: &Place, name: &str) -> Option<(Condition, ValueCondition)> {
+        // After a rollback, a revision can stand for two contents.
+        let view = self.confirmed.get(&at).filter(|_| !self.model.may_have_forked);
+        let current =
+            view.and_then(|view| Some((*view.revisions.get(place)?, *view.state.contents.get(place)?)));
+        let is_known = view.is_some();
+        let earlier = match current {
+            Some((revision, _)) => self.earlier_revisions.insert(place.clone(), revision),
+            None => self.earlier_revisions.get(place).copied(),
+        };
+        match name {
+            "always" => Some((Condition::Always, ValueCondition::Always)),
+            "if-absent" => Some((Condition::Absent, ValueCondition::IfAbsent)),
+            "if-current" => current
+                .map(|(revision, content)| (Condition::Has(content), ValueCondition::IfRevision(revision))),
+            _ => earlier
+                .filter(|earlier| is_known && current.is_none_or(|(revision, _)| revision != *earlier))
+                .map(|earlier| (Condition::Never, ValueCondition::IfRevision(earlier))),
+        }
+    }
+
+    /// A put, or without a content a delete, for a step that begins with a machine and a partition.
+    pub fn write_value(
+        &mut self,
+        step: &Step,
+        pin: Option<u32>,
+        name: &str,
+        content: Option<u32>,
+        condition: &str,
+    ) -> Checked {
+        let caller = Caller::of(step, pin);
+        let place = caller.place(name);
+        let Some((condition, sent)) = self.condition(caller.at, &place, condition) else { return Ok(()) };
+        self.values.has_contents = true;
+        let write = async |objects: Objects<'_>| match (content, sent) {
+            (Some(number), _) => {
+                let data = SecretBytes(number.to_string().into_bytes().into());
+                objects.put_value(name, data, sent).await.map(Some)
+            }
+            (None, ValueCondition::IfRevision(revision)) => objects.delete_value(name, Some(revision)).await,
+            (None, _) => objects.delete_value(name, None).await,
+        };
+        let written = self.predicted_call(caller, Change::WriteValue { place, content, condition }, write)?;
+        if let Some(revision) = written.flatten() {
+            self.count("values written");
+            if let Some(watch) = self.watches.get_mut(caller.partition) {
+                watch.due.push((revision, name.into(), content));
+            }
+        } else if condition == Condition::Never {
+            self.count("earlier revisions refused");
+        }
+        Ok(())
+    }
+
+    /// A linearizable get.
+    pub fn get_value(&mut self, step: &Step, pin: Option<u32>, name: &str) -> Checked {
+        let caller = Caller::of(step, pin);
+        let get = async |objects: Objects<'_>| objects.get_value(name, Consistency::Linearizable).await;
+        match self.predicted_call(caller, Change::ReadValues(caller.partition.into()), get)? {
+            Some(value) => self.check_read(
+                &caller.place(name),
+                value.map(|value| content_of(&value.data)),
+                self.model.possible(),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// A local get, which needs no quorum, and must not lack what the member is known to have applied.
+    pub fn get_local_value(&mut self, step: &Step, name: &str) -> Checked {
+        let caller = Caller::of(step, None);
+        let is_due = self.is_ok
+            && self.has_values(caller.at)
+            && self.model.permits(&Change::ReadValues(caller.partition.into()));
+        let get = async |objects: Objects<'_>| {
+            let member = objects.requests().request(typed::status()).await?.answered_by;
+            objects.at(Some(member)).get_value(name, Consistency::Local).await
+        };
+        match self.call(caller, get) {
+            Ok(value) => {
+                let versions = &self.model.possible_at(caller.at) | &self.model.possible();
+                self.check_read(&caller.place(name), value.map(|value| content_of(&value.data)), versions)
+            }
+            Err(error) if is_due && self.site.is_simulated() => {
+                Check::Effects.fails(format!("the group is OK, but a local get fails: {error}"))
+            }
+            Err(_) => Ok(()),
+        }
+    }
+
+    fn check_read(&mut self, place: &Place, content: Option<u32>, versions: Versions) -> Checked {
+        self.count("values read");
+        match versions.iter().any(|version| version.state.contents.get(place).copied() == content) {
+            true => Ok(()),
+            false => Check::Effects.fails(format!("a get of {place} gives {content:?}")),
+        }
+    }
+
+    /// Lets the watch of a partition catch up. If there is none, or it is refused, a listing begins a new one.
+    pub fn watch(&mut self, step: &Step) -> Checked {
+        // After a rollback, the manual asks for a restart of the programs that keep revisions.
+        if self.model.may_have_forked {
+            return Ok(());
+        }
+        let caller = Caller::of(step, None);
+        let read = Change::ReadValues(caller.partition.into());
+        if let Some(watch) = self.watches.get(caller.partition) {
+            let (partition, after) = (watch.partition, watch.revision);
+            let catch_up = async |objects: Objects<'_>| {
+                // Another partition has got the name.
+                if objects.partition() != partition {
+                    return Ok(None);
+                }
+                match objects.value_changes("", Some(after.into()), Duration::ZERO).await {
+                    Err(error @ ValueError::Failed(_)) => Err(error),
+                    answer => Ok(Some(answer)),
+                }
+            };
+            let Some(answer) = self.predicted_call(caller, read.clone(), catch_up)? else { return Ok(()) };
+            match (answer, self.watches.remove(caller.partition)) {
+                (Some(Ok(page)), Some(watch)) if !watch.is_foreign => {
+                    let writes = page.changes.into_iter().map(|change| {
+                        (change.revision, change.name, change.value.map(|value| content_of(&value.data)))
+                    });
+                    return self.follow(
+                        caller.partition,
+                        watch,
+                        writes.collect(),
+                        page.next.complete_up_to(),
+                    );
+                }
+                (Some(Err(ValueError::TooOld(_))), _) => self.count("watches that were too old"),
+                (Some(Err(ValueError::ForeignRevision(_))), Some(watch)) if watch.is_foreign => {
+                    self.count("watches from an earlier epoch refused");
+                }
+                (None, _) => {}
+                (Some(answer), _) => {
+                    return Check::Watches
+                        .fails(format!("the watch from {after} mistakes its epoch: {answer:?}"));
+                }
+            }
+        }
+        let list = async |objects: Objects<'_>| {
+            Ok((objects.partition(), objects.list_values("", None, true, Consistency::Linearizable).await?))
+        };
+        let Some((partition, page)) = self.predicted_call(caller, read, list)? else { return Ok(()) };
+        let rows = page.values.into_iter().filter_map(|row| Some((row.name, content_of(&row.data?))));
+        let (revision, contents) = (page.revision, rows.collect());
+        let watch = Watch { partition, revision, contents, due: Vec::new(), is_foreign: false };
+        self.follow(caller.partition, watch, Vec::new(), revision)
+    }
+
+    /// Applies changes to a watch's copy. They must include the acknowledged writes, and lead to the model's contents.
+    fn follow(
+        &mut self,
+        partition: &str,
+        mut watch: Watch,
+        writes: Vec<Write>,
+        reached: Revision,
+    ) -> Checked {
+        let fails =
+            |why: &str| Check::Watches.fails(format!("the watch of {partition} gets {writes:?}, {why}"));
+        if let Some(missed) = watch.due.drain(..).find(|write| !writes.contains(write)) {
+            return fails(&format!("without {missed:?}"));
+        }
+        for (revision, name, content) in &writes {
+            let before = match content {
+                Some(content) => watch.contents.insert(name.clone(), *content),
+                None => watch.contents.remove(name),
+            };
+            if before == *content || *revision <= std::mem::replace(&mut watch.revision, *revision) {
+                return fails("which is repeated or out of order");
+            }
+            self.count("changes watched");
+        }
+        if !contents_in(self.model.possible(), partition).contains(&watch.contents) {
+            return fails(&format!("and then has {:?}", watch.contents));
+        }
+        self.watches.insert(partition.into(), Watch { revision: reached, ..watch });
+        Ok(())
+    }
+}
