@@ -20,5 +20,6 @@ mod retired_smks; // when a locked group may lose a session key
 pub mod rng; // random numbers from a seed
 pub mod sim; // simulated members, one process per seed
 pub mod tenants; // the workload for keyraft's partitions
+pub mod values; // the workload for values
 pub mod wgl; // search for a linearization
 pub mod workload; // operations of clients

@@ -154,7 +154,7 @@ struct Service {
 struct Run {
     #[arg(long = "rung", value_enum)]
     level: Level,
-    /// Operations of the clients: lives, register, set, sessions, tenants (keyraft's partitions), or mix for all of them
+    /// Operations of the clients: lives, register, set, sessions, tenants (keyraft's partitions), values, or mix for all of them
     #[arg(long, value_parser = workload, default_value = "mix")]
     workload: Workload,
     /// Faults, separated by commas, or 'all'. See docs/internals/fault-testing.md for a list. By default none. A

@@ -8,8 +8,10 @@ use keyraft_jepsen_lite::nemesis::{Fault, parse_faults};
 use keyraft_jepsen_lite::report;
 use keyraft_jepsen_lite::sim::{
     BY_VALUE, FAULTS, Options, Plan, SeedResult, SeedTotals, simulate_and_check, simulate_seeds,
+    value_write_under,
 };
 use keyraft_jepsen_lite::tenants::required_calls;
+use keyraft_jepsen_lite::values;
 use keyraft_jepsen_lite::workload::Workload;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -148,8 +150,14 @@ fn missing_coverage(totals: &SeedTotals, faults: &[Fault], workload: Workload) -
     let functions = workload.functions();
     let calls = functions.iter().map(|function| function.name()).chain([BY_VALUE]);
     let in_tenants = required_calls(true).filter(|_| workload.has_tenants());
-    let calls_missed =
-        calls.map(str::to_string).chain(in_tenants).filter(|name| none(&totals.counts.calls, name));
+    let under_faults = faults.iter().copied().map(value_write_under);
+    let of_values = values::REQUIRED_CALLS.map(String::from).into_iter().chain(under_faults);
+    let of_values = of_values.filter(|_| workload.has_values());
+    let calls_missed = calls
+        .map(str::to_string)
+        .chain(in_tenants)
+        .chain(of_values)
+        .filter(|name| none(&totals.counts.calls, name));
     let mut missing: Vec<String> =
         faults_missed.map(|fault| format!("nothing was changed under {}", fault.name())).collect();
     missing.extend(calls_missed.map(|name| format!("no '{name}' was answered")));

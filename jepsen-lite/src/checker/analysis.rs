@@ -5,6 +5,7 @@ use crate::history::{Event, Function, History, HistoryError, Operation, Operatio
 use crate::isolation::IsolationPeriods;
 use crate::model::infer_created_ids;
 use crate::tenants::{Action, RecordedCall, recorded_calls};
+use crate::values::{self, ValueCall};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The creation of a key.
@@ -38,6 +39,8 @@ pub struct Analysis<'a> {
     pub operations: Vec<Operation>,
     /// The calls in tenants.
     pub tenant_calls: Vec<RecordedCall>,
+    /// The calls about values.
+    pub value_calls: Vec<ValueCall>,
     /// The periods with weaker guarantees for reads.
     pub isolation: IsolationPeriods,
     /// Keys by id: those whose creation was acknowledged, and those that were seen and belong to a creation
@@ -59,6 +62,7 @@ impl<'a> Analysis<'a> {
         let mut analysis = Self {
             history,
             tenant_calls: recorded_calls(history)?,
+            value_calls: values::recorded_calls(history)?,
             isolation: IsolationPeriods::of(history),
             created: key_creations(&operations),
             deletions: BTreeMap::new(),
@@ -124,6 +128,11 @@ impl<'a> Analysis<'a> {
     /// True if the run's workload has tenants.
     pub fn has_tenants(&self) -> bool {
         self.requirements().and_then(|requirements| requirements.get("tenants")) == Some(&Value::Bool(true))
+    }
+
+    /// True if the run's workload has values.
+    pub fn has_values(&self) -> bool {
+        self.requirements().and_then(|requirements| requirements.get("values")) == Some(&Value::Bool(true))
     }
 
     /// The keys of tenants, each with its acknowledged creation or restore.

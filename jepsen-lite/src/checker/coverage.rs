@@ -5,6 +5,7 @@ use super::{Analysis, Finding};
 use crate::edn::Value;
 use crate::history::{Function, Operation, OperationOutcome};
 use crate::tenants::{RecordedCall, required_calls};
+use crate::values::{self, Ending, ValueCall};
 use std::collections::BTreeSet;
 
 pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
@@ -58,6 +59,9 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
         }
     }
     complaints.extend(missing_tenant_calls(analysis));
+    if analysis.has_values() {
+        complaints.extend(missing_value_calls(analysis));
+    }
     let mut commits = 0;
     for fault in group.get("faults").and_then(Value::list).unwrap_or_default().iter().filter_map(Value::text)
     {
@@ -67,6 +71,9 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
             None => complaints.push(format!("no fault '{fault}' left a quorum")),
             Some(0) => complaints.push(format!("nothing was changed during '{fault}'")),
             Some(_) => {}
+        }
+        if analysis.has_values() && count.is_some() && values_written_under(analysis, fault) == 0 {
+            complaints.push(format!("no value was written during '{fault}'"));
         }
     }
     let checked = format!("{answered} of {all} operations answered, {} primaries", primaries.len());
@@ -93,35 +100,55 @@ fn missing_tenant_calls(analysis: &Analysis<'_>) -> Vec<String> {
         .collect()
 }
 
-/// The number of changes that were requested and acknowledged during a fault with this name that left a
-/// quorum. None if there was no such fault.
-pub(crate) fn commits_under(analysis: &Analysis<'_>, fault: &str) -> Option<i64> {
+/// Every run has to store and list a value, because its workers try that after the faults.
+fn missing_value_calls(analysis: &Analysis<'_>) -> Vec<String> {
+    let answered: BTreeSet<String> =
+        analysis.value_calls.iter().filter_map(ValueCall::coverage_name).collect();
+    let required = if analysis.requires_every_call() {
+        &values::REQUIRED_CALLS[..]
+    } else {
+        &["value put", "value listing"]
+    };
+    let missing = required.iter().filter(|name| !answered.contains(**name));
+    missing.map(|name| format!("no '{name}' was answered")).collect()
+}
+
+/// The first and the last event of each fault with this name that left a quorum.
+fn spans_with_quorum(analysis: &Analysis<'_>, fault: &str) -> Vec<(usize, usize)> {
     let is_this_fault = |value: &Value| value.get("fault") == Some(&Value::keyword(fault));
     let has_quorum = |value: &Value| value.get("quorum") == Some(&Value::Bool(true));
     let ends = analysis.nemesis_values(&Function::FaultEnd);
-    let begins: Vec<usize> = analysis
+    analysis
         .nemesis_values(&Function::FaultBegin)
         .into_iter()
         .filter(|(_, value)| is_this_fault(value) && has_quorum(value))
-        .map(|(at, _)| at)
-        .collect();
-    if begins.is_empty() {
-        return None;
-    }
-    let spans: Vec<(usize, usize)> = begins
-        .into_iter()
-        .map(|begin| {
+        .map(|(begin, _)| {
             let end = ends.iter().find(|(at, value)| *at > begin && is_this_fault(value));
             (begin, end.map_or(usize::MAX, |(at, _)| *at))
         })
-        .collect();
+        .collect()
+}
+
+/// The number of changes that were requested and acknowledged during a fault with this name that left a
+/// quorum. None if there was no such fault.
+pub(crate) fn commits_under(analysis: &Analysis<'_>, fault: &str) -> Option<i64> {
+    let spans = spans_with_quorum(analysis, fault);
     let changes = analysis.operations.iter().filter(|operation| {
         let is_change = operation.function.changes();
         let returned = operation.returned.unwrap_or(usize::MAX);
         let within = |(begin, end): &(usize, usize)| operation.called > *begin && returned < *end;
         is_change && operation.outcome == OperationOutcome::Ok && spans.iter().any(within)
     });
-    Some(changes.count() as i64)
+    (!spans.is_empty()).then(|| changes.count() as i64)
+}
+
+/// The same for puts and deletes of values.
+pub(crate) fn values_written_under(analysis: &Analysis<'_>, fault: &str) -> usize {
+    let spans = spans_with_quorum(analysis, fault);
+    let writes = analysis.value_calls.iter().filter(|call| matches!(call.ending, Ending::Written(_)));
+    writes
+        .filter(|call| spans.iter().any(|(begin, end)| call.called > *begin && call.answered < *end))
+        .count()
 }
 
 #[cfg(test)]
@@ -167,6 +194,17 @@ mod tests {
         assert_complaint(&finding, "no 'cas' was answered");
         assert_complaint(&finding, "no 'tenant Restore' was answered");
         assert!(!finding.complaints.iter().any(|one| one.contains("'create'")), "{finding:?}");
+    }
+
+    #[test]
+    fn run_without_calls_about_values_fails() {
+        let mut history = HistoryBuilder::with_requirements("serve", &[("values", Value::Bool(true))]);
+        history.fault("kill", true, &[]);
+        history.create(1);
+        history.heal("kill", true);
+        let finding = history.check_with(check);
+        assert_complaint(&finding, "no 'value put' was answered");
+        assert_complaint(&finding, "no value was written during 'kill'");
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use super::{Analysis, Finding};
 use crate::edn::Value;
-use crate::history::{ABSENT, Event, EventKind, Function, History, Process};
-use crate::tenants::{Action, Ending, TenantCall, tenant_event};
+use crate::history::{ABSENT, Event, EventKind, Function, History, Process, worker_event};
+use crate::tenants::{Action, Ending, TenantCall};
+use crate::values;
 
 /// A sequence of events.
 pub struct HistoryBuilder {
@@ -80,8 +81,16 @@ impl HistoryBuilder {
     /// Adds a call in a tenant with its ending.
     pub fn tenant_call(&mut self, call: TenantCall, ending: &Ending) {
         self.events.extend([
-            tenant_event(Function::TenantCall, 0, &call),
-            tenant_event(Function::TenantEnding, 0, ending),
+            worker_event(Function::TenantCall, 0, &call),
+            worker_event(Function::TenantEnding, 0, ending),
+        ]);
+    }
+
+    /// Adds a call about values with its ending.
+    pub fn value_call(&mut self, worker: usize, call: &values::Call, ending: &values::Ending) {
+        self.events.extend([
+            worker_event(Function::ValueCall, worker, call),
+            worker_event(Function::ValueEnding, worker, ending),
         ]);
     }
 

@@ -27,6 +27,7 @@ mod undone_delete; // deleted keys stay deleted
 mod unexpected_exits; // processes exit only if their disk or token fails
 mod unique_ids; // no id is used twice
 mod use_after_delete; // deleted keys cannot be used
+mod values; // values, their revisions, listings and watches
 
 #[cfg(test)]
 mod history_builder; // small histories for the tests
@@ -156,6 +157,9 @@ pub fn check_all(history: &History, budget: u64) -> Result<Findings, HistoryErro
     all.extend(host_configs::check(&analysis));
     if analysis.has_tenants() {
         all.extend([tenant_access::check(&analysis), restores::check(&analysis)]);
+    }
+    if analysis.has_values() {
+        all.extend(values::check(&analysis, budget));
     }
     all.push(coverage::check(&analysis));
     Ok(Findings { linearizability, all })

@@ -5,11 +5,13 @@ mod etcd; // logs of old Jepsen versions
 mod files; // reads history files
 mod json; // history.jsonl
 mod operation; // combines the call and the end of an operation
+mod worker_calls; // the calls of the workers for tenants and for values
 
 pub use edn_maps::write as write_edn;
 pub use files::{parse, read};
 pub use json::{from_value, to_value, write as write_jsonl};
 pub use operation::{Operation, OperationOutcome, operations};
+pub use worker_calls::{WorkerCall, worker_calls, worker_event};
 
 use crate::edn::Value;
 use std::fmt;
@@ -153,6 +155,10 @@ functions! {
     TenantCall = "tenant-call",
     /// Nemesis: it ends: [worker ending].
     TenantEnding = "tenant-ending",
+    /// Nemesis: a call about values begins: [worker call].
+    ValueCall = "value-call",
+    /// Nemesis: it ends: [worker ending].
+    ValueEnding = "value-ending",
     /// Nemesis, at the end: where plaintext keys were found, and how much was searched.
     InClear = "in-clear",
 }

@@ -4,11 +4,13 @@ mod created_ids; // assigns keys to creations without an answer
 mod key_store; // the keys with one label
 mod kv; // a text
 mod register; // a number
+mod value; // a value with its revision
 
 pub use created_ids::infer_created_ids;
 pub use key_store::{KeyStore, KeyStoreOp, Scope};
 pub use kv::{Kv, KvOp, ReadPrefix};
 pub use register::{Register, RegisterOp};
+pub use value::{NamedValue, ValueOp, ValueState};
 
 use std::fmt::Debug;
 use std::hash::Hash;

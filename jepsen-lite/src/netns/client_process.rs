@@ -9,8 +9,10 @@ use super::recorder::now;
 use super::register::RegisterClient;
 use super::tenant_sockets::TenantSockets;
 use crate::history::{Event, History, write_jsonl};
+use crate::limits;
 use crate::sim::parts::lock;
 use crate::tenants::{TenantWorker, WORKERS};
+use crate::values::{self, ValueWorker};
 use crate::workload::{Call, CallResult, Client, KnownKeys, Outcome, WorkloadConfig, join_id, value_of};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::{Error, RvError};
@@ -20,11 +22,13 @@ use cryptoki::session::{Session, UserType};
 use cryptoki::slot::Slot;
 use cryptoki::types::AuthPin;
 use futures::executor::block_on;
+use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::{MemberAddress, Sockets, run_blocking};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The task of the process.
@@ -40,11 +44,21 @@ pub struct Job {
     pub base: u64,
 }
 
+impl Job {
+    /// The socket of one member, or all sockets.
+    fn sockets_of(&self, member: Option<usize>) -> Vec<PathBuf> {
+        member
+            .map_or_else(|| self.sockets.clone(), |member| Vec::from_iter(self.sockets.get(member).cloned()))
+    }
+}
+
 /// The data for operations.
 const BLOCK: [u8; 16] = [7; 16];
 /// The numbers of session keys start here. Those of the group's objects are lower, and the handles of
 /// different slots overlap.
 const FIRST_SESSION_KEY: i64 = 1 << 48;
+/// The longest pause between two calls about values, milliseconds.
+const VALUE_PAUSE_MAX_MS: u64 = 100;
 
 struct Shared<'a> {
     job: &'a Job,
@@ -96,7 +110,7 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
         next_session_key: AtomicI64::new(FIRST_SESSION_KEY),
         stop: AtomicBool::new(false),
     };
-    let tenant_keys = Mutex::default();
+    let (tenant_keys, value_calls) = (Mutex::default(), AtomicU64::new(0));
     let all_joined = std::thread::scope(|scope| {
         let mut all = Vec::new();
         for index in 0..job.config.clients {
@@ -105,10 +119,7 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
                 continue;
             };
             let shared = &shared;
-            let sockets = match client.member() {
-                Some(member) => job.sockets.get(member).cloned().into_iter().collect(),
-                None => job.sockets.clone(),
-            };
+            let sockets = job.sockets_of(client.member());
             // The beginning of the run distinguishes the clients of two runs.
             let registers = RegisterClient::new(sockets, job.base.wrapping_add(index as u64));
             let mut state =
@@ -122,6 +133,14 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
             let sockets = TenantSockets::new(&job.sockets, |event| shared.write_event(event));
             let worker = TenantWorker::new(sockets, &job.config, index);
             scope.spawn(|| block_on(worker.run(&tenant_keys, || !shared.stop.load(Ordering::Relaxed))));
+        }
+        for index in (0..values::WORKERS).filter(|_| job.config.workload.has_values()) {
+            let sockets = job.sockets_of(values::member_of(&job.config, index));
+            let options = ClientOptions::new(sockets.len(), Duration::from_millis(limits::CALL_TIMEOUT_MS));
+            let sockets = Sockets::new(sockets.into_iter().map(MemberAddress::Socket), |_| {});
+            let (group, record) = (GroupClient::new(sockets, options), |event| shared.write_event(event));
+            let worker = ValueWorker::new(group, PIN, record, job.config.seed, index, VALUE_PAUSE_MAX_MS);
+            scope.spawn(|| run_blocking(worker.run(&value_calls, || !shared.stop.load(Ordering::Relaxed))));
         }
         let mut bytes = [0; 64];
         while std::io::stdin().read(&mut bytes).is_ok_and(|count| count > 0) {}

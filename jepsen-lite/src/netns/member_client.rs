@@ -1,11 +1,11 @@
 //! Requests to one member over its socket, like those of keyraft's own client.
 
-use crate::observations::{KeyUseResult, objects_at};
+use crate::observations::{KeyUseResult, list_keys, objects_at};
 use futures::executor::block_on;
 pub use keyraft_client::CallError;
 use keyraft_client::Connection;
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{Attributes, MemberId};
+use keyraft_core::domain::MemberId;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ObjectRow, typed};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -51,11 +51,10 @@ impl MemberClient {
         (status.read)(answer).map_err(|failure| failure.message)
     }
 
-    /// All objects with all attributes, according to this member, which has this id.
+    /// All keys with all attributes, according to this member, which has this id.
     pub fn list(&mut self, id: MemberId, limit: Duration) -> Result<Vec<ObjectRow>, String> {
         let objects = objects_at(Blocking { member: Mutex::new(self), limit }, id);
-        let result = block_on(objects.list(&Attributes::new(), usize::MAX));
-        result.map(|(rows, _)| rows).map_err(|failure| failure.to_string())
+        block_on(list_keys(&objects))
     }
 
     /// Uses a key at this member only, which has this id.

@@ -189,6 +189,7 @@ fn describe_group(options: &Options) -> Value {
         ("in-clear", Value::Bool(options.networks)),
         ("each-call", Value::Bool(true)),
         ("tenants", Value::Bool(options.config.workload.has_tenants())),
+        ("values", Value::Bool(options.config.workload.has_values())),
         ("functions", Value::List(functions.iter().map(|one| Value::keyword(one.name())).collect())),
     ]);
     Value::map([

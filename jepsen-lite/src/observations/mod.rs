@@ -10,7 +10,9 @@ use crate::history::{Event, Function};
 use crate::workload::{CallResult, Outcome, split_id};
 use cryptoki_sys::CKM_AES_ECB;
 use keyraft_client::objects::{ObjectClient, SendRequest};
-use keyraft_core::domain::{AttributeType, Attributes, LogIndex, Mechanism, MemberId, ObjectId, UseKind};
+use keyraft_core::domain::{
+    AttributeType, Attributes, LogIndex, Mechanism, MemberId, ObjectClass, ObjectId, UseKind,
+};
 use keyraft_protocol::{ApiError, FailureKind, GroupStatus, ObjectRow, SecretBytes};
 use std::fmt::Write as _;
 
@@ -83,6 +85,16 @@ impl KeyUseResult {
 /// number.
 pub fn objects_at<R: SendRequest>(requests: R, member: MemberId) -> ObjectClient<R> {
     ObjectClient::new(requests, 0).at(Some(member))
+}
+
+/// All objects but the values, which have their own checkers.
+///
+/// # Errors
+/// The member does not answer.
+pub async fn list_keys<R: SendRequest>(objects: &ObjectClient<R>) -> Result<Vec<ObjectRow>, String> {
+    let (rows, _) =
+        objects.list(&Attributes::new(), usize::MAX).await.map_err(|failure| failure.to_string())?;
+    Ok(rows.into_iter().filter(|row| row.class != ObjectClass::Data).collect())
 }
 
 /// Reads the number of a register. The search confirms the read index, and the client accepts no older

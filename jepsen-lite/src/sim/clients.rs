@@ -2,7 +2,7 @@
 //! as the run specifies, the others use a single member.
 
 use super::access::ClientConfig;
-use super::application::{Application, SessionObjects};
+use super::application::{Application, PIN, SessionObjects};
 use super::host_configs;
 use super::network::Network;
 use super::recorder::Recorder;
@@ -11,8 +11,9 @@ use super::tenant_sockets::TenantSockets;
 use crate::limits;
 use crate::observations::KeyEvent;
 use crate::tenants::{TenantKeys, TenantWorker, WORKERS};
+use crate::values::{self, ValueWorker};
 use crate::workload::{Call, Client, KnownKeys, WorkloadConfig};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -22,6 +23,8 @@ const LOGIN_PAUSE: Duration = Duration::from_millis(100);
 /// Clients pause this much longer than in the workload, because simulated time costs nothing, unlike the
 /// calls.
 const PAUSE_FACTOR: u32 = 4;
+/// The longest pause between two calls about values, milliseconds.
+const VALUE_PAUSE_MAX_MS: u64 = 400;
 /// The time after the end of the workload in which the last change of the host configuration ends.
 const LAST_CHANGE: Duration = Duration::from_millis(limits::CALL_TIMEOUT_MS);
 
@@ -35,6 +38,8 @@ pub struct Clients {
     known_keys: Mutex<KnownKeys>,
     #[new(default)]
     tenant_keys: Mutex<TenantKeys>,
+    #[new(default)]
+    value_calls: AtomicU64,
     #[new(default)]
     objects: SessionObjects,
     /// Receivers of events about keys, by member.
@@ -58,7 +63,8 @@ impl Clients {
 
     /// True once all clients have received their last answer.
     pub fn have_ended(&self) -> bool {
-        self.ended.load(Ordering::Relaxed) == self.config.clients + self.tenant_workers()
+        self.ended.load(Ordering::Relaxed)
+            == self.config.clients + self.tenant_workers() + self.value_workers()
     }
 
     /// The number of workers in tenants.
@@ -73,13 +79,29 @@ impl Clients {
         self.ended.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// The number of workers for values.
+    pub fn value_workers(&self) -> usize {
+        if self.config.workload.has_values() { values::WORKERS } else { 0 }
+    }
+
+    /// The task of one of them.
+    pub async fn run_value_worker(self: Arc<Self>, index: usize) {
+        let config = self.config_for(values::member_of(&self.config, index));
+        let group = config.client(Duration::from_millis(limits::CALL_TIMEOUT_MS));
+        let record = |event| self.recorder.record(event);
+        let worker = ValueWorker::new(group, PIN, record, self.config.seed, index, VALUE_PAUSE_MAX_MS);
+        worker.run(&self.value_calls, || self.are_running()).await;
+        self.ended.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn config_for(&self, member: Option<usize>) -> ClientConfig {
+        member.map_or_else(|| self.client_config.clone(), |member| self.client_config.for_member(member))
+    }
+
     /// The task of one client.
     pub async fn run_client(self: Arc<Self>, index: usize) {
         let mut client = Client::new(&self.config, index);
-        let config = match client.member() {
-            Some(member) => self.client_config.for_member(member),
-            None => self.client_config.clone(),
-        };
+        let config = self.config_for(client.member());
         let group_client = config.client(Duration::from_millis(limits::CALL_TIMEOUT_MS));
         let application = Application::new(group_client, self.objects.clone(), self.config.seed);
         let mut revision = 0;

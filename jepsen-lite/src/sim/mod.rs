@@ -33,7 +33,7 @@ mod year; // the availability during a year
 
 pub use access::Access;
 pub use life_site::SimulatedSite;
-pub use run::{BY_VALUE, Options, commits_by_fault, simulate};
+pub use run::{BY_VALUE, Options, commits_by_fault, simulate, value_write_under};
 pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, simulate_seeds};
 pub use year::{Availability, Incident, YearOptions, simulate_year};
 

@@ -14,7 +14,7 @@ use crate::observations::{self, KeyEvent, KeyUseResult, ProbeQueue, RecoveryCrit
 use crate::tenants::{TenantWorker, WORKERS};
 use crate::workload::WorkloadConfig;
 use keyraft_client::objects::{ObjectClient, SendRequest};
-use keyraft_core::domain::{Attributes, LogIndex};
+use keyraft_core::domain::LogIndex;
 use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupStatus, ObjectRow, typed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -242,8 +242,7 @@ async fn list_and_use_keys(network: Network, members: usize, events: Arc<Mutex<V
 
 async fn list(network: &Network, index: usize) -> Result<Vec<ObjectRow>, String> {
     let objects = objects(network, index, limits::OBSERVATION_TIMEOUT * 5)?;
-    let listed = objects.list(&Attributes::new(), usize::MAX).await;
-    listed.map(|(rows, _)| rows).map_err(|failure| failure.message)
+    observations::list_keys(&objects).await
 }
 
 /// Retries until [`limits::FINAL_OBSERVATION_TIMEOUT`] has passed.

@@ -12,7 +12,7 @@ use super::simulation::Simulation;
 use super::tenant_sockets::TenantSockets;
 use super::{ceremonies, entropy, fault_schedule, host_configs};
 use crate::checker::Analysis;
-use crate::checker::coverage::commits_under;
+use crate::checker::coverage::{commits_under, values_written_under};
 use crate::edn::Value;
 use crate::history::{Event, Function, History, OperationOutcome};
 use crate::isolation::Mode;
@@ -22,6 +22,7 @@ use crate::nemesis::ceremonies::CeremonyOperator;
 use crate::observations::KeyEvent;
 use crate::rng::Rng;
 use crate::tenants::{RecordedCall, TenantWorker, WORKERS};
+use crate::values::ValueCall;
 use crate::workload::{WorkloadConfig, is_imported, mark};
 use keyraft_core::domain::{
     Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode, ServingRole,
@@ -124,6 +125,9 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     }
     for index in 0..clients.tenant_workers() {
         simulation.client_host.spawn(clients.clone().run_tenant_worker(simulation.network.clone(), index));
+    }
+    for index in 0..clients.value_workers() {
+        simulation.client_host.spawn(clients.clone().run_value_worker(index));
     }
     if options.access == Access::HostConfig {
         let operator =
@@ -276,6 +280,7 @@ fn describe_group(options: &Options, faults: &[Fault]) -> Value {
         ("host-config", Value::Bool(options.access == Access::HostConfig)),
         ("in-clear", Value::Bool(true)),
         ("tenants", Value::Bool(options.config.workload.has_tenants())),
+        ("values", Value::Bool(options.config.workload.has_values())),
         ("functions", Value::List(functions.iter().map(|one| Value::keyword(one.name())).collect())),
     ]);
     Value::map([
@@ -307,6 +312,11 @@ pub fn commits_by_fault(history: &History) -> Result<BTreeMap<&'static str, u64>
     Ok(counts.collect())
 }
 
+/// The name in the counters of the puts and deletes during a fault. There must be some in all seeds together.
+pub fn value_write_under(fault: Fault) -> String {
+    format!("value write under {}", fault.name())
+}
+
 /// The number of answered calls by function.
 ///
 /// # Errors
@@ -321,8 +331,12 @@ pub fn answered_calls(history: &History) -> Result<BTreeMap<String, u64>, String
             *calls.entry(BY_VALUE.to_string()).or_default() += 1;
         }
     }
-    for name in analysis.tenant_calls.iter().filter_map(RecordedCall::coverage_name) {
+    let in_tenants = analysis.tenant_calls.iter().filter_map(RecordedCall::coverage_name);
+    for name in in_tenants.chain(analysis.value_calls.iter().filter_map(ValueCall::coverage_name)) {
         *calls.entry(name).or_default() += 1;
+    }
+    for fault in Fault::ALL.iter().filter(|_| analysis.has_values()) {
+        calls.insert(value_write_under(*fault), values_written_under(&analysis, fault.name()) as u64);
     }
     for step in
         analysis.nemesis_values(&Function::Ceremony).iter().filter_map(|(_, value)| value.get("step")?.text())

@@ -1,10 +1,8 @@
 //! A call in a tenant, how it ended, and the events of both.
 
-use crate::history::{Event, Function, History, HistoryError, from_value, to_value};
+use crate::history::{Function, History, HistoryError, worker_calls};
 use keyraft_core::domain::ClientRole;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// What a call does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -162,42 +160,16 @@ pub fn required_calls(with_rare: bool) -> impl Iterator<Item = String> {
     common.into_iter().chain(rare.into_iter().filter(move |_| with_rare)).map(|name| format!("tenant {name}"))
 }
 
-/// The event for a worker's call or its ending.
-pub fn tenant_event(function: Function, worker: usize, what: &impl Serialize) -> Event {
-    // An invalid value is reported when the history is read.
-    Event::nemesis(function, to_value(&serde_json::json!([worker, what])).unwrap_or_default())
-}
-
 /// All calls in tenants, in the order in which they began.
 ///
 /// # Errors
 /// An event is invalid.
 pub fn recorded_calls(history: &History) -> Result<Vec<RecordedCall>, HistoryError> {
-    let (mut calls, mut open) = (Vec::new(), BTreeMap::new());
-    for (at, event) in history.events.iter().enumerate() {
-        if event.function == Function::TenantCall {
-            let (worker, call) = parse(history, at)?;
-            open.insert(worker, calls.len());
-            calls.push(RecordedCall {
-                call,
-                ending: Ending::Unknown(String::new()),
-                called: at,
-                answered: usize::MAX,
-            });
-        } else if event.function == Function::TenantEnding {
-            let (worker, ending) = parse(history, at)?;
-            let no_call = || HistoryError::at(history.line(at), format!("worker {worker} has no call"));
-            let call = &mut calls[open.remove(&worker).ok_or_else(no_call)?];
-            if !matches!(ending, Ending::Unknown(_)) {
-                call.answered = at;
-            }
-            call.ending = ending;
-        }
-    }
-    Ok(calls)
-}
-
-fn parse<T: DeserializeOwned>(history: &History, at: usize) -> Result<(usize, T), HistoryError> {
-    serde_json::from_value(from_value(&history.events[at].value))
-        .map_err(|why| HistoryError::at(history.line(at), why))
+    let calls =
+        worker_calls(history, &Function::TenantCall, &Function::TenantEnding)?.into_iter().map(|one| {
+            let (at, ending) = one.ending.unwrap_or((0, Ending::Unknown(String::new())));
+            let answered = if matches!(ending, Ending::Unknown(_)) { usize::MAX } else { at };
+            RecordedCall { call: one.call, ending, called: one.called, answered }
+        });
+    Ok(calls.collect())
 }

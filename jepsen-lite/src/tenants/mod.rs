@@ -9,6 +9,6 @@ mod plan; // selects the next calls
 mod requests; // the request for each call
 mod worker; // executes calls
 
-pub use call::{Action, Ending, RecordedCall, TenantCall, recorded_calls, required_calls, tenant_event};
+pub use call::{Action, Ending, RecordedCall, TenantCall, recorded_calls, required_calls};
 pub use plan::TenantKeys;
 pub use worker::{Environment, TenantWorker, WORKERS};

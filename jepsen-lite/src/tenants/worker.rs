@@ -1,9 +1,9 @@
 //! Executes and records calls in tenants.
 
-use super::call::{Action, Ending, TenantCall, tenant_event};
+use super::call::{Action, Ending, TenantCall};
 use super::plan::{TENANTS, TenantKeys};
 use super::requests::Requests;
-use crate::history::{Event, Function};
+use crate::history::{Event, Function, worker_event};
 use crate::limits;
 use crate::rng::Rng;
 use crate::workload::WorkloadConfig;
@@ -129,7 +129,7 @@ impl<E: Environment> TenantWorker<E> {
         is_running: &impl Fn() -> bool,
     ) -> Ending {
         let (request, limit) = (self.requests.request(call, at), limits::OBSERVATION_TIMEOUT);
-        self.environment.record(tenant_event(Function::TenantCall, self.index, &call));
+        self.environment.record(worker_event(Function::TenantCall, self.index, &call));
         let mut answer = self.environment.send(call.member, request.clone(), limit).await;
         let mut attempts = 1;
         while answer.as_ref().is_err_and(|failure| failure.retry_advice() != RetryAdvice::Fail)
@@ -147,7 +147,7 @@ impl<E: Environment> TenantWorker<E> {
             answer = answer.map_err(|failure| ApiError { kind: FailureKind::Deadline, ..failure });
         }
         let ending = self.requests.ending(call, answer);
-        self.environment.record(tenant_event(Function::TenantEnding, self.index, &ending));
+        self.environment.record(worker_event(Function::TenantEnding, self.index, &ending));
         ending
     }
 }

@@ -77,7 +77,9 @@ impl Client {
             workload => workload,
         };
         match workload {
-            Workload::Lives | Workload::Tenants | Workload::Mix => self.next_key_call(known_keys),
+            Workload::Lives | Workload::Tenants | Workload::Values | Workload::Mix => {
+                self.next_key_call(known_keys)
+            }
             Workload::Register => self.next_register_call(known_keys),
             Workload::Set => self.next_set_call(known_keys),
             // Changes of the group's objects are included, as in applications with session objects.

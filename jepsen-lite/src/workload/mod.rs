@@ -35,14 +35,16 @@ pub enum Workload {
     Sessions,
     /// `Lives`, and beside it the calls of [`crate::tenants`].
     Tenants,
+    /// `Lives`, and beside it the calls of [`crate::values`].
+    Values,
     /// All of them.
     Mix,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Self; 6] =
-        [Self::Lives, Self::Register, Self::Set, Self::Sessions, Self::Tenants, Self::Mix];
+    pub const ALL: [Self; 7] =
+        [Self::Lives, Self::Register, Self::Set, Self::Sessions, Self::Tenants, Self::Values, Self::Mix];
 
     /// Its name in `--workload` and in histories.
     pub fn name(self) -> &'static str {
@@ -52,6 +54,7 @@ impl Workload {
             Self::Set => "set",
             Self::Sessions => "sessions",
             Self::Tenants => "tenants",
+            Self::Values => "values",
             Self::Mix => "mix",
         }
     }
@@ -59,6 +62,11 @@ impl Workload {
     /// True if it includes the calls of [`crate::tenants`].
     pub fn has_tenants(self) -> bool {
         matches!(self, Self::Tenants | Self::Mix)
+    }
+
+    /// True if it includes the calls of [`crate::values`].
+    pub fn has_values(self) -> bool {
+        matches!(self, Self::Values | Self::Mix)
     }
 
     /// The functions that a run must have executed.
@@ -74,7 +82,7 @@ impl Workload {
         let register = [Function::Create, Function::Read, Function::Write, Function::Cas];
         let sessions = [Function::SessionCreate, Function::SessionUse, Function::SessionEnd];
         match self {
-            Self::Lives | Self::Tenants => lives.into(),
+            Self::Lives | Self::Tenants | Self::Values => lives.into(),
             Self::Register => register.into(),
             Self::Set => vec![Function::Create, Function::Find],
             Self::Sessions => lives.into_iter().chain(sessions).collect(),

@@ -39,6 +39,10 @@ const fn tenant_test(mutant: Mutant, checker: &'static str) -> MutantTest {
     MutantTest { workload: "tenants", ..mutant_test(mutant, ("fence", "kill", "8"), 8, checker) }
 }
 
+const fn value_test(mutant: Mutant, nemesis: &'static str, checker: &'static str) -> MutantTest {
+    MutantTest { workload: "values", ..mutant_test(mutant, ("serve", nemesis, "8"), 8, checker) }
+}
+
 const MUTANT_TESTS: &[MutantTest] = &[
     mutant_test(Mutant::AcknowledgeBeforeFsync, ("serve", "power", "10"), 6, "recovered in time"),
     mutant_test(Mutant::ForgetLastPurged, ("serve", "snapshot,kill", "12"), 6, "processes"),
@@ -74,6 +78,15 @@ const MUTANT_TESTS: &[MutantTest] = &[
     tenant_test(Mutant::ShowForeignKeys, "tenants are separate"),
     tenant_test(Mutant::IgnoreRevocation, "tenants are separate"),
     tenant_test(Mutant::ReviveKeptKey, "only restores revive"),
+    value_test(Mutant::AcknowledgePutEarly, "kill", "revisions"),
+    value_test(Mutant::GetWithoutReadIndex, "partition", "values are linearizable"),
+    value_test(Mutant::ListWithoutReadIndex, "partition", "no stale values"),
+    value_test(Mutant::IgnorePutCondition, "kill", "values are linearizable"),
+    value_test(Mutant::IgnoreDeleteCondition, "kill", "values are linearizable"),
+    value_test(Mutant::KeepDeletedValue, "kill", "values are linearizable"),
+    value_test(Mutant::OmitListedValue, "kill", "listings are states"),
+    value_test(Mutant::SkipWatchedChange, "kill", "watches"),
+    value_test(Mutant::RepeatWatchedChange, "kill", "watches"),
     MutantTest {
         access: "address",
         ..mutant_test(Mutant::GrantAddressEarly, ("serve", "pause", "10"), 6, "one holder per address")
@@ -81,22 +94,13 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 15] = [
+const IN_SCENARIOS: [Mutant; 6] = [
     Mutant::VoteTwice,
     Mutant::TrustLastRefusal,
     Mutant::SkipWarmUp,
     Mutant::TrustLogIds,
     Mutant::TrustOwnState,
     Mutant::TrustObjectIds,
-    Mutant::AcknowledgePutEarly,
-    Mutant::GetWithoutReadIndex,
-    Mutant::ListWithoutReadIndex,
-    Mutant::IgnorePutCondition,
-    Mutant::IgnoreDeleteCondition,
-    Mutant::KeepDeletedValue,
-    Mutant::OmitListedValue,
-    Mutant::SkipWatchedChange,
-    Mutant::RepeatWatchedChange,
 ];
 
 /// Runs one seed with or without the defect.

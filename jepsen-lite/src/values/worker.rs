@@ -1,0 +1,202 @@
+//! Selects, executes and records calls about values, with the client that the library uses.
+
+use super::call::{Call, Condition, Content, Ending, Row};
+use crate::history::{Event, Function, worker_event};
+use crate::rng::Rng;
+use crate::workload::WorkloadConfig;
+use keyraft_client::failover::{GroupClient, Io};
+use keyraft_client::objects::{ObjectClient, ValueError};
+use keyraft_core::domain::Revision;
+use keyraft_protocol::{Consistency, SecretBytes, ValueCondition};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The workers that write and read.
+const WRITERS: usize = 4;
+/// All workers. The two after the writers watch.
+pub const WORKERS: usize = WRITERS + 2;
+/// After this number of calls, the writers use other names, so that the search for each name stays short.
+const CALLS_PER_DIRECTORY: u64 = 400;
+/// How long a member may wait for a change.
+const WAIT: Duration = Duration::from_secs(1);
+/// The number of a content that is no number. No put writes it.
+const GARBLED: u64 = 0;
+
+/// The only member that a worker uses. The first writer and the first watcher use any.
+pub fn member_of(config: &WorkloadConfig, index: usize) -> Option<usize> {
+    (index % WRITERS > 0).then(|| (index + config.seed as usize % config.members) % config.members)
+}
+
+/// Makes one call at a time.
+pub struct ValueWorker<I: Io, R> {
+    objects: ObjectClient<GroupClient<I>>,
+    record: R,
+    index: usize,
+    rng: Rng,
+    pause_max_ms: u64,
+    /// The last revision that it has seen of each name.
+    revisions: BTreeMap<String, u64>,
+}
+
+impl<I: Io, R: Fn(Event)> ValueWorker<I, R> {
+    /// The worker with this index, which logs in with `pin`, and gives its events to `record`.
+    pub fn new(
+        group: GroupClient<I>,
+        pin: &str,
+        record: R,
+        seed: u64,
+        index: usize,
+        pause_max_ms: u64,
+    ) -> Self {
+        let mut rng = Rng::new(!seed ^ ((index as u64 + 1) << 48));
+        let objects = ObjectClient::new(group, rng.below(u64::MAX));
+        let objects = objects.with_pin(SecretBytes(pin.as_bytes().to_vec().into()));
+        Self { objects, record, index, rng, pause_max_ms, revisions: BTreeMap::new() }
+    }
+
+    /// Works while `is_running`. `calls` counts the calls of all writers, and gives each put its number.
+    pub async fn run(mut self, calls: &AtomicU64, is_running: impl Fn() -> bool) {
+        if self.index >= WRITERS {
+            return self.watch(is_running).await;
+        }
+        let next_number = || calls.fetch_add(1, Ordering::Relaxed) + 1;
+        while is_running() {
+            self.pause().await;
+            let call = self.next_call(next_number());
+            self.execute(call).await;
+        }
+        // The faults are over, so its member has to take a write, and to show what all faults have left.
+        let name = format!("b/last/{}", self.index);
+        self.execute(Call::Write { name, content: Some(next_number()), condition: Condition::Always }).await;
+        self.execute(Call::List { prefix: String::new(), local: false }).await;
+    }
+
+    async fn pause(&mut self) {
+        let (io, millis) = (self.objects.requests().io(), self.rng.below(self.pause_max_ms));
+        io.sleep(Duration::from_millis(millis)).await;
+    }
+
+    fn next_call(&mut self, number: u64) -> Call {
+        let directory = number / CALLS_PER_DIRECTORY;
+        let (top, last) = [("a", "x"), ("a", "y"), ("b", "x")][self.rng.below(3) as usize];
+        let (prefix, name) = (format!("{top}/{directory}/"), format!("{top}/{directory}/{last}"));
+        let seen = self.revisions.get(&name).map(|revision| Condition::Revision(*revision));
+        let (content, condition) = match self.rng.below(20) {
+            0..=2 => (Some(number), Condition::Always),
+            3..=5 => (Some(number), seen.unwrap_or(Condition::Absent)),
+            6 => (Some(number), Condition::Absent),
+            7 => (None, Condition::Always),
+            8..=9 => (None, seen.unwrap_or(Condition::Always)),
+            draw @ 10..=15 => return Call::Get { name, local: draw > 13 },
+            draw => return Call::List { prefix, local: draw > 18 },
+        };
+        Call::Write { name, content, condition }
+    }
+
+    /// Watches from the revision of a listing, and lists again if that is refused. It ends when it has caught up.
+    async fn watch(mut self, is_running: impl Fn() -> bool) {
+        // The second watcher is slow, so that its pages have several changes.
+        let (prefix, pauses) = if self.index == WRITERS { ("", 1) } else { ("a/", 6) };
+        let mut position = None;
+        loop {
+            for _ in 0..pauses {
+                self.pause().await;
+            }
+            let (prefix, goes_on) = (prefix.to_string(), is_running());
+            let call = match position {
+                Some(after) => Call::Watch { prefix, after, waits: goes_on && self.rng.below(4) > 0 },
+                None => Call::List { prefix, local: false },
+            };
+            let mut has_news = false;
+            match self.execute(call).await {
+                Ending::Page { rows, revision, .. } => {
+                    has_news = !rows.is_empty() && position < Some(revision);
+                    position = Some(revision);
+                }
+                Ending::TooOld | Ending::Foreign => position = None,
+                _ => {}
+            }
+            if !goes_on && !has_news {
+                return;
+            }
+        }
+    }
+
+    async fn execute(&mut self, call: Call) -> Ending {
+        (self.record)(worker_event(Function::ValueCall, self.index, &call));
+        let ending = send(&self.objects, &call).await.unwrap_or_else(|error| match error {
+            ValueError::ConditionFailed { current } => {
+                Ending::ConditionFailed(current.map(|revision| revision.0))
+            }
+            ValueError::TooOld(_) => Ending::TooOld,
+            ValueError::ForeignRevision(_) => Ending::Foreign,
+            ValueError::Failed(failure) if failure.may_have_happened() => {
+                Ending::Unknown(failure.to_string())
+            }
+            error => Ending::Failed(error.to_string()),
+        });
+        (self.record)(worker_event(Function::ValueEnding, self.index, &ending));
+        match (call, &ending) {
+            (Call::Write { name, content: Some(_), .. }, Ending::Written(revision))
+            | (Call::Get { name, .. }, Ending::Found(Some(Content { revision, .. }))) => {
+                self.revisions.insert(name, *revision);
+            }
+            (Call::List { .. }, Ending::Page { rows, .. }) => {
+                self.revisions.extend(rows.iter().map(|row| (row.name.clone(), row.revision)));
+            }
+            _ => {}
+        }
+        ending
+    }
+}
+
+fn number_in(data: &SecretBytes) -> u64 {
+    String::from_utf8_lossy(&data.0).parse().unwrap_or(GARBLED)
+}
+
+async fn send<I: Io>(objects: &ObjectClient<GroupClient<I>>, call: &Call) -> Result<Ending, ValueError> {
+    let consistency = |local: &bool| if *local { Consistency::Local } else { Consistency::Linearizable };
+    Ok(match call {
+        Call::Write { name, content: Some(number), condition } => {
+            let condition = match *condition {
+                Condition::Always => ValueCondition::Always,
+                Condition::Absent => ValueCondition::IfAbsent,
+                Condition::Revision(revision) => ValueCondition::IfRevision(Revision(revision)),
+            };
+            let data = SecretBytes(number.to_string().into_bytes().into());
+            Ending::Written(objects.put_value(name, data, condition).await?.0)
+        }
+        Call::Write { name, content: None, condition } => {
+            let revision =
+                if let Condition::Revision(revision) = condition { Some(Revision(*revision)) } else { None };
+            let deleted = objects.delete_value(name, revision).await?;
+            deleted.map_or(Ending::Found(None), |revision| Ending::Written(revision.0))
+        }
+        Call::Get { name, local } => {
+            let value = objects.get_value(name, consistency(local)).await?;
+            Ending::Found(
+                value.map(|value| Content { number: number_in(&value.data), revision: value.revision.0 }),
+            )
+        }
+        Call::List { prefix, local } => {
+            let page = objects.list_values(prefix, None, true, consistency(local)).await?;
+            let rows = page.values.into_iter().map(|value| Row {
+                content: Some(value.data.as_ref().map_or(GARBLED, number_in)),
+                revision: value.revision.0,
+                name: value.name,
+            });
+            Ending::Page { rows: rows.collect(), revision: page.revision.0, more: page.next.is_some() }
+        }
+        Call::Watch { prefix, after, waits } => {
+            let wait = if *waits { WAIT } else { Duration::ZERO };
+            let page = objects.value_changes(prefix, Some(Revision(*after).into()), wait).await?;
+            let rows = page.changes.into_iter().map(|change| Row {
+                content: change.value.map(|value| number_in(&value.data)),
+                revision: change.revision.0,
+                name: change.name,
+            });
+            Ending::Page { rows: rows.collect(), revision: page.next.complete_up_to().0, more: false }
+        }
+    })
+}
