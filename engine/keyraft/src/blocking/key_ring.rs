@@ -2,14 +2,15 @@
 
 use super::Group;
 use super::ciphers::check_associated_data;
-use super::ring_keys::{self, RingKeys};
+use super::ring_keys::{self, RingKeys, Version};
 use crate::error::{Error, fill_random};
 use crate::key_version::HEADER_BYTES;
 use crate::partition::PartitionClient;
 use crate::requests::Call;
 use crate::runtime::Handle;
 use crate::{KeySpec, KeyVersion, Mechanism};
-use keyraft_client::domain::KeyAlgorithm;
+use cryptoki_sys::CKR_ACTION_PROHIBITED;
+use keyraft_client::domain::{Attributes, KeyAlgorithm};
 use keyraft_client::protocol::ApiError;
 use keyraft_client::{limits, run_blocking};
 use std::fmt;
@@ -245,7 +246,7 @@ impl KeyRing {
     /// Adds a version, which encrypts from then on. Programs that rotate at the same time may share one new version. It is
     /// in no backup yet, so create one.
     ///
-    /// After a protected version, an operator or a member creates a protected one. A client with a PIN cannot.
+    /// After a protected version, an operator or a member creates a protected one. A client with a PIN is refused.
     ///
     /// ```
     /// # doc_group::blocking(|group| {
@@ -270,10 +271,7 @@ impl KeyRing {
                 return Ok(newest.name);
             }
             confirmed = confirmed.or(listing.is_confirmed.then_some(newest.name.number()));
-            let partition = &self.keys.group.0;
-            let is_protected = self.spec.is_protected
-                || partition.is_operator()
-                    && run_blocking(partition.objects()?.protected())?.contains(&newest.row.object);
+            let is_protected = self.spec.is_protected || self.is_protected(newest)?;
             if let Some(added) = self.keys.add(&listing, KeySpec { is_protected, ..self.spec.clone() })? {
                 return Ok(added);
             }
@@ -365,6 +363,22 @@ impl KeyRing {
         }
         retired.dedup();
         Ok(retired)
+    }
+
+    fn is_protected(&self, version: &Version) -> Result<bool, Error> {
+        let (partition, object) = (&self.keys.group.0, version.row.object);
+        if partition.is_operator() {
+            return Ok(run_blocking(partition.objects()?.protected())?.contains(&object));
+        }
+        // Only operators may list the protected keys. Others learn of it when a change of no attribute is refused.
+        match run_blocking(partition.objects()?.set_attributes(object, &Attributes::new())) {
+            Err(failure) if failure.ckr() == CKR_ACTION_PROHIBITED => Err(Error::Refused(format!(
+                "'{}' is protected or not modifiable, so only an operator rotates its key ring: connect without a PIN",
+                version.key.label()
+            ))),
+            Err(failure) if !failure.is_not_found() => Err(failure.into()),
+            _ => Ok(false),
+        }
     }
 
     fn missing(&self, version: KeyVersion) -> Error {

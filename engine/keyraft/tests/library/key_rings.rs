@@ -1,13 +1,16 @@
 //! Key rings lose no data, and their ciphertexts keep the documented format.
 
 use super::ciphers::{assert_invalid, assert_refused, hex, known_key};
-use super::{one_member, sockets, three_members};
+use super::member_settings::shell;
+use super::{one_member, options, sockets, three_members};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use keyraft::blocking::{Group, KeyRing};
+use keyraft::operations::request;
 use keyraft::{ConnectOptions, Error, KeySpec, KeyVersion};
 use keyraft_client::domain::{PartitionChange, PartitionSettings};
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::objects::ObjectClient;
+use keyraft_client::protocol::{ClientRequest, typed};
 use keyraft_client::{MemberAddress, Sockets, run_blocking};
 use std::path::Path;
 use std::sync::Barrier;
@@ -25,7 +28,8 @@ fn version_of_new_ciphertext(ring: &KeyRing) -> KeyVersion {
     KeyVersion::of(&ring.encrypt(b"", b"").expect("encrypts")).expect("has a header")
 }
 
-fn operator(dir: &Path) -> ObjectClient<GroupClient<Sockets>> {
+/// An operator at the member "a", for what the library has no function for.
+pub fn operator(dir: &Path) -> ObjectClient<GroupClient<Sockets>> {
     let socket = Sockets::new(vec![MemberAddress::Socket(dir.join("a/keyraft.sock"))], |_| {});
     ObjectClient::new(GroupClient::new(socket, ClientOptions::new(1, Duration::from_secs(20))), 1)
 }
@@ -150,7 +154,6 @@ async fn stale_handles_follow_rotations_retirements_and_restores() {
     assert_eq!(version_of_new_ciphertext(&idle), third);
 }
 
-/// The restore of an older backup has the same effect as this deletion.
 #[tokio::test]
 async fn another_key_with_the_same_number_is_not_taken_for_a_lost_one() {
     let (_dir, member) = one_member().await;
@@ -167,6 +170,69 @@ async fn another_key_with_the_same_number_is_not_taken_for_a_lost_one() {
     group.keys().expect("lists").into_iter().for_each(|key| key.delete().expect("deletes"));
     assert!(matches!(ring.encrypt(b"", b""), Err(Error::NotFound(_))));
     assert!(matches!(ring.rotate(), Err(Error::NotFound(_))));
+}
+
+fn rotate_smk(dir: &Path) {
+    let operator = operator(dir);
+    let smk = || run_blocking(request(&operator, typed::status())).expect("answers").smk;
+    let after = smk().current;
+    run_blocking(request(&operator, typed::change(ClientRequest::RotateSmk { after }))).expect("rotates");
+    while smk().current == after || smk().is_rotating() {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[tokio::test]
+async fn running_program_follows_rotations_of_the_smk_and_the_restore_of_an_older_backup() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let public = shell(dir.path(), "openssl genrsa -out private 2048; openssl rsa -in private -pubout");
+    let options = options(dir.path(), "a").recovery_key(public);
+    let member = options.create_group("test").await.expect("creates a group");
+    let connect = || Group::connect([dir.path().join("a/keyraft.sock")]).expect("has a member");
+    let (running, idle) = (orders(&connect()), orders(&connect()));
+    let first = running.data_key(b"").expect("encrypts");
+    rotate_smk(dir.path());
+    running.rotate().expect("rotates");
+    let second = running.data_key(b"").expect("encrypts");
+    member.group().admin().backup_to_file(dir.path().join("backup")).await.expect("is written");
+    let lost = running.rotate().expect("rotates");
+    let after_backup = running.encrypt(b"2 apples", b"").expect("encrypts");
+    idle.decrypt(&after_backup, b"").expect("knows the version");
+
+    member.stop().await;
+    std::fs::remove_dir_all(dir.path().join("a")).expect("deletes");
+    let key = std::fs::read(dir.path().join("private")).expect("exists");
+    let (member, _) = options.restore_group(dir.path().join("backup"), key).await.expect("restores");
+    let fresh = orders(member.group().blocking());
+    let successor = fresh.rotate().expect("rotates");
+    assert!(successor.number() == lost.number() && successor != lost);
+    // Each of them still takes the lost version for the newest.
+    assert_missing(&idle, &after_backup);
+    let third = running.data_key(b"").expect("encrypts");
+    assert_eq!(KeyVersion::of(&third.1).expect("has a header"), successor);
+    rotate_smk(dir.path());
+    for (data_key, wrapped) in [first, second, third] {
+        for ring in [&running, &idle, &fresh] {
+            assert_eq!(ring.decrypt(&wrapped, b"").expect("decrypts"), data_key);
+        }
+    }
+}
+
+#[tokio::test]
+async fn client_with_a_pin_rotates_only_an_unprotected_ring() {
+    let (dir, member) = one_member().await;
+    let group = member.group().blocking();
+    group.admin().set_user_pin("default", "1234-user").expect("sets the PIN");
+    let login = ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).pin("1234-user");
+    let client = Group::connect_with(login).expect("has a member");
+    let ring = orders(&client);
+    let old = ring.encrypt(b"2 apples", b"").expect("encrypts");
+    assert_eq!(ring.rotate().expect("rotates").number(), 2);
+    assert_eq!(*ring.decrypt(&old, b"").expect("decrypts"), b"2 apples");
+
+    let protected = group.key_ring("cards", KeySpec::aes(256).protected()).expect("creates it");
+    assert_refused(client.find_key_ring("cards").expect("exists").rotate(), "only an operator rotates");
+    assert_eq!(protected.versions().expect("lists").len(), 1);
 }
 
 #[tokio::test]

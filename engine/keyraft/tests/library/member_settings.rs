@@ -21,7 +21,7 @@ fn ask(dir: &Path, request: ClientRequest) -> Answer {
         .expect("answers")
 }
 
-fn shell(dir: &Path, script: &str) -> String {
+pub fn shell(dir: &Path, script: &str) -> String {
     let output = Command::new("sh").args(["-c", script]).current_dir(dir).output().expect("runs");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -84,6 +84,22 @@ async fn member_listens_on_one_address_and_advertises_another() {
     assert!(TcpStream::connect(listen).is_ok() && TcpStream::connect(advertised).is_err());
     let Answer::Status(status) = ask(dir.path(), ClientRequest::Status) else { panic!("is no status") };
     assert_eq!(status.members[0].address, advertised.to_string());
+}
+
+#[tokio::test]
+async fn member_at_a_new_address_is_listed_with_it_when_it_is_ready_or_invites() {
+    let (dir, member) = one_member().await;
+    member.stop().await;
+    let address = free_address().to_string();
+    let moved = MemberOptions::new(dir.path().join("a"), &address).name("a").token_pin("1234-token");
+    let member = moved.domain("tests", "a secret that all members share").start().await.expect("starts");
+    member.ready().await.expect("serves");
+    let Answer::Status(status) = ask(dir.path(), ClientRequest::Status) else { panic!("is no status") };
+    assert_eq!(status.members[0].address, address);
+    member.stop().await;
+
+    let member = options(dir.path(), "a").start().await.expect("starts at a third address");
+    options(dir.path(), "b").join(&member.invite().await.expect("invites")).await.expect("reaches it");
 }
 
 #[tokio::test]
