@@ -9,12 +9,12 @@ use crate::{Error, Group, blocking, recovery_key};
 use keyraft_client::domain::MemberId;
 use keyraft_client::events::Event;
 use keyraft_client::failover::ClientOptions;
-use keyraft_client::protocol::{Answer, ClientRequest, FailureKind};
+use keyraft_client::protocol::{Answer, ClientRequest, FailureKind, MemberStatus};
 use keyraft_engine::member::{MemberConfig, StartError, short_pin_note};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, oneshot, watch};
+use tokio::sync::{Mutex, OnceCell, oneshot, watch};
 use tokio::task::JoinSet;
 
 /// How long an invitation is valid.
@@ -22,6 +22,9 @@ const INVITATION_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How often [`Member::ready`] asks.
 const READY_POLL: Duration = Duration::from_millis(50);
+
+/// How long a member waits until the group lists its address. That never happens if the others reach it only at another.
+const ANNOUNCEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// `timeout` is that of the calls of its groups.
 pub(crate) async fn start(
@@ -43,7 +46,7 @@ pub(crate) async fn start(
     }
     let local = LocalMember::new(engine.service());
     let group = local_group(&local, timeout, None)?;
-    let (id, mut supervisor) = (engine.member(), JoinSet::new());
+    let (id, address, mut supervisor) = (engine.member(), config.advertise.clone(), JoinSet::new());
     let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
     supervisor.spawn(supervise((engine, disk_full), config, local.clone(), failed, stopped));
     if expects_recovery_key {
@@ -56,14 +59,20 @@ pub(crate) async fn start(
         });
     }
     let running = Mutex::new(Some(Running { supervisor, stop }));
-    Ok(Member(Arc::new(Shared { id, running, failure, local, group, timeout })))
+    let announced = OnceCell::new();
+    Ok(Member(Arc::new(Shared { id, address, announced, running, failure, local, group, timeout })))
 }
 
-async fn wait_in_sync(local: LocalMember, me: MemberId) -> Result<(), Error> {
+/// Waits until the member's own row in the member list is as expected.
+async fn wait_until_listed(
+    local: LocalMember,
+    me: MemberId,
+    is_expected: impl Fn(&MemberStatus) -> bool,
+) -> Result<(), Error> {
     loop {
         match local.call(ClientRequest::Status).await {
             Ok(Answer::Status(status))
-                if status.members.iter().any(|row| row.member == me && row.in_sync) =>
+                if status.members.iter().any(|row| row.member == me && is_expected(row)) =>
             {
                 return Ok(());
             }
@@ -75,7 +84,7 @@ async fn wait_in_sync(local: LocalMember, me: MemberId) -> Result<(), Error> {
 
 /// The state of a member that has just started may still be empty.
 async fn has_recovery_key(local: LocalMember, me: MemberId) -> Result<bool, Error> {
-    wait_in_sync(local.clone(), me).await?;
+    wait_until_listed(local.clone(), me, |row| row.in_sync).await?;
     let status = keyraft_client::protocol::typed::backup_status();
     Ok(local.call(status.request).await.and_then(status.read)?.has_recovery_key)
 }
@@ -111,6 +120,10 @@ pub struct Member(Arc<Shared>);
 
 struct Shared {
     id: MemberId,
+    /// The address that it advertises.
+    address: String,
+    /// Set when the wait for its announcement has ended.
+    announced: OnceCell<()>,
     /// Locked during the shutdown, so that each clone that stops the member waits for its end.
     running: Mutex<Option<Running>>,
     failure: watch::Receiver<Option<String>>,
@@ -168,6 +181,8 @@ impl Member {
     }
 
     /// Resolves when this member has all keys of the group and serves. Before that, the others execute its operations.
+    /// After a start at a new address, it also waits up to 10 seconds until the group lists that address, which invitations
+    /// and new credentials then name.
     ///
     /// In a locked group, a new member gets the keys only by an operator's ceremony. The commands reach it with
     /// `--socket` and its [socket](crate::MemberOptions::socket).
@@ -183,7 +198,15 @@ impl Member {
     /// # Errors
     /// The member was stopped.
     pub async fn ready(&self) -> Result<(), Error> {
-        spawn_cancellable(wait_in_sync(self.0.local.clone(), self.0.id)).await
+        spawn_cancellable(wait_until_listed(self.0.local.clone(), self.0.id, |row| row.in_sync)).await?;
+        self.wait_until_announced().await
+    }
+
+    async fn wait_until_announced(&self) -> Result<(), Error> {
+        let (local, address) = (self.0.local.clone(), self.0.address.clone());
+        let listed = wait_until_listed(local, self.0.id, move |row| row.address == address);
+        let limited = async { tokio::time::timeout(ANNOUNCEMENT_WAIT_MAX, listed).await.unwrap_or(Ok(())) };
+        self.0.announced.get_or_try_init(|| spawn_cancellable(limited)).await.copied()
     }
 
     /// True if its group has a recovery key, and so can have backups. Waits like [`Member::ready`].
@@ -212,6 +235,7 @@ impl Member {
     /// # Errors
     /// There is no quorum.
     pub async fn invite(&self) -> Result<String, Error> {
+        self.wait_until_announced().await?;
         let options = crate::InviteOptions::new().life(INVITATION_LIFE);
         Ok(self.group().admin().invite(options).await?.to_string())
     }

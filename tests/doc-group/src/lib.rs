@@ -1,5 +1,6 @@
 //! The group in which an example of the library's documentation runs. Each example is a process, and gets a real member
-//! of its own. Its working directory is new, and has the recovery key as `recovery.pem` and `recovery.key`.
+//! of its own. Its working directory is new, and has the recovery key as `recovery.pem`, and its private key as
+//! `recovery.key` and `recovery.der`.
 
 #[path = "../../launcher/src/ports.rs"]
 pub mod ports;
@@ -7,10 +8,6 @@ pub mod ports;
 pub mod root;
 
 use keyraft::{Group, Member, MemberOptions, blocking};
-use keyraft_client::failover::{ClientOptions, GroupClient};
-use keyraft_client::objects::SendRequest;
-use keyraft_client::protocol::{Answer, ClientRequest};
-use keyraft_client::{MemberAddress, Sockets, limits, run_blocking};
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
@@ -37,10 +34,8 @@ pub fn blocking(example: impl FnOnce(blocking::Group) -> Outcome) {
 /// Runs an example that uses the member "a". Its socket is `a/keyraft.sock`.
 pub fn with_member(example: impl AsyncFnOnce(Member) -> Outcome) {
     in_copy_of_group(async || {
-        let address = address();
-        let member = options_at("a", address.clone()).start().await?;
+        let member = options("a").start().await?;
         member.ready().await?;
-        wait_until_listed(&address);
         example(member).await
     });
 }
@@ -68,19 +63,6 @@ pub fn address() -> String {
     format!("127.0.0.1:{}", ports::free_port())
 }
 
-/// Until the member has announced its address, invitations and credentials would name that of the original.
-fn wait_until_listed(address: &str) {
-    let sockets = Sockets::new([MemberAddress::Socket("a/keyraft.sock".into())], |_| {});
-    let group = GroupClient::new(sockets, ClientOptions::new(1, limits::OVERALL));
-    for _ in 0..3000 {
-        match run_blocking(group.send(ClientRequest::Status)) {
-            Ok(Answer::Status(status)) if status.members.iter().any(|row| row.address == address) => return,
-            _ => std::thread::sleep(std::time::Duration::from_millis(10)),
-        }
-    }
-    panic!("the member does not announce {address}");
-}
-
 fn in_copy_of_group(example: impl AsyncFnOnce() -> Outcome) {
     let program = std::env::current_exe().expect("a test knows its path");
     // rustdoc deletes the program's directory after the last example.
@@ -104,7 +86,8 @@ fn in_copy_of_group(example: impl AsyncFnOnce() -> Outcome) {
 
 async fn form_group() -> Outcome {
     let script =
-        "openssl genrsa -out recovery.key 2048; openssl rsa -in recovery.key -pubout -out recovery.pem";
+        "openssl genrsa -out recovery.key 2048; openssl rsa -in recovery.key -pubout -out recovery.pem
+        openssl rsa -in recovery.key -outform DER -out recovery.der";
     let made = Command::new("sh").args(["-ec", script]).output()?;
     assert!(made.status.success(), "{made:?}");
     // A copy that finds another one at the original's address refuses to serve, so no example may listen there.
