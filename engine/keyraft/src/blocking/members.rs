@@ -106,17 +106,20 @@ impl Admin {
     pub fn remove_member(&self, name: &str) -> Result<Removal, Error> {
         let _call = Call::begin();
         let (client, (group, member)) = (self.operator()?, self.find_member(name)?);
-        // The group refuses to remove its primary, and says what helps.
-        if group.primary != Some(member) {
-            let mut losses = run_blocking(members::lost_with(client, &group, member))?;
-            losses.extend(run_blocking(members::quorum_lost_with(client, &group, member))?);
-            if !losses.is_empty() {
-                return Err(Error::Refused(format!(
-                    "{member} ('{name}') was not removed, because {}. Start or add other members first, or accept the \
-                     loss with Admin::force_remove_member",
-                    losses.join("; ")
-                )));
-            }
+        // The group refuses this too, but the role may pass on before it is asked.
+        if group.primary == Some(member) {
+            return Err(Error::Refused(format!(
+                "{member} ('{name}') is the primary, and cannot be removed: call Admin::step_down first"
+            )));
+        }
+        let mut losses = run_blocking(members::lost_with(client, &group, member))?;
+        losses.extend(run_blocking(members::quorum_lost_with(client, &group, member))?);
+        if !losses.is_empty() {
+            return Err(Error::Refused(format!(
+                "{member} ('{name}') was not removed, because {}. Start or add other members first, or accept the loss \
+                 with Admin::force_remove_member",
+                losses.join("; ")
+            )));
         }
         self.remove(group, member, Vec::new())
     }

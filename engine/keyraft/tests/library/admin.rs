@@ -1,13 +1,20 @@
 //! Partitions, clients, PINs and backups from code.
 
+use super::ciphers::assert_refused;
+use super::key_rings::operator;
 use super::{one_member, options, three_members};
+use keyraft::operations::client_folder::certificate_files;
+use keyraft::operations::files::NewFile;
+use keyraft::operations::request;
 use keyraft::{
     ClientRole, ConnectOptions, Error, Group, KeySpec, Member, NewClient, QuotaScope, Resource, blocking,
 };
 use keyraft_client::limits::PIN_TRIES_MAX;
+use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
 use keyraft_client::protocol::{BackupStatus, typed};
-use keyraft_client::{MemberAddress, Sockets, failover, run_blocking};
-use std::fmt::Debug;
+use keyraft_client::run_blocking;
+use keyraft_client::text::to_pem;
+use keyraft_engine::transport::pki;
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -15,11 +22,6 @@ use std::process::Command;
 use std::time::Duration;
 
 const PIN: &str = "the user PIN";
-
-#[track_caller]
-fn assert_refused(result: Result<impl Debug, Error>, words: &str) {
-    assert!(matches!(&result, Err(Error::Refused(why)) if why.contains(words)), "{result:?}");
-}
 
 fn connect(client: &NewClient, partition: &str, pin: &str) -> Group {
     let options = client.connect_options().partition(partition).pin(pin);
@@ -110,6 +112,43 @@ async fn only_operators_manage_and_a_folder_connects() {
     sign(&Group::connect_with(of_file.pin("")).expect("has members"), "invoices")
         .await
         .expect("needs no PIN");
+}
+
+/// Does what `keyraft operator add` does, and connects with the folder.
+fn remote_operator(dir: &Path, name: &str, is_read_only: bool) -> Group {
+    let (local, folder, key) = (operator(dir), dir.join(name), pki::new_tls_key().expect("is a key"));
+    let signing_request = pki::signing_request(&key).expect("is signed");
+    let add = typed::add_operator(name.parse().expect("is a name"), signing_request, is_read_only);
+    let [certificate, authority] = certificate_files(&run_blocking(request(&local, add)).expect("adds"), &[]);
+    let members = NewFile::public(MEMBERS, format_members(&run_blocking(local.settings()).expect("reads")));
+    std::fs::create_dir(&folder).expect("creates a directory");
+    for file in [certificate, authority, members, NewFile::secret(KEY, to_pem("PRIVATE KEY", &key).into())] {
+        file.write(&folder).expect("writes");
+    }
+    Group::connect_with(ConnectOptions::new().operator(folder).expect("is complete")).expect("has members")
+}
+
+#[tokio::test]
+async fn remote_operator_manages_and_a_read_only_one_only_looks() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let mut members = three_members(dir.path()).await;
+    let ann = remote_operator(dir.path(), "ann", false).admin();
+    let viewer = remote_operator(dir.path(), "viewer", true).admin();
+    ann.create_partition("billing").await.expect("creates");
+    ann.set_user_pin("billing", PIN).await.expect("sets the PIN");
+    let web = ann.add_client("web", "billing", ClientRole::Officer).await.expect("adds");
+    connect(&web, "billing", PIN).generate(KeySpec::aes(256)).await.expect("generates");
+
+    assert_eq!(viewer.members().await.expect("lists").len(), 3);
+    assert_eq!(viewer.clients().await.expect("lists")[0].name, "web");
+    assert_refused(viewer.remove_client("web").await, "read-only");
+    assert_refused(viewer.invite(Default::default()).await, "read-only");
+    assert_refused(viewer.force_remove_member("c").await, "read-only");
+
+    members.remove(2).stop().await;
+    ann.remove_member("c").await.expect("removes");
+    let invitation = ann.invite(Default::default()).await.expect("invites");
+    options(dir.path(), "d").join(&invitation).await.expect("joins");
 }
 
 #[tokio::test]
@@ -207,16 +246,14 @@ impl Write for FullDisk {
     }
 }
 
-fn last_backup(socket: &Path) -> BackupStatus {
-    let sockets = Sockets::new([MemberAddress::Socket(socket.into())], |_| {});
-    let group = failover::GroupClient::new(sockets, failover::ClientOptions::new(1, Duration::from_secs(20)));
-    run_blocking(keyraft::operations::request(&group, typed::backup_status())).expect("answers")
+fn last_backup(dir: &Path) -> BackupStatus {
+    run_blocking(request(&operator(dir), typed::backup_status())).expect("answers")
 }
 
 #[tokio::test]
 async fn backup_counts_when_it_is_stored_and_restores_the_group() {
     let dir = tempfile::tempdir().expect("creates a directory");
-    let (path, socket) = (|name: &str| dir.path().join(name), dir.path().join("a/keyraft.sock"));
+    let path = |name: &str| dir.path().join(name);
     let read = |name: &str| std::fs::read(path(name)).expect(name);
     let script = "openssl genrsa -out private 2048; openssl rsa -in private -pubout -out public
         openssl rsa -in private -outform DER -out der; openssl genrsa -out other 2048";
@@ -232,14 +269,14 @@ async fn backup_counts_when_it_is_stored_and_restores_the_group() {
         matches!(admin.backup_to_file(path("private")).await, Err(Error::Io(why)) if why.contains("exists"))
     );
     let (mut in_memory, bytes) = admin.backup(Vec::new()).await.expect("is written");
-    assert_eq!((last_backup(&socket).last, in_memory.is_recorded), (None, false));
+    assert_eq!((last_backup(dir.path()).last, in_memory.is_recorded), (None, false));
     admin.record_backup(&mut in_memory).await.expect("is recorded");
-    assert_eq!(last_backup(&socket).newer_keys, 0);
+    assert_eq!(last_backup(dir.path()).newer_keys, 0);
     member.group().generate(KeySpec::aes(256)).await.expect("generates");
-    assert_eq!(last_backup(&socket).newer_keys, 1);
+    assert_eq!(last_backup(dir.path()).newer_keys, 1);
     let backup = admin.backup_to_file(path("backup")).await.expect("is written");
     assert!(backup.is_recorded && backup.has_quorum && backup.warnings.is_empty(), "{backup:?}");
-    assert_eq!((last_backup(&socket).newer_keys, backup.summary.objects), (0, 3));
+    assert_eq!((last_backup(dir.path()).newer_keys, backup.summary.objects), (0, 3));
     member.stop().await;
 
     std::fs::write(path("whole"), &bytes).expect("writes");

@@ -1,10 +1,17 @@
 //! The status, the events and the members of a group, from code.
 
-use super::{one_member, options, sockets, three_members};
+use super::key_rings::operator;
+use super::member_settings::shell;
+use super::{one_member, options, own_process, sockets, three_members};
+use keyraft::operations::request;
 use keyraft::{
     Admin, ConnectOptions, Error, Events, Group, GroupEvent, InviteOptions, KeySpec, MemberHealth,
     MemberRole, Status, Verdict,
 };
+use keyraft_client::domain::{GroupOption, PartialKeys};
+use keyraft_client::protocol::{ClientRequest, typed};
+use keyraft_client::run_blocking;
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -124,6 +131,41 @@ async fn member_that_lost_its_disk_is_removed_and_joins_again_under_its_name() {
     assert!(refusal(admin.remove_member("a").await).contains("force_remove_member"));
     members[1].group().admin().force_remove_member("a").await.expect("removes it at the cost of the quorum");
     status_when(&members[1].group().admin(), |status| status.members.len() == 2 && !status.can_change).await;
+}
+
+/// SoftHSM cannot receive an Ed25519 key. It finds its tokens by the environment of the process.
+#[tokio::test]
+async fn last_member_that_has_a_key_is_removed_only_by_force() {
+    let Some(dir) = own_process::argument() else {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let script = "mkdir tokens; echo directories.tokendir = $PWD/tokens >conf
+            SOFTHSM2_CONF=conf softhsm2-util --init-token --free --label b --pin 1234-token --so-pin 5678-token";
+        assert!(
+            shell(dir.path(), script).contains("initialized"),
+            "SoftHSM is missing: run 'make deps-test'"
+        );
+        let mut child = own_process::command(&dir.path().to_string_lossy());
+        own_process::output(child.env("SOFTHSM2_CONF", dir.path().join("conf")));
+        return;
+    };
+    let dir = Path::new(&dir);
+    let a = options(dir, "a").create_group("test").await.expect("creates a group");
+    a.group().generate(KeySpec::ed25519().label("ssh")).await.expect("generates");
+    let allow = typed::change(ClientRequest::SetOption(GroupOption::PartialKeys(PartialKeys::Allow)));
+    run_blocking(request(&operator(dir), allow)).expect("is set");
+    let softhsm = options(dir, "b").token_library("/usr/lib/softhsm/libsofthsm2.so", "b");
+    let b = softhsm.join(&a.invite().await.expect("invites")).await.expect("joins");
+    let admin = b.group().admin();
+    b.ready().await.expect("receives the other keys");
+    admin.step_down(Some("b")).await.expect("transfers");
+    status_when(&admin, |status| status.primary.as_deref() == Some("b")).await;
+
+    let (why, loss) = (refusal(admin.remove_member("a").await), "the last member that can use 1 key: 'ssh'");
+    assert!(why.contains(loss), "{why}");
+    b.group().find("ssh").await.expect("is found").sign("message").await.expect("signs at a");
+    let removal = admin.force_remove_member("a").await.expect("removes");
+    assert!(removal.warnings.iter().any(|warning| warning.contains(loss)), "{removal:?}");
+    b.stop().await;
 }
 
 #[tokio::test]
