@@ -2,6 +2,7 @@
 
 use super::Group;
 use crate::partition::PartitionClient;
+use crate::requests::Call;
 use crate::runtime::Handle;
 use crate::{Error, Server};
 use keyraft_client::domain::{
@@ -90,10 +91,12 @@ impl Group {
     }
 
     fn settings(&self) -> Result<GroupSettings, Error> {
+        let _call = Call::begin();
         Ok(run_blocking(self.0.objects()?.settings())?)
     }
 
     fn manage(&self, change: ManagementChange) -> Result<(), Error> {
+        let _call = Call::begin();
         Ok(run_blocking(self.0.objects()?.manage(change))?)
     }
 }
@@ -277,6 +280,7 @@ impl HostConfig {
     /// # Errors
     /// See [`Error`].
     pub fn add_member(&self, member: &str) -> Result<(), Error> {
+        let _call = Call::begin();
         let server = domain::Server::Member(self.group.settings()?.find_member(member)?);
         self.edit(HostConfigEdit::AddServer { cluster: None, server })
     }
@@ -506,6 +510,7 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub fn add_member(&self, member: &str) -> Result<(), Error> {
+        let _call = Call::begin();
         let server = domain::Server::Member(self.config.group.settings()?.find_member(member)?);
         self.config.edit(HostConfigEdit::AddServer { cluster: Some(self.name.clone()), server })
     }

@@ -1,12 +1,13 @@
 //! Bursts of async calls, their timeouts and their cancellation.
 
 use super::{one_member, options, own_process};
-use keyraft::{ConnectOptions, Error, Group, KeySpec};
+use keyraft::{ClientRole, ConnectOptions, Error, Group, HostSettings, KeySpec};
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -67,12 +68,25 @@ async fn burst_at_other_members_succeeds_with_few_threads() {
         let dir = tempfile::tempdir().expect("creates a directory");
         let first =
             options(dir.path(), "a").user_pin("1234-user").create_group("test").await.expect("creates");
-        let invitation = first.invite().await.expect("invites");
+        // An async call would start a thread of that member, which would be counted too.
+        let invitation = first.group().blocking().admin().invite(Default::default()).expect("invites");
         let second = options(dir.path(), "b").join(&invitation).await.expect("joins");
         second.ready().await.expect("receives the keys");
         let [a, b, _] = super::sockets(dir.path());
         let login = ConnectOptions::new().member(a).member(b).pin("1234-user").timeout(LONG);
         assert_eq!(burst(&Group::connect_with(login).expect("has members")).await, THREADS_MAX);
+    }
+}
+
+#[tokio::test]
+async fn burst_of_a_client_over_tcp_succeeds_with_few_threads() {
+    if own_process::enter() {
+        let (_dir, member) = one_member().await;
+        let admin = member.group().blocking().admin();
+        admin.set_user_pin("default", "1234-user").expect("sets the PIN");
+        let web = admin.add_client("web", "default", ClientRole::Officer).expect("adds");
+        let login = web.connect_options().pin("1234-user").timeout(LONG);
+        assert_eq!(burst(&Group::connect_with(login).expect("has a member")).await, THREADS_MAX);
     }
 }
 
@@ -136,25 +150,25 @@ async fn timeout_includes_the_wait_in_the_queue() {
     assert!(unsent > 0);
 }
 
-/// A socket that leads to another, and delays each request.
-fn slow_socket(dir: &Path, to: PathBuf, delay: Duration) -> PathBuf {
-    fn forward(from: &UnixStream, to: &UnixStream, delay: Duration) {
+/// A socket that leads to the member "a", and delays each request by what `delay` returns then.
+fn slow_socket(dir: &Path, delay: impl Fn() -> Duration + Clone + Send + 'static) -> PathBuf {
+    fn forward(from: &UnixStream, to: &UnixStream, delay: impl Fn() -> Duration + Send + 'static) {
         let (mut from, mut to) = (from.try_clone().expect("is open"), to.try_clone().expect("is open"));
         std::thread::spawn(move || {
             let mut bytes = vec![0; 1 << 16];
             while let Ok(length @ 1..) = from.read(&mut bytes) {
-                std::thread::sleep(delay);
+                std::thread::sleep(delay());
                 let _ = to.write_all(&bytes[..length]);
             }
         });
     }
-    let path = dir.join("slow.sock");
+    let (path, to) = (dir.join("slow.sock"), dir.join("a/keyraft.sock"));
     let listener = UnixListener::bind(&path).expect("listens");
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let member = UnixStream::connect(&to).expect("connects");
-            forward(&client, &member, delay);
-            forward(&member, &client, Duration::ZERO);
+            forward(&client, &member, delay.clone());
+            forward(&member, &client, || Duration::ZERO);
         }
     });
     path
@@ -168,13 +182,39 @@ async fn timeout_covers_all_requests_of_a_call() {
     let calls = std::iter::repeat_n(member.group().clone(), count);
     let calls = calls.map(|group| async move { group.generate(KeySpec::aes(128)).await });
     assert!(calls.collect::<JoinSet<_>>().join_all().await.iter().all(Result::is_ok));
-    let slow = slow_socket(dir.path(), dir.path().join("a/keyraft.sock"), Duration::from_millis(150));
+    let slow = slow_socket(dir.path(), || Duration::from_millis(150));
     assert_eq!(connect(&slow, LONG).keys().await.expect("lists").len(), count);
 
     let hasty = connect(&slow, Duration::from_millis(800));
     for error in [hasty.keys().await.err(), hasty.blocking().keys().err()] {
         assert!(matches!(error, Some(Error::Unavailable(_) | Error::Undecided(_))), "{error:?}");
     }
+}
+
+#[tokio::test]
+async fn timeout_covers_all_requests_about_a_host_configuration() {
+    let ((dir, _member), is_slow) = (one_member().await, Arc::new(AtomicBool::new(false)));
+    let switch = is_slow.clone();
+    // Adding a member takes a read and a change, each of which fits into the timeout.
+    let slow =
+        slow_socket(dir.path(), move || Duration::from_secs(3) * is_slow.load(Ordering::SeqCst).into());
+    let group = connect(slow, Duration::from_secs(5));
+    let web = group.blocking().create_host_config("web", HostSettings::default()).expect("creates");
+    switch.store(true, Ordering::SeqCst);
+    let late = web.add_member("a");
+    assert!(matches!(late, Err(Error::Unavailable(_) | Error::Undecided(_))), "{late:?}");
+}
+
+#[tokio::test]
+async fn call_that_has_made_a_part_of_its_changes_is_undecided() {
+    let (dir, member) = one_member().await;
+    let own = member.group().blocking().clone();
+    own.generate(KeySpec::ec_p256().label("web")).expect("generates");
+    // The private key is deleted first, and the request for its public key never arrives.
+    let delay = move || if own.keys().is_ok_and(|keys| keys.is_empty()) { LONG } else { Duration::ZERO };
+    let group = connect(slow_socket(dir.path(), delay), Duration::from_secs(5));
+    let result = group.find("web").await.expect("is found").delete().await;
+    assert!(matches!(&result, Err(Error::Undecided(why)) if why.contains("only a part")), "{result:?}");
 }
 
 #[tokio::test]
