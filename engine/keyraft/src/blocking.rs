@@ -1,13 +1,14 @@
 //! The same interface for programs without async code. Every call blocks its thread, also inside async functions.
 //!
-//! ```no_run
+//! ```
+//! # doc_group::blocking(|_| {
 //! use keyraft::{KeySpec, blocking::Group};
 //!
-//! let group = Group::connect(["/run/keyraft/a.sock", "/run/keyraft/b.sock"])?;
+//! let group = Group::connect(["a/keyraft.sock", "b/keyraft.sock"])?;
 //! let key = group.generate(KeySpec::ec_p256().label("web"))?;
 //! let signature = key.sign(b"message")?;
 //! key.verify(b"message", &signature)?;
-//! # Ok::<(), keyraft::Error>(())
+//! # Ok(()) });
 //! ```
 
 mod admin; // the handle for operators
@@ -25,6 +26,8 @@ mod partitions; // partitions and PINs
 mod restore; // opens backups
 mod ring_keys; // finds and adds the keys of a ring
 mod signatures; // signatures and public keys
+mod values; // small secrets by name
+mod watch; // the changes of values
 mod wrapping; // wraps, unwraps and derives keys
 
 pub use admin::Admin;
@@ -37,3 +40,5 @@ pub use key_ring::KeyRing;
 pub(crate) use restore::open_backup;
 #[cfg(feature = "hsm-member")]
 pub use restore::verify_backup;
+pub use values::Values;
+pub use watch::Watch;

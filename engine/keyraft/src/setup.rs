@@ -94,6 +94,22 @@ pub async fn create_group(
 
 /// Creates a group from a backup, with this member as its only one. `new_token` creates its token first.
 ///
+/// ```
+/// # doc_group::with_member(async |lost| {
+/// # lost.group().admin().backup_to_file("keys.backup").await?;
+/// # lost.stop().await;
+/// # let options = doc_group::options("new");
+/// use keyraft::setup;
+/// use keyraft::unstable::{RecoveryKey, VerifiedBackup};
+///
+/// let key = RecoveryKey::from_der(&std::fs::read("recovery.der")?)?;
+/// let backup = VerifiedBackup::open(std::fs::File::open("keys.backup")?, key)?;
+/// let token = setup::NewToken { label: "shop".into(), so_pin: setup::Pin::new("5678-token".into()) };
+/// setup::restore_group(&setup::member_config(&options)?, Some(&token), backup).await?;
+/// assert!(options.exists());
+/// # Ok(()) });
+/// ```
+///
 /// # Errors
 /// Like [`create_group`].
 pub async fn restore_group(
