@@ -79,7 +79,9 @@ fn describe_own(item: &Item, exports: &mut Vec<(String, String)>) -> Vec<String>
         Item::Type(item) if is_public(&item.vis) => vec![format!("type {} = {}", item.ident, code(&item.ty))],
         Item::Trait(item) if is_public(&item.vis) => panic!("list the methods of the trait {}", item.ident),
         // The variants of an enum that a macro defines.
-        Item::Macro(item) if item.ident.is_none() => vec![format!("{EXHAUSTIVE}{}", code(&item.mac))],
+        Item::Macro(item) if item.ident.is_none() && !item.mac.path.is_ident("thread_local") => {
+            vec![format!("{EXHAUSTIVE}{}", code(&item.mac))]
+        }
         _ => Vec::new(),
     }
 }
