@@ -6,7 +6,7 @@ use crate::application::Application;
 use crate::etcd::{Client, Etcd};
 use crate::goals::{Goal, Limit};
 use crate::load::{self, Round, median};
-use crate::members::Group;
+use crate::members::{Group, used_since};
 use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use keyraft_node::exit::CommandError;
@@ -65,11 +65,6 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let after = times()?;
     record_idle_goal([0, 1].map(|side| used_since(&before[side], &after[side])), idle);
     Ok(())
-}
-
-/// The seconds of processor time that each member has used.
-fn used_since(before: &[Duration], after: &[Duration]) -> Vec<f64> {
-    before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before).as_secs_f64()).collect()
 }
 
 /// The rounds of keyraft and of etcd, each with the seconds of processor time that all members have used.
@@ -157,6 +152,6 @@ impl Putter {
     async fn put(&mut self) -> Result<(), CommandError> {
         self.count += 1;
         let key = format!("bench/{}/{}", self.index, self.count).into_bytes();
-        self.client.put(key, vec![0x5A; VALUE_BYTES]).await
+        self.client.put(key, vec![0x5A; VALUE_BYTES]).await.map(drop)
     }
 }

@@ -1,6 +1,7 @@
 //! Three local etcd members, and the required calls of their gRPC interface. The messages are defined here,
 //! so that no protocol files have to be compiled. `()` is a message of which no field is used.
 
+use crate::etcd_tls::{self, Connector};
 use crate::load::RecoveryTimes;
 use crate::members::{Process, TempDirectory, check_time_limit};
 use futures::future::BoxFuture;
@@ -30,6 +31,40 @@ struct PutRequest {
 struct Header {
     #[prost(uint64, tag = "2")]
     member_id: u64,
+    #[prost(uint64, tag = "3")]
+    revision: u64,
+}
+
+/// etcdserverpb.PutResponse with the required fields.
+#[derive(Clone, PartialEq, Message)]
+struct PutResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
+}
+
+/// etcdserverpb.RangeRequest for one key.
+#[derive(Clone, PartialEq, Message)]
+struct RangeRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bool, tag = "7")]
+    serializable: bool,
+}
+
+/// etcdserverpb.RangeResponse with the required fields.
+#[derive(Clone, PartialEq, Message)]
+struct RangeResponse {
+    #[prost(message, repeated, tag = "2")]
+    kvs: Vec<KeyValue>,
+}
+
+/// mvccpb.KeyValue with the required fields.
+#[derive(Clone, PartialEq, Message)]
+struct KeyValue {
+    #[prost(uint64, tag = "3")]
+    mod_revision: u64,
+    #[prost(bytes = "vec", tag = "5")]
+    value: Vec<u8>,
 }
 
 /// etcdserverpb.StatusResponse with the required fields.
@@ -54,11 +89,6 @@ struct MoveLeaderRequest {
 pub struct Client(Channel);
 
 impl Client {
-    async fn connect(url: &str) -> Result<Self, CommandError> {
-        let endpoint = Endpoint::from_shared(url.to_string()).map_err(etcd_error)?.tcp_nodelay(true);
-        Ok(Self(endpoint.connect().await.map_err(etcd_error)?))
-    }
-
     fn call<Q: Message + 'static, A: Message + Default + 'static>(
         &self,
         path: &'static str,
@@ -73,10 +103,21 @@ impl Client {
         })
     }
 
-    /// Stores a value.
-    pub async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), CommandError> {
-        let request = PutRequest { key, value };
-        self.call::<_, ()>("/etcdserverpb.KV/Put", request).await
+    /// Stores a value, and returns its revision.
+    pub async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<u64, CommandError> {
+        let response: PutResponse = self.call("/etcdserverpb.KV/Put", PutRequest { key, value }).await?;
+        Ok(response.header.unwrap_or_default().revision)
+    }
+
+    /// Reads the revision and the content of a value. The read is linearizable unless it is `serializable`.
+    pub async fn get(
+        &self,
+        key: Vec<u8>,
+        serializable: bool,
+    ) -> Result<Option<(u64, Vec<u8>)>, CommandError> {
+        let request = RangeRequest { key, serializable };
+        let mut response: RangeResponse = self.call("/etcdserverpb.KV/Range", request).await?;
+        Ok(response.kvs.pop().map(|found| (found.mod_revision, found.value)))
     }
 
     async fn is_leader(&self) -> Result<bool, CommandError> {
@@ -106,6 +147,7 @@ pub struct Etcd {
     // Dropped before the directory, so that the processes end first.
     members: Vec<Member>,
     _folder: TempDirectory,
+    tls: Option<Connector>,
     /// The version of etcd.
     pub version: String,
 }
@@ -118,9 +160,24 @@ impl Etcd {
         name: &str,
         extra_arguments: &[&str],
     ) -> Result<Self, CommandError> {
-        let dir = TempDirectory::new(parent, name, false)?;
-        let ports = free_ports(6)?;
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
+        Self::form_in(program, TempDirectory::new(parent, name, false)?, extra_arguments, None).await
+    }
+
+    /// Starts them with mutual TLS on all connections, as keyraft has it.
+    pub async fn form_with_tls(program: &Path, parent: &Path) -> Result<Self, CommandError> {
+        let dir = TempDirectory::new(parent, "etcd-tls", false)?;
+        let (arguments, tls) = etcd_tls::prepare(dir.path())?;
+        Self::form_in(program, dir, &Vec::from_iter(arguments.iter().map(String::as_str)), Some(tls)).await
+    }
+
+    async fn form_in(
+        program: &Path,
+        dir: TempDirectory,
+        extra_arguments: &[&str],
+        tls: Option<Connector>,
+    ) -> Result<Self, CommandError> {
+        let (ports, scheme) = (free_ports(6)?, if tls.is_some() { "https" } else { "http" });
+        let url = |port: u16| format!("{scheme}://127.0.0.1:{port}");
         let cluster: Vec<String> = (0..3).map(|i| format!("e{i}={}", url(ports[i]))).collect();
         let cluster = cluster.join(",");
         let mut members = Vec::new();
@@ -136,12 +193,12 @@ impl Etcd {
             let arguments = arguments.into_iter().map(str::to_string).collect();
             members.push(Member { arguments, url: client, process: None });
         }
-        let mut etcd = Self { program: program.into(), members, _folder: dir, version: String::new() };
+        let mut etcd = Self { program: program.into(), members, _folder: dir, tls, version: String::new() };
         for index in 0..3 {
             etcd.start(index)?;
         }
-        let leader = etcd.leader(Clock.now()).await?;
-        etcd.version = Client::connect(&etcd.members[leader].url).await?.status().await?.version;
+        let leader = etcd.leader().await?;
+        etcd.version = etcd.connect(leader).await?.status().await?.version;
         Ok(etcd)
     }
 
@@ -159,10 +216,11 @@ impl Etcd {
     }
 
     /// The index of the member that reports that it is the leader.
-    async fn leader(&self, begin: Instant) -> Result<usize, CommandError> {
+    pub async fn leader(&self) -> Result<usize, CommandError> {
+        let begin = Clock.now();
         loop {
-            for (index, member) in self.members.iter().enumerate().filter(|(_, m)| m.process.is_some()) {
-                let Ok(client) = Client::connect(&member.url).await else { continue };
+            for index in (0..self.members.len()).filter(|index| self.members[*index].process.is_some()) {
+                let Ok(client) = self.connect(index).await else { continue };
                 if client.is_leader().await.unwrap_or(false) {
                     return Ok(index);
                 }
@@ -178,16 +236,31 @@ impl Etcd {
         running.map(|process| crate::members::processor_time(process.0.id())).collect()
     }
 
+    /// True if its connections are encrypted.
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// A client of a member.
+    pub async fn connect(&self, index: usize) -> Result<Client, CommandError> {
+        let endpoint = Endpoint::from_shared(self.members[index].url.clone()).map_err(etcd_error)?;
+        let channel = match self.tls.clone() {
+            Some(tls) => endpoint.connect_with_connector(tls).await,
+            None => endpoint.tcp_nodelay(true).connect().await,
+        };
+        channel.map(Client).map_err(etcd_error)
+    }
+
     /// A client of the leader.
     pub async fn client(&self) -> Result<Client, CommandError> {
-        Client::connect(&self.members[self.leader(Clock.now()).await?].url).await
+        self.connect(self.leader().await?).await
     }
 
     /// Connected clients of all members except one.
     async fn others(&self, excluded: usize) -> Result<Vec<Client>, CommandError> {
         let mut clients = Vec::new();
-        for (_, member) in self.members.iter().enumerate().filter(|(index, _)| *index != excluded) {
-            clients.push(Client::connect(&member.url).await?);
+        for index in (0..self.members.len()).filter(|index| *index != excluded) {
+            clients.push(self.connect(index).await?);
         }
         Ok(clients)
     }
@@ -195,14 +268,14 @@ impl Etcd {
     /// Kills the leader with SIGKILL. Records when another one is elected, and when it has answered a put.
     /// Then restarts the member.
     pub async fn kill_leader(&mut self, times: &mut RecoveryTimes) -> Result<(), CommandError> {
-        let leader = self.leader(Clock.now()).await?;
+        let leader = self.leader().await?;
         let others = self.others(leader).await?;
         let begin = Clock.now();
         self.members[leader].process = None;
         measure_leader_change(&others, begin, times).await?;
         self.start(leader)?;
         let begin = Clock.now();
-        while Client::connect(&self.members[leader].url).await.is_err() {
+        while self.connect(leader).await.is_err() {
             check_time_limit(begin, "waiting for an etcd member's return")?;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -211,10 +284,10 @@ impl Etcd {
 
     /// Transfers the leadership, and records the same times.
     pub async fn move_leader(&self, times: &mut RecoveryTimes) -> Result<(), CommandError> {
-        let leader = self.leader(Clock.now()).await?;
+        let leader = self.leader().await?;
         let others = self.others(leader).await?;
         let to = others[0].status().await?.header.map_or(0, |header| header.member_id);
-        let old = Client::connect(&self.members[leader].url).await?;
+        let old = self.connect(leader).await?;
         let begin = Clock.now();
         let moved =
             old.call::<_, ()>("/etcdserverpb.Maintenance/MoveLeader", MoveLeaderRequest { target: to });

@@ -1,4 +1,4 @@
-//! Benchmarks: creating keys compared with etcd's puts, many keys on embedded tokens, two thousand on
+//! Benchmarks: values and creating keys compared with etcd, many keys on embedded tokens, two thousand on
 //! SoftHSM, and others. All sides are measured in one run on the same machine. The result is Markdown on
 //! standard output, the progress is printed to standard error.
 //!
@@ -13,6 +13,7 @@ mod commands; // complete commands of pkcs11-tool
 mod creates; // creating keys, and etcd's puts
 mod embedded_token; // what keys cost in the embedded token alone
 mod etcd; // a group of etcd members
+mod etcd_tls; // mutual TLS for etcd
 mod failover; // the time without a leader
 mod goals; // the goals, and whether they are met
 mod large; // a million keys
@@ -31,6 +32,7 @@ mod slot; // the module, SoftHSM and p11-kit
 mod slow_tokens; // tokens that take milliseconds for each call
 mod table; // Markdown tables
 mod uses; // uses over TLS, and large data
+mod values; // puts and gets, and etcd's
 
 use clap::{Parser, ValueEnum};
 use keyraft_node::exit::{CommandError, Exit};
@@ -54,7 +56,7 @@ struct Options {
     /// Path of SoftHSM's library
     #[arg(long, default_value = "/usr/lib/softhsm/libsofthsm2.so")]
     softhsm: PathBuf,
-    /// Number of keys in the benchmarks embedded and large
+    /// Number of keys in the benchmarks embedded and large, and of values at the start of values
     #[arg(long)]
     keys: Option<usize>,
     /// Directory for the data of the run. Its file system determines the cost of a sync
@@ -72,6 +74,8 @@ struct Options {
 enum Bench {
     /// EC P-256 creates compared with etcd's puts
     Creates,
+    /// Puts and gets of values through the library, compared with etcd
+    Values,
     /// 57,000 key pairs on embedded tokens
     Embedded,
     /// A million key pairs compared with a thousand. Needs 20 GiB of memory, and runs only if it is named
@@ -178,6 +182,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
 async fn benches(options: &Options) -> Result<(), CommandError> {
     if options.is_selected(Bench::Creates) {
         creates::run(options).await?;
+    }
+    if options.is_selected(Bench::Values) {
+        values::run(options).await?;
     }
     if options.is_selected(Bench::Failover) {
         failover::run(options).await?;

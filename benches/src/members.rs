@@ -410,6 +410,11 @@ pub fn processor_time(process: u32) -> Result<Duration, CommandError> {
     Ok(Duration::from_millis(10 * fields.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>()))
 }
 
+/// The seconds of processor time that each member has used.
+pub fn used_since(before: &[Duration], after: &[Duration]) -> Vec<f64> {
+    before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before).as_secs_f64()).collect()
+}
+
 /// An error if a step has taken too long.
 pub fn check_time_limit(begin: Instant, what: &str) -> Result<(), CommandError> {
     if Clock.now() - begin < STEP_LIMIT {
