@@ -1,5 +1,6 @@
 //! Why a call failed.
 
+use crate::Revision;
 use cryptoki_sys::{
     CKR_AEAD_DECRYPT_FAILED, CKR_DATA_INVALID, CKR_ENCRYPTED_DATA_INVALID, CKR_ENCRYPTED_DATA_LEN_RANGE,
     CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE,
@@ -54,6 +55,26 @@ pub enum Error {
     /// data. Repeating the call does not help.
     #[error("the ciphertext was changed, or made with another key, mechanism or associated data: {0}")]
     InvalidCiphertext(String),
+    /// The condition of a put or a delete does not hold. Nothing was changed. Read the value again, and decide anew.
+    #[error(
+        "the value {name:?} was not changed, because the condition does not hold: {}",
+        .current.map_or_else(|| "it does not exist".into(), |current| format!("it has revision {current}"))
+    )]
+    #[non_exhaustive]
+    ConditionFailed {
+        /// The name of the value.
+        name: String,
+        /// The revision that it had. None if it did not exist.
+        current: Option<Revision>,
+    },
+    /// The members do not have the changes after a watch's revision any more. List the values again, and watch from the
+    /// revision of that listing.
+    #[error("{0}")]
+    RevisionTooOld(String),
+    /// The revision is from before the group was restored, or from another group. Values may have earlier contents again.
+    /// List them, and watch from the revision of that listing.
+    #[error("{0}")]
+    ForeignRevision(String),
 }
 
 impl Error {

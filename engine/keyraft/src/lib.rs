@@ -1,91 +1,196 @@
-//! Use cryptographic keys that stay available while tokens fail.
+//! An embedded key-value replication engine for cryptographic keys and small secrets.
 //!
-//! Keys live in PKCS#11 tokens: HSMs, SoftHSM, or an embedded one. A **group** of members, each with its own token,
-//! holds the same keys. A program can use a group that runs elsewhere, or be a member itself.
+//! A **group** of **members** agrees on every change with Raft. Each member keeps the keys in a PKCS#11 **token** of its own,
+//! which is an HSM, SoftHSM, or a software token that this crate embeds. A program connects to a group, or is a member itself.
+//! If a member fails, a call continues at another one, and still takes effect only once.
 //!
-//! # Use a group
+//! # First steps
 //!
-//! ```no_run
-//! # async fn example() -> Result<(), keyraft::Error> {
-//! use keyraft::{Group, KeySpec};
+//! This program creates a group of one member, stores a secret, and signs with a key that stays in its token.
 //!
-//! let group = Group::connect(["/run/keyraft/a.sock", "/run/keyraft/b.sock"])?;
-//! let key = group.find_or_generate("web", KeySpec::ec_p256()).await?;
-//! let signature = key.sign("message").await?;
-//! key.verify("message", signature).await?;
-//! # Ok(())
-//! # }
 //! ```
-//!
-//! Each call goes to the least busy member. If a member fails, the call is repeated at another one. A key is never created
-//! twice because of that.
-//!
-//! # Be a member
-//!
-//! ```no_run
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! # doc_group::with_options(async |_| {
 //! use keyraft::{KeySpec, MemberOptions};
 //!
-//! let options = MemberOptions::new("/var/lib/shop/keyraft", "10.0.0.1:7400")
+//! # /*
+//! let address = "127.0.0.1:7400";
+//! # */ let address = doc_group::address();
+//! let options = MemberOptions::new("keyraft-data", address)
 //!     .token_pin("1234-token")
 //!     .domain("shop", "a secret that all members share")
-//!     .recovery_key(std::fs::read("/etc/shop/recovery.pem")?);
+//!     .recovery_key(std::fs::read("recovery.pem")?);
 //! let member = if options.exists() { options.start().await? } else { options.create_group("shop").await? };
-//! let key = member.group().find_or_generate("orders", KeySpec::aes(256)).await?;
-//! let encrypted = key.encrypt(b"order 1".to_vec()).await?;
-//! # let _ = encrypted;
+//!
+//! let group = member.group();
+//! group.values().put("db/password", "first").await?;
+//! let key = group.find_or_generate("web", KeySpec::ec_p256()).await?;
+//! key.verify("message", key.sign("message").await?).await?;
 //! member.stop().await;
-//! # Ok(())
-//! # }
+//! # Ok(()) });
 //! ```
 //!
-//! A group that is created without a [recovery key](MemberOptions::recovery_key) can never have a backup.
-//! Further members join with an invitation: see [`Member::invite`] and [`MemberOptions::join`].
+//! `recovery.pem` is the public half of an RSA key, from `keyraft recovery-key create` or from OpenSSL. Only its private half
+//! opens backups. **A group that is created without a [recovery key](MemberOptions::recovery_key) can never have a backup.**
 //!
-//! A program that is never a member needs fewer dependencies: `keyraft = { default-features = false }` leaves out Raft, the
-//! storage and the embedded token.
+//! The crate's directory `examples` has complete programs, among them a service for JWTs, a TLS server and a certificate
+//! authority.
 //!
-//! # Sign with libraries
+//! # Connect, or be a member
 //!
-//! [`SigningKey`] is a key for rustls, rcgen, and for code that accepts the traits of the crate `signature`. The directory `examples`
-//! has a TLS server whose key stays in the group, and a small certificate authority.
+//! Either way, a program gets a [`Group`], which has the keys and values of one [partition](ConnectOptions::partition).
+//! Its clones share the connections.
 //!
-//! # Post-quantum keys
+//! A **client** uses members that run elsewhere. On their machine, [`Group::connect`] takes their sockets. On another machine,
+//! the client needs the `client.toml` and the credentials from [`Admin::add_client`] or `keyraft client add`.
 //!
-//! ML-DSA and SLH-DSA keys sign like any other key. An ML-KEM key agrees on a secret with another party:
-//!
-//! ```no_run
-//! # async fn example(group: &keyraft::Group) -> Result<(), keyraft::Error> {
-//! use keyraft::KeySpec;
-//!
-//! let signer = group.find_or_generate("releases", KeySpec::ml_dsa_65()).await?;
-//! let signature = signer.sign("message").await?;
-//! signer.verify("message", signature).await?;
-//!
-//! let recipient = group.find_or_generate("inbox", KeySpec::ml_kem_768()).await?;
-//! // A sender can also do this with the public key and any implementation of ML-KEM.
-//! let (ciphertext, secret) = recipient.encapsulate().await?;
-//! assert!(recipient.decapsulate(ciphertext).await? == secret);
-//! # Ok(())
-//! # }
+//! ```
+//! # doc_group::run(async |group| {
+//! # group.admin().add_client("web", "default", keyraft::ClientRole::User).await?.write_folder("web")?;
+//! # let pin = doc_group::USER_PIN;
+//! let options = keyraft::ConnectOptions::from_file("web/client.toml")?.pin(pin);
+//! let group = keyraft::Group::connect_with(options)?;
+//! assert!(group.keys().await?.is_empty());
+//! # Ok(()) });
 //! ```
 //!
-//! The tokens of the group must support these types. The embedded token does with the feature `post-quantum`, which is a
-//! default.
+//! A [`Member`] runs in your process. Each further copy of the program joins once, with a secret invitation of its own and the
+//! same [domain](MemberOptions::domain). Afterwards it only [starts](MemberOptions::start). Changes need a majority of the
+//! members, so run three to survive the loss of one.
 //!
-//! # Partitions
+//! ```
+//! # doc_group::with_member(async |first| {
+//! # let options = doc_group::options("b");
+//! let invitation = first.invite().await?;
+//! // On the second machine:
+//! let second = options.join(&invitation).await?;
+//! second.ready().await?;
+//! assert_eq!(second.group().admin().members().await?.len(), 2);
+//! # Ok(()) });
+//! ```
 //!
-//! A [`Group`] has the keys of one partition: see [`ConnectOptions::partition`] and [`Member::partition`].
+//! # Values
 //!
-//! # Manage a group
+//! [`Values`] are small secrets of up to 64 KiB, by name. Each write gets a [`Revision`], which can be the condition of the
+//! next one. Reads are linearizable, unless you choose [local reads](Values::local_reads), which work without a quorum. A
+//! [`Watch`] reports each change once and in order, also across failovers.
 //!
-//! [`HostConfig`] says which members and sites applications use. [`ConnectOptions::operator`] connects as an operator from
-//! another machine.
+//! ```
+//! # doc_group::run(async |group| {
+//! let values = group.values();
+//! let first = values.put("db/password", "first").await?;
+//! values.put_if("db/password", "second", first).await?;
+//! let late = values.put_if("db/password", "third", first).await;
+//! assert!(matches!(late, Err(keyraft::Error::ConditionFailed { .. })));
+//! assert_eq!(values.get("db/password").await?.ok_or("is absent")?.data(), b"second");
 //!
-//! # Threads
+//! // A watch from the revision of a listing misses nothing.
+//! let listing = values.list("db/").await?;
+//! values.put("db/user", "shop").await?;
+//! let mut watch = values.watch("db/", listing.revision).await?;
+//! assert_eq!(watch.recv().await?.name, "db/user");
+//! # Ok(()) });
+//! ```
 //!
-//! The types in this module have async functions, which run in any async runtime. [`blocking`] has the same functions
-//! for other programs. The library starts threads of its own when it needs them.
+//! # Envelope encryption
+//!
+//! A [`KeyRing`] is a named key with versions. The newest one encrypts, and each ciphertext names the version that decrypts
+//! it. The associated data ties a ciphertext to its place, so that nobody can swap two of them.
+//!
+//! ```
+//! # doc_group::run(async |group| {
+//! let orders = group.key_ring("orders", keyraft::KeySpec::aes(256)).await?;
+//! let (data_key, wrapped) = orders.data_key("order 1").await?;
+//! // Encrypt the order with `data_key`, and store `wrapped` beside it.
+//! orders.rotate().await?;
+//! assert_eq!(orders.decrypt(wrapped, "order 1").await?, data_key);
+//! # Ok(()) });
+//! ```
+//!
+//! Read [`blocking::KeyRing`] before you retire a version. For the formats of other systems, a single key has
+//! [`Key::encrypt_with`], [`Key::wrap_key`], [`Key::derive_key`] and, for ML-KEM, [`Key::encapsulate`].
+//!
+//! # Signatures and other libraries
+//!
+//! [`KeySpec`] describes EC, Ed25519, RSA, HMAC, ML-DSA and SLH-DSA keys, which all [sign](Key::sign) in the same way. A key
+//! also gives what a JWT needs, and a [`SigningKey`] is a key for rustls, rcgen, x509-cert and the traits of [`signature`].
+//!
+//! ```
+//! # doc_group::blocking(|group| {
+//! let key = group.find_or_generate("web", keyraft::KeySpec::ec_p256())?;
+//! assert_eq!(key.jose_algorithm(), Some("ES256"));
+//! assert_eq!(key.sign_fixed(b"header.claims")?.len(), 64);
+//! println!("{}", key.public_jwk().ok_or("is no key pair")?);
+//!
+//! let key = keyraft::SigningKey::try_from(key)?;
+//! let certificate = rcgen::CertificateParams::new(["www.example.com".into()])?.self_signed(&key)?;
+//! println!("{}", certificate.pem());
+//! # Ok(()) });
+//! ```
+//!
+//! These libraries sign synchronously, so this example uses the module [`blocking`]. In async code, give TLS handshakes to
+//! [`offload_handshake`], use [`AsyncSigningKey`] with x509-cert, and call rcgen in your runtime's `spawn_blocking`.
+//!
+//! # Run a group
+//!
+//! [`Admin`] has the status, [events](Admin::events), members, partitions, clients, PINs, quotas and backups. It is for a member
+//! in this process, for root and the members' user at a socket, and for a [remote operator](ConnectOptions::operator).
+//!
+//! ```
+//! # doc_group::run(async |group| {
+//! let admin = group.admin();
+//! println!("{}", admin.status().await?.summary);
+//!
+//! admin.create_partition("billing").await?;
+//! admin.set_user_pin("billing", "a long random PIN").await?;
+//! admin.add_client("web", "billing", keyraft::ClientRole::Officer).await?.write_folder("web")?;
+//! assert!(admin.backup_to_file("keys.backup").await?.is_recorded);
+//! # Ok(()) });
+//! ```
+//!
+//! If a member has lost its disk, [remove](Admin::remove_member) it, and let it join again. If all are lost,
+//! [restore](MemberOptions::restore_group) the group. A [`HostConfig`] says which members and sites applications use.
+//!
+//! # Errors
+//!
+//! The library repeats a failed request at other members until the timeout. An [`Error`] then tells you what to do:
+//!
+//! | error | meaning |
+//! | --- | --- |
+//! | [`Unavailable`](Error::Unavailable) | Nothing was changed. Try again later. |
+//! | [`Undecided`](Error::Undecided) | The change may still happen. Check that before you repeat it. |
+//! | [`Refused`](Error::Refused), [`WrongPin`](Error::WrongPin), [`NotFound`](Error::NotFound) | Repeating the call does not help. |
+//! | [`InvalidSignature`](Error::InvalidSignature), [`InvalidCiphertext`](Error::InvalidCiphertext) | The data was changed, or belongs to another key. |
+//! | [`ConditionFailed`](Error::ConditionFailed) | Nothing was changed. Read the value again. |
+//! | [`RevisionTooOld`](Error::RevisionTooOld), [`ForeignRevision`](Error::ForeignRevision) | The watch cannot continue. List the values, and watch from there. |
+//!
+//! # Timeouts and cancellation
+//!
+//! A call has one timeout, which includes its wait in a queue. Set it with [`ConnectOptions::timeout`] or
+//! [`MemberOptions::timeout`]. Dropping a future does not stop a call that has begun, so treat a
+//! [cancelled change](Group#cancellation) as undecided.
+//!
+//! # Threads and logs
+//!
+//! The async functions work in any runtime, and any number of them may be called at once.
+//! [Up to 32 threads](Group#simultaneous-calls) per group execute them, and members and watches have threads of their own.
+//! [`blocking`] has the same functions for programs without a runtime.
+//!
+//! The library logs through the crate `tracing`, and installs no subscriber. An idle member logs nothing at the level INFO.
+//!
+//! # Features
+//!
+//! With `default-features = false`, the library is a client, and needs only a C compiler.
+//!
+//! | feature | what it adds | the build also needs |
+//! | --- | --- | --- |
+//! | `hsm-member` | members whose token is a PKCS#11 library, new credentials, and backups in files | the system's OpenSSL, pkg-config |
+//! | `embedded-token` or `member` (default) | the same, and the embedded token. It compiles OpenSSL and SQLite into the program | make, perl, libclang |
+//! | `post-quantum` (default) | ML-DSA, ML-KEM and SLH-DSA in the embedded token | |
+//! | `rustls` (default) | the crate [`rustls`] with TLS 1.2 and logging, and [`offload_handshake`] | |
+//! | `rcgen` (default) | the crate [`rcgen`] with PEM and the parser of certificates | |
+//!
+//! The embedded token limits the versions of rusqlite and sqlx that a program can use. `docs/how-to/recipes/rust.md` in
+//! keyraft's manual lists these conflicts.
 
 #![recursion_limit = "256"]
 #![warn(unnameable_types)]
@@ -122,6 +227,7 @@ mod link; // how requests reach the group
 mod local_member; // requests to the member in this process
 #[cfg(feature = "hsm-member")]
 mod log_filter; // keeps openraft's details out of the program's log
+mod long_polls; // the requests in which watches wait
 mod mechanism; // mechanisms by name
 #[cfg(feature = "hsm-member")]
 mod member; // a member in this process
@@ -142,6 +248,7 @@ mod recovery_key; // the key for backups
 mod requests; // one timeout for the requests of a call
 #[cfg(feature = "hsm-member")]
 mod restore; // verifies and restores backups
+mod revision; // a moment in a group's history
 mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
 #[cfg(feature = "hsm-member")]
@@ -153,7 +260,10 @@ mod status; // the status of a group
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
 pub mod unstable; // names for types of the inner crates
+mod value; // values, listings and changes as results
+mod values; // the async interface to values
 mod verdict; // how well a group is
+mod watch_position; // where a watch continues
 mod worker_pool; // the threads of async calls
 mod wrapping; // the async interface to wrapping and derivations
 
@@ -193,6 +303,7 @@ pub use new_client::NewClient;
 pub use rcgen;
 #[cfg(feature = "hsm-member")]
 pub use restore::{Restored, verify_backup};
+pub use revision::Revision;
 #[cfg(feature = "rustls")]
 pub use rustls;
 pub use server::Server;
@@ -201,5 +312,8 @@ pub use signature_traits::{AsyncSigningKey, Signature, VerifyingKey};
 pub use signing_key::SigningKey;
 pub use spki;
 pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};
+pub use value::{Listing, Value, ValueChange};
+pub use values::{Values, Watch};
 pub use verdict::Verdict;
+pub use watch_position::WatchPosition;
 pub use zeroize;

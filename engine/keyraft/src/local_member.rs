@@ -10,6 +10,7 @@ use keyraft_engine::member::Service;
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// A member gives up at its caller's deadline, and says why. This is how long that answer is awaited.
 const LAST_ANSWER_WAIT: Duration = Duration::from_millis(100);
@@ -18,6 +19,7 @@ const LAST_ANSWER_WAIT: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(crate) struct LocalMember {
     state: Arc<RwLock<State>>,
+    has_changed: Arc<Notify>,
     pub workers: Arc<WorkerPool>,
 }
 
@@ -30,13 +32,19 @@ enum State {
 
 impl LocalMember {
     pub fn new(service: Service) -> Self {
-        Self { state: Arc::new(RwLock::new(State::Running(service))), workers: Arc::default() }
+        let state = Arc::new(RwLock::new(State::Running(service)));
+        Self { state, has_changed: Arc::default(), workers: Arc::default() }
     }
 
     /// Executes a request. An error if the member does not run.
     pub async fn call(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        let state = self.state.read().clone();
+        let (changed, state) = (self.has_changed.notified(), self.state.read().clone());
         match state {
+            // The request of a watch would keep the data directory open until its wait is over.
+            State::Running(service) if is_long_poll(&request) => tokio::select! {
+                answer = Box::pin(service.call(request)) => answer,
+                () = changed => Err(ApiError::new(FailureKind::Busy, "the member in this process is stopping")),
+            },
             State::Running(service) => service.call(request).await,
             State::Restarting => {
                 Err(ApiError::new(FailureKind::Busy, "the member in this process is restarting"))
@@ -53,6 +61,7 @@ impl LocalMember {
         if !matches!(*state, State::Stopped) {
             *state = service.map_or(State::Restarting, State::Running);
         }
+        self.has_changed.notify_waiters();
     }
 
     /// Executes a request for a thread that may block.
@@ -71,5 +80,11 @@ impl LocalMember {
     /// Later requests fail.
     pub fn stop(&self) {
         *self.state.write() = State::Stopped;
+        self.has_changed.notify_waiters();
     }
+}
+
+/// The groups of a member in this process call it as operators.
+fn is_long_poll(request: &ClientRequest) -> bool {
+    matches!(request, ClientRequest::Operator(call) if call.request.values().is_some_and(|it| !it.wait().is_zero()))
 }

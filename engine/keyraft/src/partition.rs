@@ -1,6 +1,7 @@
 //! Chooses the partition of a group's keys with the first call, and keeps it.
 
 use crate::error::{Error, fill_random};
+use crate::long_polls::LongPolls;
 use crate::requests::Requests;
 use keyraft_client::domain::Name;
 use keyraft_client::objects::ObjectClient;
@@ -21,6 +22,8 @@ pub(crate) struct PartitionClient {
     objects: OnceLock<Objects>,
     protecting: OnceLock<Objects>,
     operator: OnceLock<Objects>,
+    /// Where its watches wait.
+    pub long_polls: LongPolls,
 }
 
 /// Without connections and credentials.
@@ -45,6 +48,7 @@ impl PartitionClient {
             objects: OnceLock::new(),
             protecting: OnceLock::new(),
             operator: OnceLock::new(),
+            long_polls: LongPolls::default(),
         })
     }
 

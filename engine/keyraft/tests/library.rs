@@ -4,6 +4,8 @@
 mod admin;
 #[path = "library/ciphers.rs"]
 mod ciphers;
+#[path = "library/examples.rs"]
+mod examples;
 #[cfg(feature = "rustls")]
 #[path = "library/handshakes.rs"]
 mod handshakes;
@@ -15,6 +17,8 @@ mod key_identity;
 mod key_rings;
 #[path = "library/member_settings.rs"]
 mod member_settings;
+#[path = "library/mistakes.rs"]
+mod mistakes;
 #[path = "library/own_process.rs"]
 mod own_process;
 #[cfg(feature = "post-quantum")]
@@ -30,6 +34,8 @@ mod signatures;
 mod simultaneous_calls;
 #[path = "library/status.rs"]
 mod status;
+#[path = "library/values.rs"]
+mod values;
 
 use doc_group::ports;
 use keyraft::{
@@ -364,7 +370,7 @@ fn request(address: &str) -> String {
 
 #[tokio::test]
 async fn certificate_authority_signs_with_a_key_of_the_group() {
-    let (dir, _member) = one_member().await;
+    let (dir, member) = one_member().await;
     for (command, file) in [("root", "ca.pem"), ("issue", "leaf.pem"), ("crl", "crl.pem")] {
         let printed = signatures::run_authority(command, "ec:p384", &dir.path().join("a/keyraft.sock"));
         std::fs::write(dir.path().join(file), printed).expect("writes");
@@ -374,6 +380,11 @@ async fn certificate_authority_signs_with_a_key_of_the_group() {
     signatures::openssl(dir.path(), verify);
     let constraints = signatures::openssl(dir.path(), "x509 -in leaf.pem -noout -ext basicConstraints");
     assert!(constraints.contains("CA:FALSE"), "{constraints}");
+    let mut again = example("certificate_authority");
+    again.args(["root", "ec:p384"]).arg(dir.path().join("a/keyraft.sock"));
+    assert!(!again.output().expect("runs").status.success(), "the root is never replaced");
+    let root = member.group().values().get("ca/ec:p384.pem").await.expect("reads").expect("is a value");
+    assert_eq!(root.data(), std::fs::read(dir.path().join("ca.pem")).expect("reads"));
     #[cfg(feature = "post-quantum")]
     post_quantum::check_certificate_authority(&dir.path().join("a/keyraft.sock"));
 }

@@ -16,6 +16,7 @@ pub mod members; // invites and removes members, and changes their roles
 pub mod partitions; // partitions and PINs
 pub mod requests; // optional and simultaneous requests
 pub mod status; // the verdict about a group
+pub mod values; // listings and watches
 
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::ApiError;

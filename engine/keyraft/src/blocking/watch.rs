@@ -1,0 +1,237 @@
+//! Watches values. A watch keeps only its position and one page of changes.
+
+use super::Values;
+use crate::long_polls::{Outcome, Waiter, is_unreported};
+use crate::runtime::{Handle, call};
+use crate::{Error, ValueChange, WatchPosition};
+use keyraft_client::clock::Clock;
+use keyraft_client::protocol::{ChangePage, Position};
+use keyraft_client::run_blocking;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker, ready};
+use std::thread::Thread;
+use std::time::Duration;
+
+impl Values {
+    /// Reports every change of the values whose names begin with `prefix`, after a [`Revision`](crate::Revision) or a
+    /// [`WatchPosition`]. To keep a copy of values, [list](Self::list) them, and watch from the listing's revision.
+    ///
+    /// # Errors
+    /// Like [`Watch::recv`]. Members keep the changes of at most an hour, so revision 0 does not mean "all".
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let listing = group.values().list("db/")?;
+    /// group.values().put("db/password", "first")?;
+    /// let mut watch = group.values().watch("db/", listing.revision)?;
+    /// assert_eq!(watch.recv()?.name, "db/password");
+    /// # Ok(()) });
+    /// ```
+    pub fn watch(&self, prefix: &str, after: impl Into<WatchPosition>) -> Result<Watch, Error> {
+        self.begin_watch(prefix, Some(after.into().0))
+    }
+
+    /// The same for the changes that are made after this call.
+    ///
+    /// # Errors
+    /// Like [`Values::get`].
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// group.values().put("db/user", "shop")?;
+    /// let mut watch = group.values().watch_from_now("db/")?;
+    /// group.values().put("db/password", "first")?;
+    /// assert_eq!(watch.recv()?.name, "db/password");
+    /// # Ok(()) });
+    /// ```
+    pub fn watch_from_now(&self, prefix: &str) -> Result<Watch, Error> {
+        self.begin_watch(prefix, None)
+    }
+
+    /// The first request is the watch's own, because a shared one would not notice a revision from the future.
+    fn begin_watch(&self, prefix: &str, after: Option<Position>) -> Result<Watch, Error> {
+        let page = self.changes(prefix, after.clone(), Duration::ZERO)?;
+        let (values, position) = (self.clone(), after.unwrap_or_else(|| page.next.clone()));
+        let state = State::Idle { has_failed: false };
+        let mut watch = Watch { values, prefix: prefix.into(), position, unread: VecDeque::new(), state };
+        watch.accept(Ok(Arc::new(page)))?;
+        Ok(watch)
+    }
+
+    fn changes(&self, prefix: &str, after: Option<Position>, wait: Duration) -> Result<ChangePage, Error> {
+        self.read(|objects| run_blocking(objects.value_changes(prefix, after, wait)))
+    }
+}
+
+/// The changes of values, from [`Values::watch`]. Each is reported once and in order, also across failovers. That
+/// includes the changes that the PKCS#11 module and the commands make.
+///
+/// The watches of a [`Group`](super::Group) and its clones wait together, in at most nine threads with a connection each,
+/// which end a few seconds after the last watch. Up to eight different prefixes have one of their own. Further ones share
+/// a request for all changes of the partition, so the audit log then records reads of values that nobody watches.
+///
+/// A watch reads at most one page ahead of its caller. If the caller stays away for longer than the members keep changes,
+/// the watch may become [too old](Error::RevisionTooOld).
+pub struct Watch {
+    values: Values,
+    prefix: String,
+    /// Everything up to here was returned.
+    position: Position,
+    /// Each change with the position after it.
+    unread: VecDeque<(ValueChange, Position)>,
+    state: State,
+}
+
+/// Where further changes come from. The watch owns the request, so a caller that stops waiting loses nothing.
+enum State {
+    Idle { has_failed: bool },
+    Waiting(Arc<Mutex<Waiter>>),
+    Fetching(Pin<Box<dyn Future<Output = Outcome> + Send>>),
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("Watch");
+        fields.field("prefix", &self.prefix).field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+impl Watch {
+    /// Waits for the next change, for as long as the group answers.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if no member with a quorum has answered within the timeout. Call it again, without a
+    /// pause: the watch continues where it was. After [`Error::RevisionTooOld`] and [`Error::ForeignRevision`], list the
+    /// values again and begin a new watch. [`Error::Refused`] if the client has lost its role, or the member in this
+    /// process was stopped.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let mut watch = group.values().watch_from_now("db/")?;
+    /// group.values().put("db/password", "first")?;
+    /// group.values().delete("db/password")?;
+    /// assert_eq!(watch.recv()?.value.ok_or("is deleted")?.data(), b"first");
+    /// assert!(watch.recv()?.value.is_none());
+    /// # Ok(()) });
+    /// ```
+    pub fn recv(&mut self) -> Result<ValueChange, Error> {
+        loop {
+            if let Some(change) = self.recv_timeout(Duration::MAX)? {
+                return Ok(change);
+            }
+        }
+    }
+
+    /// Like [`Watch::recv`], but returns None if no change arrives in this time. That does not prove that there is none.
+    ///
+    /// # Errors
+    /// Like [`Watch::recv`].
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let mut watch = group.values().watch_from_now("db/")?;
+    /// assert!(watch.recv_timeout(std::time::Duration::from_millis(100))?.is_none());
+    /// # Ok(()) });
+    /// ```
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<ValueChange>, Error> {
+        let (began, waker) = (Clock.now(), Waker::from(Arc::new(Unpark(std::thread::current()))));
+        loop {
+            if let Poll::Ready(change) = self.poll_recv(&mut Context::from_waker(&waker)) {
+                return change.map(Some);
+            }
+            match timeout.saturating_sub(Clock.now().saturating_duration_since(began)) {
+                Duration::ZERO => return Ok(None),
+                left => std::thread::park_timeout(left),
+            }
+        }
+    }
+
+    /// The position after the last change that was returned. A watch from it, in any process, continues with the next
+    /// one. The revision of that change is not enough for this, because the next one can have the same.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let mut watch = group.values().watch_from_now("db/")?;
+    /// group.values().put("db/user", "shop")?;
+    /// group.values().put("db/password", "first")?;
+    /// watch.recv()?;
+    /// assert_eq!(group.values().watch("db/", watch.position())?.recv()?.name, "db/password");
+    /// # Ok(()) });
+    /// ```
+    pub fn position(&self) -> WatchPosition {
+        WatchPosition(self.position.clone())
+    }
+
+    pub(crate) fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<ValueChange, Error>> {
+        loop {
+            if let Some((change, position)) = self.unread.pop_front() {
+                self.position = position;
+                return Poll::Ready(Ok(change));
+            }
+            match &mut self.state {
+                &mut State::Idle { has_failed } => self.state = self.wait(has_failed)?,
+                State::Waiting(waiter) => {
+                    let outcome = {
+                        let mut waiter = waiter.lock();
+                        waiter.waker.clone_from(context.waker());
+                        self.position.clone_from(&waiter.position);
+                        waiter.outcome.take()
+                    };
+                    match outcome {
+                        None => return Poll::Pending,
+                        // That may be true only for the position or the prefix of the shared request.
+                        Some(Err(Error::RevisionTooOld(_) | Error::ForeignRevision(_))) => {
+                            self.state = self.fetch();
+                        }
+                        Some(outcome) => self.accept(outcome)?,
+                    }
+                }
+                State::Fetching(request) => {
+                    let outcome = ready!(request.as_mut().poll(context));
+                    self.accept(outcome)?;
+                }
+            }
+        }
+    }
+
+    fn wait(&self, has_failed: bool) -> Result<State, Error> {
+        let (values, polls) = (self.values.clone(), &self.values.client().long_polls);
+        let waiter = polls.join((&self.prefix, &self.position), has_failed, move |prefix, after, wait| {
+            values.changes(prefix, Some(after), wait)
+        })?;
+        Ok(waiter.map_or_else(|| self.fetch(), State::Waiting))
+    }
+
+    /// This request does not wait for a change, so it may use a thread for calls.
+    fn fetch(&self) -> State {
+        let (values, prefix, after) = (self.values.clone(), self.prefix.clone(), self.position.clone());
+        State::Fetching(Box::pin(async move {
+            call(&values, move |values| values.changes(&prefix, Some(after), Duration::ZERO).map(Arc::new))
+                .await
+        }))
+    }
+
+    fn accept(&mut self, outcome: Outcome) -> Result<(), Error> {
+        self.state = State::Idle { has_failed: outcome.is_err() };
+        let page = outcome?;
+        let own = page.changes.iter().filter(|change| is_unreported(change, &self.prefix, &self.position));
+        self.unread = own.map(|change| (ValueChange::new(change), change.position())).collect();
+        match self.unread.back_mut() {
+            Some((_, position)) => position.clone_from(&page.next),
+            None => self.position.clone_from(&page.next),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! Values, listings and changes as results.
+
+use crate::Revision;
+use keyraft_client::protocol::{self, SecretBytes};
+use zeroize::Zeroizing;
+
+/// A value that was read. Its content is wiped when it is dropped, and `Debug` shows only its size.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Value {
+    pub(crate) name: String,
+    pub(crate) revision: Revision,
+    pub(crate) data: SecretBytes,
+}
+
+impl Value {
+    pub(crate) fn new(name: &str, value: protocol::Value) -> Self {
+        Self { name: name.into(), revision: Revision::new(value.revision), data: value.data }
+    }
+
+    /// Its name.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// group.values().put("db/password", "first")?;
+    /// assert_eq!(group.values().list("db/")?.values[0].name(), "db/password");
+    /// # Ok(()) });
+    /// ```
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The revision of its last write.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let revision = group.values().put("db/password", "first")?;
+    /// assert_eq!(group.values().get("db/password")?.map(|value| value.revision()), Some(revision));
+    /// # Ok(()) });
+    /// ```
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Its content.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// group.values().put("db/password", "first")?;
+    /// let value = group.values().get("db/password")?.ok_or("no password")?;
+    /// assert_eq!(std::str::from_utf8(value.data())?, "first");
+    /// # Ok(()) });
+    /// ```
+    pub fn data(&self) -> &[u8] {
+        &self.data.0
+    }
+
+    /// Its content, without a copy.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// group.values().put("db/password", "first")?;
+    /// let password = group.values().get("db/password")?.ok_or("no password")?.into_data();
+    /// assert_eq!(*password, b"first");
+    /// # Ok(()) });
+    /// ```
+    pub fn into_data(self) -> Zeroizing<Vec<u8>> {
+        self.data.0
+    }
+}
+
+/// The values whose names begin with a prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listing {
+    /// Ordered by the bytes of their names.
+    pub values: Vec<Value>,
+    /// The revision at which the listing began. A watch from it misses no change.
+    pub revision: Revision,
+}
+
+/// A change that a watch reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ValueChange {
+    /// The name of the value.
+    pub name: String,
+    /// The revision of the change. Several changes can have the same one, for example after a value was renamed through
+    /// the PKCS#11 module.
+    pub revision: Revision,
+    /// The value after the change. None if it was deleted.
+    pub value: Option<Value>,
+}
+
+impl ValueChange {
+    pub(crate) fn new(change: &protocol::ValueChange) -> Self {
+        let value = change.value.clone().map(|value| Value::new(&change.name, value));
+        Self { name: change.name.clone(), revision: Revision::new(change.revision), value }
+    }
+}
