@@ -58,6 +58,10 @@ exits! {
     Degraded = 11, "the group is degraded, but its keys can be used";
     /// `status` found that no key can be used.
     Down = 12, "the group is down: its keys cannot be used";
+    /// A conditional put or delete has changed nothing.
+    ConditionFailed = 13, "the value was not changed, because the condition does not hold";
+    /// A watch cannot continue.
+    RevisionUnavailable = 14, "the revision is too old, or not from this group's present history";
     /// The member's process has to be restarted.
     Again = 75, "restart needed: the member's token library hangs, or its disk is full";
     /// Ended by a signal.
@@ -234,7 +238,7 @@ mod tests {
     #[test]
     fn exit_codes_match_the_documentation() {
         let codes: Vec<u8> = Exit::ALL.iter().map(|e| e.code()).collect();
-        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 75, 130]);
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 75, 130]);
         assert!(Exit::table().lines().all(|line| line.len() <= 80));
         for exit in Exit::ALL {
             assert!(Exit::table().contains(exit.meaning()), "{exit:?}");

@@ -43,7 +43,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["client add", "client remove", "client grant", "client revoke", "pin set", "smk rotate"]),
     (Drawn, &["lock", "ceremony request", "ceremony answer", "ceremony apply", "ceremony cancel"]),
     (Drawn, &["backup create", "backup list", "backup restore", "force-quorum", "force-restore"]),
-    (Drawn, &["check", "member can-stop"]),
+    (Drawn, &["check", "member can-stop", "value put", "value delete"]),
     (
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],
@@ -60,7 +60,6 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["option list", "option get", "operator list", "host-config show", "host-config list"]),
     (READS, &["address list", "domain list", "audit verify", "audit export"]),
     (READS, &["value get", "value list", "value watch"]),
-    (Neutral("it sends the same request as a client, which is drawn"), &["value put", "value delete"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
     (USES, &["key csr"]),
     (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),

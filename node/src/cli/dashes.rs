@@ -44,6 +44,8 @@ const STREAMS: &[(&str, &str, Stream)] = &[
     ("key encapsulate", "secret", Output),
     ("key decapsulate", "input", DefaultInput),
     ("key decapsulate", "secret", Output),
+    ("value put", "input", DefaultInput),
+    ("value get", "out", Output),
 ];
 
 /// Refuses a dash that stands for no stream, and two arguments that would both read standard input.

@@ -26,6 +26,7 @@ mod pin;
 mod settings;
 mod smk;
 mod step_down;
+mod value;
 
 /// The commands that examine a group.
 pub mod diagnose {
@@ -72,6 +73,7 @@ commands! {
         Status(diagnose::status::Status),
         Check(diagnose::check::Check),
         Key(key::KeyCommand),
+        Value(value::ValueCommand),
         #[command(subcommand)] Smk(smk::SmkCommand),
         Lock(ceremony::lock::Lock),
         #[command(subcommand)] Ceremony(ceremony::CeremonyCommand),

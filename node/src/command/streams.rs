@@ -32,7 +32,7 @@ pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing
 }
 
 /// `help` is for input that is too long.
-fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
+pub(crate) fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
     let (from, name) = open(path)?;
     read_limited(from, &name, max, help)
 }

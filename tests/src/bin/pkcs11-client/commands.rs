@@ -3,11 +3,12 @@
 
 use crate::load::{Load, LoadKind};
 use crate::raw::{
-    CallResult, Module, OperationKind, Parameter, become_other_user, close_descriptors, in_child,
+    CallError, CallResult, Module, OperationKind, Parameter, Value, become_other_user, close_descriptors,
+    in_child,
 };
 use cryptoki_sys::{
-    CK_OBJECT_HANDLE, CK_SESSION_HANDLE, CK_SLOT_ID, CKM_ECDSA_SHA3_256, CKM_ECDSA_SHA256,
-    CKR_FUNCTION_REJECTED, CKU_SO, CKU_USER,
+    CK_OBJECT_HANDLE, CK_SESSION_HANDLE, CK_SLOT_ID, CKA_CLASS, CKA_LABEL, CKA_PRIVATE, CKA_TOKEN, CKA_VALUE,
+    CKM_ECDSA_SHA3_256, CKM_ECDSA_SHA256, CKO_DATA, CKR_FUNCTION_REJECTED, CKR_OK, CKU_SO, CKU_USER,
 };
 use std::fs::File;
 use std::io::{BufRead, Write};
@@ -70,6 +71,7 @@ impl CommandRunner {
         let session = || number(1).map(|handle| handle as CK_SESSION_HANDLE);
         let object = || number(2).map(|handle| handle as CK_OBJECT_HANDLE);
         let is_token_object = || words.get(2).map(|word| *word == "token");
+        let bytes = |at: usize| words.get(at).map(|word| Value::Bytes(word.as_bytes()));
         let module = &self.module;
         match *words.first()? {
             "slot" => format_value(Ok(self.slot)),
@@ -99,6 +101,24 @@ impl CommandRunner {
             ),
             "find" => format_value(module.find(session()?, words.get(2)?).map(|found| format!("{found:?}"))),
             "destroy" => format_done(module.destroy(session()?, object()?)),
+            "data" => format_value(module.create(
+                session()?,
+                &[
+                    (CKA_CLASS, Value::Number(CKO_DATA)),
+                    (CKA_TOKEN, Value::Flag(true)),
+                    (CKA_PRIVATE, Value::Flag(true)),
+                    (CKA_LABEL, bytes(2)?),
+                    (CKA_VALUE, bytes(3)?),
+                ],
+            )),
+            "value" => format_value(match module.attributes(session()?, object()?, &[(CKA_VALUE, 256)]) {
+                (CKR_OK, found) => {
+                    Ok(String::from_utf8_lossy(&found[0].1[..found[0].0 as usize]).into_owned())
+                }
+                (code, _) => Err(CallError { code, by: "C_GetAttributeValue" }),
+            }),
+            "set-value" => format_done(module.set(session()?, object()?, &[(CKA_VALUE, bytes(3)?)])),
+            "set-label" => format_done(module.set(session()?, object()?, &[(CKA_LABEL, bytes(3)?)])),
             "many-sessions" => format_value(self.many_sessions(number(1)?, number(2)? as CK_OBJECT_HANDLE)),
             "threads" => format_value(self.threads(number(1)?, number(2)?, number(3)? as CK_OBJECT_HANDLE)),
             "encrypt-init" => format_done(module.encrypt_init(session()?, object()?)),

@@ -4,3 +4,4 @@ mod invalid_input; // invalid input
 mod json_fields; // the fields of every command's JSON
 pub(crate) mod telemetry; // diagnostics
 mod token_check; // `token check`
+mod values; // values and watches

@@ -89,7 +89,9 @@ impl Runner<'_> {
             "let" => self.set(name, argument.into()),
             "port" => self.set(name, free_port().to_string()),
             "take" => {
-                let text = self.last_output.pointer(argument).and_then(Value::as_str).map(String::from);
+                let text = self.last_output.pointer(argument).and_then(|part| {
+                    part.as_str().map(String::from).or_else(|| part.as_u64().map(|number| number.to_string()))
+                });
                 self.set(name, text.unwrap_or_else(|| panic!("{}: not in {}", self.place, self.last_output)));
             }
             "sh" => self.shell(rest),
