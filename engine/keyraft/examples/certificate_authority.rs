@@ -1,37 +1,33 @@
-//! A small certificate authority. Its key is in the tokens of a group, so it survives the loss of a machine and cannot
-//! be copied.
-//!
-//! `certificate_authority COMMAND KEY_TYPE SOCKET...` has one authority for each key type, such as `ec:p384` or
-//! `ml-dsa:65`. `root` prints its certificate, `issue` signs the request on standard input, and `crl` prints an empty
-//! revocation list for one week.
+//! `certificate_authority root|issue|crl KEY_TYPE SOCKET...` is an authority whose key and certificate are in a group.
+//! `root` creates it, `issue` signs the request on standard input, and `crl` signs an empty revocation list.
 
-use keyraft::{KeySpec, SigningKey, blocking::Group};
-use rcgen::*;
+use keyraft::{KeySpec, SigningKey, blocking::Group, rcgen::*};
 use std::time::{Duration, SystemTime};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let usage = "usage: certificate_authority root|issue|crl KEY_TYPE SOCKET...";
-    let mut arguments = std::env::args().skip(1);
-    let (command, key_type) = arguments.next().zip(arguments.next()).ok_or(usage)?;
-    let (name, spec) = (format!("Example CA {key_type}"), key_type.parse::<KeySpec>()?.sign_only());
-    let key = SigningKey::try_from(Group::connect(arguments)?.find_or_generate(&name, spec)?)?;
-
-    let mut root = CertificateParams::default();
-    root.distinguished_name.push(DnType::CommonName, name);
-    root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    root.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let issuer = Issuer::from_params(&root, &key);
+    let (command, key_type) = std::env::args().nth(1).zip(std::env::args().nth(2)).ok_or(usage)?;
+    let (group, name) = (Group::connect(std::env::args().skip(3))?, format!("ca/{key_type}"));
+    let key = SigningKey::try_from(group.find_or_generate(&name, key_type.parse::<KeySpec>()?.sign_only())?)?;
+    if command == "root" {
+        let mut root = CertificateParams::default();
+        root.distinguished_name.push(DnType::CommonName, format!("Example CA {key_type}"));
+        root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        root.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        group.values().put_if_absent(&format!("{name}.pem"), root.self_signed(&key)?.pem())?;
+    }
+    let root = group.values().get(&format!("{name}.pem"))?.ok_or("run the command 'root' first")?;
+    let (root, now) = (str::from_utf8(root.data())?, SystemTime::now());
+    let issuer = Issuer::from_ca_cert_pem(root, key)?;
     match command.as_str() {
-        "root" => print!("{}", root.self_signed(&key)?.pem()),
+        "root" => print!("{root}"),
         "issue" => {
             let pem = std::io::read_to_string(std::io::stdin())?;
             let mut request = CertificateSigningRequestParams::from_pem(&pem)?;
-            // A request can ask to become an authority.
-            request.params.is_ca = IsCa::ExplicitNoCa;
+            request.params.is_ca = IsCa::ExplicitNoCa; // A request can ask to become an authority.
             print!("{}", request.signed_by(&issuer)?.pem());
         }
         "crl" => {
-            let now = SystemTime::now();
             let list = CertificateRevocationListParams {
                 this_update: now.into(),
                 next_update: (now + Duration::from_hours(7 * 24)).into(),

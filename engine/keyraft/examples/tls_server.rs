@@ -1,26 +1,18 @@
-//! A TLS server whose private key stays in the tokens of a group. It keeps accepting connections while members fail.
-//!
-//! `tls_server LISTEN SOCKET...` creates the key when it starts for the first time. `curl --insecure https://LISTEN`
-//! shows the answer.
+//! `tls_server LISTEN SOCKET...` is a TLS server whose private key stays in the tokens of a group.
 
-use keyraft::{Group, KeySpec, SigningKey, offload_handshake};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use keyraft::rustls::{ServerConfig, sign::CertifiedKey, sign::SingleCertAndKey};
+use keyraft::{Group, KeySpec, SigningKey, offload_handshake, rcgen};
 use std::{sync::Arc, time::Duration};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let listen = arguments.next().ok_or("usage: tls_server LISTEN SOCKET...")?;
-    let group = Group::connect(arguments)?;
+    let listen = std::env::args().nth(1).ok_or("usage: tls_server LISTEN SOCKET...")?;
+    let group = Group::connect(std::env::args().skip(2))?;
     let key = SigningKey::try_from(group.find_or_generate("tls_server", KeySpec::ec_p256()).await?)?;
     let certificate = rcgen::CertificateParams::new(["localhost".into()])?.self_signed(&key)?;
     let identity = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.into()], Arc::new(key)));
-    // rustls has no default provider if another dependency of the program enables ring.
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config =
-        rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let config = config.with_no_client_auth().with_cert_resolver(Arc::new(identity));
+    let config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(Arc::new(identity));
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
 
     let listener = tokio::net::TcpListener::bind(listen).await?;

@@ -46,7 +46,7 @@ pub fn run_authority(command: &str, key_type: &str, socket: &Path) -> Vec<u8> {
 }
 
 /// Verifies like a recipient of a JWT, who has only the JWK and the name of the algorithm.
-fn is_valid(jwk: &Value, alg: &str, message: &[u8], signature: &[u8]) -> bool {
+pub fn is_valid(jwk: &Value, alg: &str, message: &[u8], signature: &[u8]) -> bool {
     let bytes = |name: &str| BASE64URL_NOPAD.decode(jwk[name].as_str().expect(name).as_bytes()).expect(name);
     let point = || [vec![4], bytes("x"), bytes("y")].concat();
     let (algorithm, key): (&'static dyn aws_lc::VerificationAlgorithm, _) =
