@@ -67,3 +67,17 @@ const _: () = {
         keyraft::HostConfig,
     )>();
 };
+
+#[tokio::test]
+async fn data_directory_of_0_2_0_starts_in_a_program() -> Result<(), Box<dyn std::error::Error>> {
+    let (dir, secret) = (tempfile::tempdir()?, "a secret of the tests, long enough");
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/releases/0.2.0/member.tar.gz");
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["--extract", "--gzip", "--no-same-owner", "--file", archive]).current_dir(dir.path());
+    assert!(tar.status()?.success());
+    let options = MemberOptions::new(dir.path().join("a/data"), doc_group::address()).name("a");
+    let member = options.token_pin("user-pin-1234").domain("test", secret).start().await?;
+    let key = member.group().find("kept").await?;
+    key.verify(secret, std::fs::read(dir.path().join("kept.sig"))?).await?;
+    Ok(key.verify("message", key.sign("message").await?).await?)
+}
