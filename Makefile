@@ -6,8 +6,8 @@ SHIPPED := $(TARGET)/shipped
 # The library, and the crates that it needs.
 PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine kmip policy protocol state storage token)
 # The other scripts predate these checks.
-CHECKED_SHELL := dev/conformance-tools.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh packaging/test/manual.sh \
-	tests/tests/clients/key_formats/files.sh
+CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh \
+	packaging/test/manual.sh tests/tests/clients/key_formats/files.sh
 CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
 	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
 	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py))
@@ -93,9 +93,10 @@ test-tokens: deps-test
 	dev/test.sh tokens
 	dev/tokens.sh test
 
-# Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Requires root.
+# Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Runs the
+# library's examples while members are killed. Requires root.
 test-outside: deps-test
-	@dev/deps.sh git system-openssl
+	@dev/deps.sh git system-openssl test-outside
 	dev/outside.sh
 
 # What CI runs after `make test`.

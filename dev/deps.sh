@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the packages for building and testing as root on Debian or Ubuntu. Otherwise prints the command that does.
-# Arguments: groups of packages: build, test, test-rest, test-long, test-tokens, conformance, git, bench, fresh, packages,
-# image, test-packages. No group includes another.
+# Arguments: groups of packages: build, test, test-rest, test-long, test-outside, test-tokens, conformance, git, bench,
+# fresh, packages, image, test-packages. No group includes another.
 set -euo pipefail
 
 if ! command -v cargo >/dev/null 2>&1; then
@@ -40,6 +40,7 @@ for group in "${@:-build}"; do
             packages+=(mmdebstrap)
             command -v micromamba >/dev/null || echo "The recipe for MongoDB will fail: install micromamba, which Debian 12 lacks." >&2
             ;;
+        test-outside) packages+=(jq) ;;
         test-tokens) packages+=(mmdebstrap libnss3-tools) ;;
         conformance) packages+=(softhsm2 openssl libhsm-bin) ;;
         git) packages+=(git) ;;

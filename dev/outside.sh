@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds the last commit as Cargo does for users of a git URL, without .cargo/config.toml: a program that depends on the
 # library and on the current crate `openssl`, and the installed program. Both are debug builds, which have overflow checks.
-# Each then runs a member through a power failure. A third program has a member without the embedded token. Requires root.
+# Each then runs a member through a power failure. A third program has a member without the embedded token.
+# The library's examples are built with the first program, and dev/examples.sh runs them. Requires root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [[ $(id -u) -eq 0 ]] || { echo "dev/outside.sh: run this as root" >&2; exit 1; }
@@ -43,7 +44,8 @@ build() {
     rm -rf "$CARGO_TARGET_DIR"/debug/.fingerprint/keyraft-*
     cargo install --git "$url" --rev "$commit" --locked keyraft-node --debug --root installed
 
-    mkdir -p program/src
+    mkdir -p program/src/bin
+    cp "$checkout"/engine/keyraft/examples/{admin,certificate_authority,envelope,jwt_service,kv,tls_server}.rs program/src/bin
     cp "$checkout"/tests/examples/outside_member.rs program/src/main.rs
     # The versions that the project tests, so that only those of OpenSSL depend on the day.
     cp "$checkout"/Cargo.lock program
@@ -54,8 +56,13 @@ edition = "2024"
 
 [dependencies]
 keyraft = { git = "$url", rev = "$commit" }
+aws-lc-rs = { version = "1", default-features = false }
+axum = { version = "0.8", default-features = false, features = ["http1", "tokio"] }
+data-encoding = "2"
 libc = "0.2"
-tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+serde_json = "1"
+tokio = { version = "1", features = ["io-util", "macros", "net", "rt-multi-thread", "signal", "time"] }
+tokio-rustls = { version = "0.26", default-features = false }
 tracing-subscriber = "0.3"
 END
     # Like its author, this asks for the newest version, so the build fails if keyraft excludes that.
@@ -168,6 +175,7 @@ enter() {
 address=127.0.0.1:11740
 
 build
+"$checkout"/dev/examples.sh "$CARGO_TARGET_DIR/debug" installed/bin/keyraft
 check_hsm_member
 # OpenSSL fails if it reads this file.
 printf 'config_diagnostics = 1\nopenssl_conf = missing\n' >openssl.cnf
