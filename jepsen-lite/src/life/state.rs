@@ -104,7 +104,7 @@ pub enum Change {
     DecryptWithCopy(Place),
     /// The same with the key wrapped and unwrapped again.
     DecryptWithUnwrapped(Place),
-    /// A put, or without a content a delete.
+    /// A put, or without a content the delete of a value that exists.
     WriteValue {
         place: Place,
         content: Option<u32>,
@@ -240,6 +240,7 @@ impl State {
             Change::WriteValue { place, content, condition } => {
                 let keeps_deleted = self.partitions.get(&place.partition)?.keeps_deleted;
                 let before = self.contents.remove(place);
+                require(content.or(before).is_some())?;
                 require(match *condition {
                     Condition::Always => true,
                     Condition::Absent => before.is_none(),
@@ -247,7 +248,7 @@ impl State {
                     Condition::Never => false,
                 })?;
                 self.contents.extend(content.map(|content| (place.clone(), content)));
-                let is_kept = keeps_deleted && before.is_some() && content.is_none();
+                let is_kept = keeps_deleted && content.is_none();
                 self.deleted_contents.extend(is_kept.then(|| place.clone()));
             }
             Change::ReadValues(name) => require(self.partitions.contains_key(name))?,

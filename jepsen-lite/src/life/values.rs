@@ -120,7 +120,7 @@ impl Life<'_> {
         }
     }
 
-    /// A put, or without a content a delete, for a step that begins with a machine and a partition.
+    /// A put, or without a content a delete, for a step that begins with a machine and a partition. Users only put.
     pub fn write_value(
         &mut self,
         step: &Step,
@@ -133,16 +133,22 @@ impl Life<'_> {
         let place = caller.place(name);
         let Some((condition, sent)) = self.condition(caller.at, &place, condition) else { return Ok(()) };
         self.values.has_contents = true;
-        let write = async |objects: Objects<'_>| match (content, sent) {
-            (Some(number), _) => {
+        let change = Change::WriteValue { place: place.clone(), content, condition };
+        let written = match pin.zip(content) {
+            Some((_, number)) => {
                 let data = SecretBytes(number.to_string().into_bytes().into());
-                objects.put_value(name, data, sent).await.map(Some)
+                let put = async |objects: Objects<'_>| objects.put_value(name, data, sent).await;
+                self.predicted_call(caller, change, put)?
             }
-            (None, ValueCondition::IfRevision(revision)) => objects.delete_value(name, Some(revision)).await,
-            (None, _) => objects.delete_value(name, None).await,
+            None => {
+                let (line, mut revision) = (self.write_command(&place, content, sent), None);
+                self.change_by(caller.at, &change, self.has_values(caller.at), |life| {
+                    life.command(caller.at, &line).map(|output| revision = output["revision"].as_u64())
+                })?;
+                revision.map(Revision)
+            }
         };
-        let written = self.predicted_call(caller, Change::WriteValue { place, content, condition }, write)?;
-        if let Some(revision) = written.flatten() {
+        if let Some(revision) = written {
             self.count("values written");
             if let Some(watch) = self.watches.get_mut(caller.partition) {
                 watch.due.push((revision, name.into(), content));
@@ -151,6 +157,20 @@ impl Life<'_> {
             self.count("earlier revisions refused");
         }
         Ok(())
+    }
+
+    fn write_command(&mut self, place: &Place, content: Option<u32>, condition: ValueCondition) -> String {
+        let verb = content.map_or("delete".into(), |number| {
+            let file = self.new_file();
+            self.write(&file, number.to_string().as_bytes());
+            format!("put --in {file}")
+        });
+        let condition = match condition {
+            ValueCondition::Always => String::new(),
+            ValueCondition::IfAbsent => "--if-absent".into(),
+            ValueCondition::IfRevision(revision) => format!("--if-revision {revision}"),
+        };
+        format!("value {verb} {} --partition {} {condition}", place.label, place.partition)
     }
 
     /// A linearizable get.
