@@ -149,10 +149,8 @@ impl MemberSelector {
             state.budget.deposit();
         }
         let mut order = state.order(class.class(), now);
-        let preferred = match class {
-            CallClass::Search => state.search_member,
-            _ => state.primary.primary().filter(|_| rounds == 0 && call.is_change()),
-        };
+        let primary = state.primary.primary().filter(|_| rounds == 0 && call.prefers_primary());
+        let preferred = primary.or(state.search_member.filter(|_| class == CallClass::Search));
         if let (Some(preferred), Some(first)) = (preferred, order.members.first())
             && can_replace(&state.health, &state.balancer, *first, preferred, now)
         {
@@ -167,10 +165,10 @@ impl MemberSelector {
         (order, call)
     }
 
-    /// See [`PrimarySearch::count_change`].
-    pub fn count_change(&self, answered_by: usize) -> Option<usize> {
+    /// See [`PrimarySearch::count_call`].
+    pub fn count_call(&self, answered_by: usize) -> Option<usize> {
         let (now, State { health, balancer, primary, .. }) = (Clock.now(), &mut *self.state.lock());
-        primary.count_change(self.members(), |other| {
+        primary.count_call(self.members(), |other| {
             balancer.has_weight(other) && can_replace(health, balancer, answered_by, other, now)
         })
     }

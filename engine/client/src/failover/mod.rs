@@ -186,7 +186,7 @@ impl<I: Io> GroupClient<I> {
                             self.servers.report_fixed_member(call.time_left()).await;
                         }
                     }
-                    if call.is_change() {
+                    if call.prefers_primary() {
                         Box::pin(servers.search_primary(server, call.time_left())).await;
                     }
                     if UnconfirmedSearch::of(&call.request, &answer).is_some_and(|search| search.is_empty) {

@@ -5,7 +5,7 @@ use crate::health::{CallClass, LostMembers};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{LogIndex, UseKind};
 use keyraft_core::limits::CIPHER_OVERHEAD_MAX_BYTES;
-use keyraft_protocol::{Answer, ClientRequest, InDoubt, SlotAnswer, SlotRequest};
+use keyraft_protocol::{Answer, ClientRequest, InDoubt, SlotAnswer, SlotRequest, ValueCall};
 use std::time::{Duration, Instant};
 
 /// The result of a call, and whether an attempt may have been executed although its answer was lost.
@@ -77,10 +77,13 @@ impl PendingCall {
         self.deadline.saturating_duration_since(Clock.now())
     }
 
-    /// True for an application's change that the primary executes.
-    pub fn is_change(&self) -> bool {
-        self.in_doubt != InDoubt::Nothing
-            && matches!(&self.request, ClientRequest::Slot(call) if !call.is_to_member_slot())
+    /// True for an application's call that takes a hop more at any other member than the primary: a change, or a read
+    /// of values that needs the read index. A call that waits for changes of values can wait anywhere.
+    pub fn prefers_primary(&self) -> bool {
+        let ClientRequest::Slot(call) = &self.request else { return false };
+        let needs_primary = |values: &ValueCall| !values.is_local() && values.wait().is_zero();
+        !call.is_to_member_slot()
+            && (self.in_doubt != InDoubt::Nothing || call.request.values().is_some_and(needs_primary))
     }
 
     pub fn mechanism(&self) -> Option<u64> {

@@ -1,9 +1,9 @@
-//! Finds the server that is the primary, so that changes need not be forwarded. Any member accepts a change, so a wrong
-//! or old result only costs that hop.
+//! Finds the server that is the primary, so that changes need not be forwarded, and reads of values need not ask for the
+//! read index. Any member accepts these calls, so a wrong or old result only costs that hop.
 
-/// Changes after which the next server is asked. For a program that makes fewer, asking costs more than it saves.
+/// Calls after which the next server is asked. For a program that makes fewer, asking costs more than it saves.
 const SEARCH_EVERY: u32 = 32;
-/// Changes after which the primary is asked whether it still is, or the next server if none was.
+/// Calls after which the primary is asked whether it still is, or the next server if none was.
 const CONFIRM_EVERY: u32 = 256;
 
 /// Asks one server at a time, until one is the primary.
@@ -14,7 +14,7 @@ pub(super) struct PrimarySearch {
     is_primary: bool,
     /// How many servers in a row were not.
     misses: usize,
-    changes: u32,
+    calls: u32,
 }
 
 impl PrimarySearch {
@@ -22,15 +22,14 @@ impl PrimarySearch {
         self.is_primary.then_some(self.asked)
     }
 
-    /// Counts a change. Returns which of the `usable` servers to ask now, if that is due.
-    pub fn count_change(&mut self, servers: usize, usable: impl Fn(usize) -> bool) -> Option<usize> {
+    /// Counts a call that prefers the primary. Returns which of the `usable` servers to ask now, if that is due.
+    pub fn count_call(&mut self, servers: usize, usable: impl Fn(usize) -> bool) -> Option<usize> {
         self.is_primary &= usable(self.asked);
-        self.changes += 1;
-        if self.changes < if self.is_primary || self.misses >= servers { CONFIRM_EVERY } else { SEARCH_EVERY }
-        {
+        self.calls += 1;
+        if self.calls < if self.is_primary || self.misses >= servers { CONFIRM_EVERY } else { SEARCH_EVERY } {
             return None;
         }
-        self.changes = 0;
+        self.calls = 0;
         let mut in_turn =
             (1..=servers).map(|step| (self.asked + step) % servers).filter(|next| usable(*next));
         // With a single server, there is nothing to choose.
@@ -50,13 +49,13 @@ mod tests {
     #[test]
     fn servers_are_asked_in_turn_until_one_is_the_primary() {
         let mut search = PrimarySearch::default();
-        let mut asked = |changes, primary, usable: &[usize]| {
-            let change = |_| {
-                let server = search.count_change(4, |server| usable.contains(&server))?;
+        let mut asked = |calls, primary, usable: &[usize]| {
+            let call = |_| {
+                let server = search.count_call(4, |server| usable.contains(&server))?;
                 search.record(server, server == primary);
                 Some(server)
             };
-            ((0..changes).filter_map(change).collect::<Vec<_>>(), search.primary())
+            ((0..calls).filter_map(call).collect::<Vec<_>>(), search.primary())
         };
         assert_eq!(asked(SEARCH_EVERY - 1, 3, &[0, 1, 3]), (vec![], None));
         assert_eq!(asked(SEARCH_EVERY + 1, 3, &[0, 1, 3]), (vec![1, 3], Some(3)));

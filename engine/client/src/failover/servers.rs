@@ -440,10 +440,10 @@ impl<I: Io> Servers<I> {
         (outcome, NextStep::Retry(GroupCallError::Unreachable))
     }
 
-    /// Continues the search for the primary within `limit`, after a server has answered a change.
+    /// Continues the search for the primary within `limit`, after a server has answered a call that prefers it.
     pub async fn search_primary(&self, answered_by: usize, limit: Duration) {
         if limit > limits::HEDGE_DELAY_MIN
-            && let Some(server) = self.selector.count_change(answered_by)
+            && let Some(server) = self.selector.count_call(answered_by)
         {
             let mut call =
                 PendingCall::new(ClientRequest::Status, CallClass::Slow, limits::HEDGE_DELAY_MIN, usize::MAX);

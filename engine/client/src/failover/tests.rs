@@ -17,7 +17,9 @@ use keyraft_core::domain::{
     Attributes, ClientId, LogIndex, Mechanism, ObjectId, Parameters, RequestId, UseKind,
 };
 use keyraft_core::limits;
-use keyraft_protocol::{Change, FailureKind, KeyRef, SecretBytes, SlotCall, SlotRequest};
+use keyraft_protocol::{
+    Change, Consistency, FailureKind, KeyRef, SecretBytes, SlotCall, SlotRequest, ValueCall,
+};
 use parking_lot::Mutex;
 use scripted_io::Script::{self, Answers, Crashes, Fails, Gone, NoQuorumThen, Silent, SilentThen, Works};
 use scripted_io::{MS, ScriptedIo, run, run_all};
@@ -123,6 +125,22 @@ const REQUEST_ID: RequestId = RequestId { client: ClientId { born: LogIndex(1), 
 /// A change of the group's objects.
 fn destroy_request() -> ClientRequest {
     slot(SlotRequest::Destroy { change: Change { request: REQUEST_ID, watermark: 1 }, object: ObjectId(1) })
+}
+
+#[test]
+fn linearizable_reads_of_values_go_to_the_known_primary() {
+    let get = |consistency| {
+        let request = slot(SlotRequest::Values(Box::new(ValueCall::Get { name: "a".into(), consistency })));
+        let client = round_robin(&[Answers; 3]);
+        client.servers.get().selector.record_primary(2, true);
+        // The member of this search would get all further ones.
+        let selector = &client.servers.get().selector;
+        selector.end(&selector.begin(1, CallClass::Search), CallOutcome::Answered);
+        run(client.call(request, CallClass::Search)).answer.expect("is answered");
+        client.take_counts()
+    };
+    assert_eq!(get(Consistency::Linearizable), [0, 0, 1]);
+    assert_eq!(get(Consistency::Local), [0, 1, 0]);
 }
 
 #[test]

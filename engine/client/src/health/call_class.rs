@@ -15,7 +15,7 @@ pub enum CallClass {
     Signing,
     /// An operation that takes long: with a large key, with SLH-DSA, or on much data.
     Heavy,
-    /// Searches and reads. They stay at one member while it is healthy.
+    /// Searches and reads. They stay at one member while it is healthy, unless they prefer the primary.
     Search,
     /// Changes. They may generate a key and wait for every member.
     Slow,
