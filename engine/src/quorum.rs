@@ -10,10 +10,9 @@ use keyraft_core::{limits, mutant};
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind};
 use keyraft_state::{Object, Phase};
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tracing::info;
 
 /// A member's contact with a quorum.
@@ -30,12 +29,30 @@ pub(crate) struct Quorum {
     /// Since when this member has had no contact with a primary.
     #[new(default)]
     silent_since: Mutex<Option<Instant>>,
-    /// The number of shared read barriers that have begun.
     #[new(default)]
-    barriers_begun: AtomicU64,
-    /// The last of them that has ended, with its number. Locked while one is in progress.
-    #[new(default)]
-    last_barrier: tokio::sync::Mutex<Option<(u64, ApiResult<LogIndex>)>>,
+    barriers: SharedBarriers,
+}
+
+/// Runs one read barrier at a time. Those who arrive meanwhile share the next one, because a barrier that has begun
+/// before their call may miss a change that was acknowledged in between.
+#[derive(Default)]
+struct SharedBarriers {
+    /// The result of a barrier that has not begun.
+    next: Mutex<Arc<OnceCell<ApiResult<LogIndex>>>>,
+    in_progress: tokio::sync::Mutex<()>,
+}
+
+impl SharedBarriers {
+    /// One caller runs its `barrier`, and the result wakes all others at once. If it is cancelled, another runs its own.
+    async fn pass(&self, barrier: impl Future<Output = ApiResult<LogIndex>>) -> ApiResult<LogIndex> {
+        let shared = self.next.lock().clone();
+        let run = async {
+            let _turn = self.in_progress.lock().await;
+            *self.next.lock() = Arc::default();
+            barrier.await
+        };
+        shared.get_or_init(|| run).await.clone()
+    }
 }
 
 impl Quorum {
@@ -97,17 +114,12 @@ impl Quorum {
     pub async fn share_confirmed_index(&self, patience: Duration) -> ApiResult<LogIndex> {
         let attempts = async {
             loop {
-                // A barrier that has begun before this call may miss a change that was acknowledged in between.
-                let too_early = self.barriers_begun.load(Ordering::SeqCst);
-                let mut last = self.last_barrier.lock().await;
-                let result = match &*last {
-                    Some((number, result)) if *number > too_early => result.clone(),
-                    _ => {
-                        let number = self.barriers_begun.fetch_add(1, Ordering::SeqCst) + 1;
-                        last.insert((number, self.wait_confirmed_index().await)).1.clone()
-                    }
+                let barrier = Box::pin(self.wait_confirmed_index());
+                // With its lease the primary sends nothing, so sharing would only add a wait.
+                let result = match self.cx.consensus.current_leadership().is_me {
+                    true => barrier.await,
+                    false => self.barriers.pass(barrier).await,
                 };
-                drop(last);
                 match result {
                     Err(failure) if failure.retry_advice() != keyraft_protocol::RetryAdvice::Fail => {
                         tokio::time::sleep(limits::RETRY_PAUSE).await;
@@ -251,5 +263,37 @@ impl Quorum {
     /// True if the last regular check has found no primary.
     pub fn has_lost_primary(&self) -> bool {
         self.silent_since.lock().is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{Instant, sleep, timeout};
+
+    /// Each caller has its arrival and its patience, in ms. Returns when the barrier of each began, which takes 10 ms.
+    async fn beginnings<const N: usize>(callers: [(u64, u64); N]) -> Vec<Option<u64>> {
+        let (barriers, start) = (&SharedBarriers::default(), Instant::now());
+        let call = |(arrival, patience)| async move {
+            sleep(Duration::from_millis(arrival)).await;
+            let barrier = async {
+                let began = start.elapsed().as_millis() as u64;
+                sleep(Duration::from_millis(10)).await;
+                Ok(LogIndex(began))
+            };
+            Some(timeout(Duration::from_millis(patience), barriers.pass(barrier)).await.ok()?.ok()?.0)
+        };
+        futures::future::join_all(callers.map(call)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_share_only_a_barrier_that_begins_after_their_arrival() {
+        assert_eq!(beginnings([(0, 99), (2, 99), (4, 99), (12, 99)]).await, [0, 10, 10, 20].map(Some));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_caller_takes_over_a_cancelled_barrier() {
+        assert_eq!(beginnings([(0, 99), (2, 3), (4, 99)]).await, [Some(0), None, Some(10)]);
+        assert_eq!(beginnings([(0, 99), (2, 13), (4, 99)]).await, [Some(0), None, Some(15)]);
     }
 }
