@@ -9,6 +9,9 @@ pub fn is_needed(c: char) -> bool {
 
 /// Escapes a text that has to stay on one line.
 pub fn line(text: &str) -> String {
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return text.into();
+    }
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c {

@@ -5,6 +5,7 @@ use super::node::{Consensus, write_error};
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits::{LEADER_TRANSFER, PROMOTE_LAG_MAX_ENTRIES, VOTERS_MAX};
 use keyraft_state::raft::{LogId, Membership, TypeConfig};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode, RaftMetrics, RaftState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ type Change = ChangeMembers<u64, EmptyNode>;
 impl Consensus {
     /// The voters. During a change, both the old and the new ones.
     pub fn voters(&self) -> BTreeSet<MemberId> {
-        voters_of(&self.metrics().membership_config)
+        voters_of(&self.inner.raft.metrics().borrow_watched().membership_config)
     }
 
     /// The members that replicate without a vote.

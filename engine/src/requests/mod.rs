@@ -146,7 +146,7 @@ impl Service {
         remote: Option<ConnectionId>,
         request: &mut ClientRequest,
     ) -> Option<ApiResult<Answer>> {
-        let ClientRequest::Slot(_) = request else { return None };
+        matches!(request, ClientRequest::Slot(call) if call.request.values().is_none()).then_some(())?;
         let client = self.admit(caller, request).ok()?;
         let ClientRequest::Slot(call) = request else { return None };
         // A call under which a member was lost takes the path that logs it. One with a quota may have to wait.
