@@ -14,6 +14,7 @@ mod task; // writes the log, and exchanges its head
 #[cfg(test)]
 mod tests;
 mod verify; // checks a chain against heads
+mod write_status; // how far the log is on disk, and who waits for more
 mod writer; // appends, rotates and deletes files
 
 pub use files::{AuditFile, FileContent, directory, list_files};
@@ -32,25 +33,13 @@ use crate::transport::ConnectionId;
 use keyraft_core::domain::{MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_protocol::AuditHead;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use tokio::sync::{Notify, watch};
-
-/// How far the audit log is on disk.
-#[derive(Default)]
-struct WriteStatus {
-    /// The number of records that were synced since the start.
-    pub synced: u64,
-    /// The last of them.
-    pub head: Option<AuditHead>,
-    /// Why the next ones are not.
-    pub problem: Option<String>,
-    /// True when the member writes its last records.
-    pub is_closed: bool,
-}
+use tokio::sync::Notify;
+use write_status::WriteStatus;
 
 /// What requests share with the task that writes the audit log.
 pub(crate) struct AuditLog {
@@ -63,7 +52,7 @@ pub(crate) struct AuditLog {
     queued: Notify,
     /// Notified when a request waits for its record.
     awaited: Notify,
-    status: watch::Sender<WriteStatus>,
+    status: RwLock<WriteStatus>,
     /// The head of this log that each other member has stored since this one started.
     published: Mutex<BTreeMap<MemberId, AuditHead>>,
     /// The heads of the other members' logs.
@@ -88,7 +77,7 @@ impl AuditLog {
             queue: Mutex::default(),
             queued: Notify::default(),
             awaited: Notify::default(),
-            status: watch::Sender::default(),
+            status: RwLock::default(),
             published: Mutex::default(),
             held: Arc::new(HeadFile::new(data).into()),
             warnings: LogThrottle::default(),

@@ -279,7 +279,7 @@ impl AuditLog {
 
     /// Why the audit log is not written and what follows from that, for the operator.
     pub fn audit_finding(&self) -> Option<String> {
-        let problem = self.status.borrow().problem.clone();
+        let problem = self.status.read().problem.clone();
         let too_slow = || self.queue.lock().is_congested().then(|| "its disk is too slow".into());
         let problem = problem.or_else(too_slow)?;
         let effect = match self.cx.state.read(|state| state.options().audit_full) {
@@ -298,7 +298,7 @@ impl AuditLog {
     }
 
     pub(super) fn report_audit_problem(&self, problem: String) {
-        self.status.send_modify(|status| status.problem = Some(problem));
+        self.status.write().set_problem(problem);
         if let Some(finding) = self.audit_finding()
             && self.warnings.should_log(Event::AuditNotWritten, self.cx.clock.now())
         {
@@ -341,7 +341,7 @@ impl AuditLog {
 
     /// The error sends the caller to another member.
     fn check_may_record(&self) -> ApiResult<()> {
-        if self.status.borrow().is_closed {
+        if self.status.read().is_closed {
             return Err(ApiError::new(
                 FailureKind::Stopping,
                 format!("{} is shutting down", self.cx.named(self.cx.me)),
@@ -355,7 +355,7 @@ impl AuditLog {
     /// called before the key is proposed, or the request is passed to the primary.
     pub async fn wait_for_deferred_intents(&self) {
         let position = self.deferred_intent.load(Ordering::Relaxed);
-        if position > self.status.borrow().synced {
+        if position > self.status.read().synced {
             self.wait_until_synced(Some(position)).await;
         }
     }
@@ -423,11 +423,9 @@ impl AuditLog {
     /// False if the record is not on disk. Does not wait for a disk that is known to fail.
     async fn wait_until_synced(&self, position: Option<u64>) -> bool {
         let Some(position) = position else { return false };
+        let synced = self.status.write().wait_for(position);
         self.awaited.notify_one();
-        let mut status = self.status.subscribe();
-        let ended = status.wait_for(|status| status.synced >= position || status.problem.is_some());
-        let ended = tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, ended).await;
-        matches!(ended, Ok(Ok(status)) if status.synced >= position)
+        matches!(tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, synced).await, Ok(Ok(())))
     }
 
     pub fn forget_login(&self, connection: ConnectionId) {

@@ -48,7 +48,7 @@ impl AuditLog {
     async fn write_queue(self: &Arc<Self>, disk: &Arc<Mutex<Disk>>) -> bool {
         loop {
             let (audit, disk) = (self.clone(), disk.clone());
-            let mut work = spawn_blocking(move || audit.write_batch(&mut disk.lock()));
+            let mut work = spawn_blocking(move || audit.write_batches(&mut disk.lock()));
             let result = match timeout(limits::AUDIT_SYNC_MAX, &mut work).await {
                 Ok(result) => result,
                 Err(_) => {
@@ -63,13 +63,25 @@ impl AuditLog {
                     return false;
                 }
             };
-            let has_resumed = self.status.send_if_modified(|status| status.problem.take().is_some());
+            let has_resumed = self.status.write().problem.take().is_some();
             if has_resumed {
                 info!(code = Event::AuditResumed.code(), "the audit log is written again");
             }
             // Under load the queue is never empty. What arrived during a short batch waits for the next one.
             if self.queue.lock().is_empty() || (count < limits::AUDIT_BATCH_MAX && !has_resumed) {
                 return true;
+            }
+        }
+    }
+
+    /// Writes a batch, and further ones while requests wait, so that the disk is not idle while threads wake each other.
+    /// Returns the number of records in the last one. Blocks.
+    fn write_batches(&self, disk: &mut Disk) -> io::Result<usize> {
+        let end = self.cx.clock.now() + limits::AUDIT_BURST_MAX;
+        loop {
+            let count = self.write_batch(disk)?;
+            if !self.status.read().is_awaited() || self.cx.clock.now() >= end {
+                return Ok(count);
             }
         }
     }
@@ -95,8 +107,9 @@ impl AuditLog {
         let keep = self.cx.state.read(|state| state.options().audit_keep_mib);
         let head = writer.append(&mut disk.batch, if is_confirmed { keep.bytes() } else { u64::MAX })?;
         let count = std::mem::take(&mut disk.batch).len();
-        self.status
-            .send_modify(|status| (status.head, status.synced) = (Some(head), status.synced + count as u64));
+        let covered = self.status.write().add_synced(count, head);
+        // A request may have stopped waiting.
+        covered.into_iter().for_each(|request| _ = request.send(()));
         Ok(count)
     }
 
@@ -117,7 +130,7 @@ impl AuditLog {
 
     /// Sends the head to the members that do not have it.
     async fn publish_head(&self) {
-        let Some(head) = self.status.borrow().head else { return };
+        let Some(head) = self.status.read().head else { return };
         join_all(self.cx.other_members().into_iter().map(|member| async move {
             if let Err(failure) = self.publish_head_to(member, head).await {
                 debug!(%member, %failure, "a member did not store the head of the audit log; trying again");
@@ -186,7 +199,7 @@ impl AuditLog {
     ) -> ApiResult<HeldAuditHeads> {
         match request {
             AuditHeadRequest::Get(of) if of == self.cx.me => {
-                Ok(HeldAuditHeads { latest: self.status.borrow().head, abandoned: Vec::new() })
+                Ok(HeldAuditHeads { latest: self.status.read().head, abandoned: Vec::new() })
             }
             AuditHeadRequest::Get(of) => self.with_head_file(move |file| file.get(of)).await,
             AuditHeadRequest::Store(update) => {
@@ -239,7 +252,7 @@ impl AuditLog {
             () = write => {}
             () = publish => {}
         }
-        self.status.send_modify(|status| status.is_closed = true);
+        self.status.write().is_closed = true;
         self.audit_event("member stop", "");
         if !self.write_queue(&disk).await {
             error!(

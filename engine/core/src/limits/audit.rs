@@ -8,6 +8,8 @@ pub const AUDIT_QUEUE_MAX: usize = 65_536;
 pub const AUDIT_BATCH_MAX: usize = 2048;
 /// How long records are collected while no request waits for them.
 pub const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(100);
+/// How long one batch follows another before the task checks the disk's time and whether the member stops.
+pub const AUDIT_BURST_MAX: Duration = Duration::from_millis(10);
 /// A disk that takes longer for a batch counts as failed until it has finished.
 pub const AUDIT_SYNC_MAX: Duration = Duration::from_secs(2);
 /// Pause after a batch could not be written.
