@@ -1,6 +1,8 @@
 //! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
 
-use super::requests::{attempted_use, called_partition, partition_change};
+use super::requests::{
+    attempted_use, called_partition, first_disclosed_name, generates_key, partition_change, requested_name,
+};
 use super::{AuditLog, Class, Outcome, Record};
 use crate::audit;
 use crate::telemetry::step_ended;
@@ -11,8 +13,8 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
-    SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, JoinAnswer, JoinRequest, KeyRef, SlotAnswer,
+    SlotCall,
 };
 use std::sync::atomic::Ordering;
 use tracing::error;
@@ -22,6 +24,7 @@ use tracing::error;
 pub struct AuditedRequest {
     description: Option<(Class, Record)>,
     values: Option<ValueRequest>,
+    value_name: Option<String>,
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
 }
@@ -58,6 +61,7 @@ impl AuditLog {
         Ok(AuditedRequest {
             description,
             values: ValueRequest::of(client.caller(), request),
+            value_name: requested_name(request),
             partition: called_partition(request),
             attempted: attempted_use(request),
         })
@@ -67,7 +71,7 @@ impl AuditLog {
     pub async fn finish_request(
         &self,
         client: &Admitted<'_>,
-        AuditedRequest { description, values, partition, attempted }: AuditedRequest,
+        AuditedRequest { description, values, value_name, partition, attempted }: AuditedRequest,
         by: MemberId,
         result: ApiResult<Answer>,
     ) -> ApiResult<Answer> {
@@ -103,7 +107,8 @@ impl AuditLog {
         }
         let mut answer = result?;
         if let Some(values) = values {
-            self.release_values(client, partition, values, by, &mut answer).await?;
+            let name = value_name.or_else(|| first_disclosed_name(&answer));
+            self.release_values(client, partition, (values, name), by, &mut answer).await?;
         }
         Ok(answer)
     }
@@ -113,7 +118,7 @@ impl AuditLog {
         &self,
         client: &Admitted<'_>,
         partition: PartitionId,
-        request: ValueRequest,
+        (request, name): (ValueRequest, Option<String>),
         by: MemberId,
         answer: &mut Answer,
     ) -> ApiResult<()> {
@@ -125,6 +130,7 @@ impl AuditLog {
             }
             record.executed_by = (by != self.cx.me).then(|| by.to_string());
             self.add_label(&mut record);
+            name.iter().for_each(|name| record.set_label(name));
             self.enqueue_record(class, record)
         };
         let certificate = self.cx.state.read(|state| client.caller().certificate(state));
@@ -431,19 +437,6 @@ impl AuditLog {
     pub fn forget_login(&self, connection: ConnectionId) {
         self.certificate_logins.lock().remove(&connection);
     }
-}
-
-/// True for a request that has no effect before its key is proposed to the log.
-fn generates_key(request: &ClientRequest) -> bool {
-    let request = match request {
-        ClientRequest::Slot(call) if !call.is_to_member_slot() => &call.request,
-        ClientRequest::Operator(call) => &call.request,
-        _ => return false,
-    };
-    matches!(
-        request,
-        SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. })
-    )
 }
 
 fn member_principal(member: MemberId) -> String {

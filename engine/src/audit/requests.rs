@@ -84,6 +84,42 @@ pub fn attempted_use(request: &ClientRequest) -> Option<(&'static str, Option<Ob
     (!matches!(call.request, SlotRequest::Info)).then_some(("access", None))
 }
 
+fn slot_request(request: &ClientRequest) -> Option<&SlotRequest> {
+    if let ClientRequest::Slot(call) = request {
+        (!call.is_to_member_slot()).then_some(&call.request)
+    } else if let ClientRequest::Operator(call) = request {
+        Some(&call.request)
+    } else {
+        None
+    }
+}
+
+/// True for a request that has no effect before its key is proposed to the log.
+pub fn generates_key(request: &ClientRequest) -> bool {
+    matches!(
+        slot_request(request),
+        Some(SlotRequest::Create { by, .. }) if matches!(**by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. })
+    )
+}
+
+/// The name in a get of a value. Reads of values do not wait for the index of objects, which may lack the label.
+pub fn requested_name(request: &ClientRequest) -> Option<String> {
+    let ValueCall::Get { name, .. } = slot_request(request)?.values()? else { return None };
+    Some(name.clone())
+}
+
+/// The name of the first value whose content is in a page of a listing or a watch.
+pub fn first_disclosed_name(answer: &Answer) -> Option<String> {
+    let (Answer::Slot(reply) | Answer::Operator { reply, .. }) = answer else { return None };
+    if let SlotAnswer::Values(ValueAnswer::Page(page)) = &reply.answer {
+        page.values.iter().find(|row| row.data.is_some()).map(|row| row.name.clone())
+    } else if let SlotAnswer::Values(ValueAnswer::Changes(page)) = &reply.answer {
+        page.changes.iter().find(|row| row.value.is_some()).map(|row| row.name.clone())
+    } else {
+        None
+    }
+}
+
 /// Describes an application's call to a slot.
 pub fn describe_call(call: &SlotCall, uses: bool) -> Description {
     let (class, record) = describe_slot_request(&call.request, uses)?;

@@ -1,9 +1,12 @@
 //! Chains on disk: what a crash leaves is accepted, and every change is found.
 
 use super::*;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{LogIndex, MemberId, ObjectId, Revision};
 use keyraft_core::limits;
-use keyraft_protocol::{AuditHead, AuditHeadUpdate};
+use keyraft_protocol::{
+    Answer, AuditHead, AuditHeadUpdate, ChangePage, ClientRequest, Consistency, SecretBytes, SlotAnswer,
+    SlotCall, SlotReply, SlotRequest, Value, ValueAnswer, ValueCall, ValueChange,
+};
 use std::fs;
 use std::path::Path;
 use tempfile::{TempDir, tempdir};
@@ -130,4 +133,19 @@ fn full_queue_prefers_changes_and_counts_lost_records() {
     assert!(queue.push(Class::Change, Record::default()).is_some());
     assert_eq!(queue.take_loss().and_then(|record| record.detail), Some(lost.to_string()));
     assert_eq!(queue.take_loss(), None);
+}
+
+#[test]
+fn read_of_values_is_labelled_without_the_index_of_objects() {
+    let get = ValueCall::Get { name: "db/password".into(), consistency: Consistency::Linearizable };
+    let request = ClientRequest::Slot(Box::new(SlotCall::new(SlotRequest::Values(Box::new(get)))));
+    assert_eq!(requests::requested_name(&request).as_deref(), Some("db/password"));
+
+    let revision = Revision(1);
+    let change = |name: &str, value| ValueChange { name: name.into(), revision, value, ends_revision: true };
+    let value = Value { revision, object: ObjectId(7), data: SecretBytes(vec![1].into()) };
+    let changes = vec![change("deleted", None), change("stored", Some(value))];
+    let page = SlotAnswer::Values(ValueAnswer::Changes(ChangePage { changes, next: revision.into() }));
+    let answer = Answer::Slot(Box::new(SlotReply::new(LogIndex(1), page)));
+    assert_eq!(requests::first_disclosed_name(&answer).as_deref(), Some("stored"));
 }
