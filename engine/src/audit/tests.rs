@@ -149,3 +149,21 @@ fn read_of_values_is_labelled_without_the_index_of_objects() {
     let answer = Answer::Slot(Box::new(SlotReply::new(LogIndex(1), page)));
     assert_eq!(requests::first_disclosed_name(&answer).as_deref(), Some("stored"));
 }
+
+#[test]
+fn records_never_go_to_a_file_that_was_moved_or_replaced() {
+    for is_replaced in [false, true] {
+        let dir = tempdir().expect("a directory");
+        let mut writer = Writer::open(dir.path()).expect("opens");
+        append(&mut writer, "login", u64::MAX);
+        let (path, moved) = (AuditFile::new(dir.path(), 1).path, dir.path().join("moved"));
+        fs::rename(&path, &moved).expect("moves");
+        if is_replaced {
+            fs::copy(&moved, &path).expect("copies");
+        }
+        append(&mut writer, "destroy", u64::MAX);
+        let has_record = |path: &Path| fs::read_to_string(path).expect("reads").contains("destroy");
+        let newest = AuditFile::new(dir.path(), if is_replaced { 1 } else { 4 });
+        assert!(has_record(&newest.path) && !has_record(&moved));
+    }
+}

@@ -7,8 +7,11 @@ use keyraft_core::limits;
 use keyraft_protocol::AuditHead;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+/// The device and the inode of a file.
+type FileId = (u64, u64);
 
 /// The end of an audit log. All its functions block.
 pub struct Writer {
@@ -16,6 +19,8 @@ pub struct Writer {
     head: AuditHead,
     /// The newest file, and the length of its synced records.
     current: Option<(AuditFile, u64)>,
+    /// The file of the last batch.
+    open: Option<(File, FileId)>,
     /// A file with the remains of a failed write, and its length before that.
     failed: Option<(File, u64)>,
     /// No file begins before this record.
@@ -44,7 +49,7 @@ impl Writer {
             current = Some((file.clone(), content.bytes.len() as u64));
             break;
         }
-        Ok(Self { dir: dir.into(), head, current, failed: None, deleted_before: head.kept_from })
+        Ok(Self { dir: dir.into(), head, current, open: None, failed: None, deleted_before: head.kept_from })
     }
 
     /// Numbers, chains, writes and syncs records. After an error, none of them counts, and the call can be repeated.
@@ -60,14 +65,15 @@ impl Writer {
             bytes.push(b'\n');
             head.hash = hash_line(&bytes[start..]);
         }
-        let (name, length) = self.select_file(keep_bytes);
+        let (name, length, found) = self.select_file(keep_bytes);
+        // Records never go to a file that was moved, deleted or replaced. It is closed first, which may free its space.
+        let open = self.open.take().filter(|(_, id)| Some(*id) == found);
         if length == 0 {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
             head.kept_from = head.kept_from.max(self.oldest_to_keep(keep_bytes)?);
         }
         check_free_space(&self.dir)?;
-        // Opened for each batch, so that records never go to a file that was deleted or replaced.
-        let mut file = File::options().append(true).create(true).mode(0o600).open(&name.path)?;
+        let (mut file, id) = open.map_or_else(|| open_to_append(&name.path), Ok)?;
         if length == 0 {
             self.dir.ancestors().take(2).try_for_each(|dir| File::open(dir)?.sync_all())?;
         }
@@ -76,6 +82,7 @@ impl Writer {
             return self.undo_failed_write().and(Err(error));
         }
         (self.head, self.current) = (head, Some((name, length + bytes.len() as u64)));
+        self.open = Some((file, id));
         Ok(head)
     }
 
@@ -93,14 +100,18 @@ impl Writer {
         Ok(())
     }
 
-    /// The file for the next batch, with its length. A file that does not end with the last record is not continued.
-    fn select_file(&self, keep_bytes: u64) -> (AuditFile, u64) {
+    /// The file for the next batch, with its length, and its id if it is continued. A file that does not end with the
+    /// last record is not continued.
+    fn select_file(&self, keep_bytes: u64) -> (AuditFile, u64, Option<FileId>) {
         let full = (keep_bytes / limits::AUDIT_FILES_MIN).min(limits::AUDIT_FILE_BYTES);
-        let is_usable = |(file, length): &(AuditFile, u64)| {
-            *length < full && fs::metadata(&file.path).is_ok_and(|found| found.len() == *length)
-        };
-        let next = || (AuditFile::new(&self.dir, self.head.seq.saturating_add(1)), 0);
-        self.current.clone().filter(is_usable).unwrap_or_else(next)
+        if let Some((file, length)) = &self.current
+            && *length < full
+            && let Ok(found) = fs::metadata(&file.path)
+            && found.len() == *length
+        {
+            return (file.clone(), *length, Some((found.dev(), found.ino())));
+        }
+        (AuditFile::new(&self.dir, self.head.seq.saturating_add(1)), 0, None)
     }
 
     /// The first record of the newest files that together have `keep_bytes`.
@@ -123,6 +134,12 @@ impl Writer {
         self.failed = None;
         Ok(())
     }
+}
+
+fn open_to_append(path: &Path) -> io::Result<(File, FileId)> {
+    let file = File::options().append(true).create(true).mode(0o600).open(path)?;
+    let opened = file.metadata()?;
+    Ok((file, (opened.dev(), opened.ino())))
 }
 
 /// The audit log must not take the space that the store and the token need.
