@@ -138,6 +138,7 @@ impl Quorum {
         // Entries that change no object, such as PIN attempts, do not change the index of objects and do not
         // wake the reconciler.
         let needed = self.cx.state.objects_changed().min(index);
+        self.cx.state.hurry_changes();
         let mut scanned = self.progress.scanned();
         let indexed = tokio::time::timeout(limits::OVERALL, scanned.wait_for(|at| *at >= needed)).await;
         match indexed {

@@ -37,6 +37,7 @@ impl Diagnostics {
         }
         // After a start, the index lacks objects until all envelopes were read.
         let (needed, mut scanned) = (self.cx.state.objects_changed(), self.progress.scanned());
+        self.cx.state.hurry_changes();
         if !matches!(timeout(limits::ATTEMPT, scanned.wait_for(|at| *at >= needed)).await, Ok(Ok(_))) {
             let text = format!("{} is still reading its objects: try again", self.cx.named(self.cx.me));
             return Err(ApiError::new(FailureKind::Busy, text));

@@ -3,10 +3,10 @@
 use super::data_journal::{DataEntry, DataJournal};
 use super::uncommitted::{Uncommitted, UncommittedObject};
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId};
-use keyraft_core::limits::DIRTY_MAX;
+use keyraft_core::limits::{DIRTY_MAX, VALUE_RECONCILE_DELAY};
 use keyraft_state::raft::LogId;
 use keyraft_state::store::{Checkpoint, Store};
-use keyraft_state::{NewObject, State};
+use keyraft_state::{DataChange, NewObject, State};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeSet;
 use std::io;
@@ -62,7 +62,9 @@ impl ChangeSet {
 #[derive(Debug, Default)]
 struct PendingChanges {
     dirty: ChangeSet,
-    /// Every change up to this index is in `dirty`, or was taken before.
+    /// Data objects that routine entries have written. No token holds them, so they are collected for a moment.
+    deferred: ChangeSet,
+    /// Every change up to this index is in one of these, or was taken before.
     complete_up_to: LogIndex,
     /// The last index that changed an object.
     objects_changed: LogIndex,
@@ -109,13 +111,30 @@ impl Drop for Announcement<'_> {
 }
 
 impl PendingChanges {
-    /// Adds the changes of the entries up to `index`.
-    fn add(&mut self, index: LogIndex, newer: ChangeSet) {
+    /// Adds the changes of the entries up to `index`, of which those of the objects in `deferred` can wait. False if
+    /// they only join others that wait.
+    fn add(&mut self, index: LogIndex, mut newer: ChangeSet, deferred: BTreeSet<ObjectId>) -> bool {
         if newer.all || !newer.objects.is_empty() {
             self.objects_changed = index;
         }
         self.complete_up_to = index;
+        newer.objects.retain(|id| !deferred.contains(id));
+        let is_news = !newer.is_empty() || deferred.is_empty() || self.deferred.is_empty();
         self.dirty.merge(newer);
+        self.deferred.merge(ChangeSet { objects: deferred, ..ChangeSet::default() });
+        is_news
+    }
+
+    fn is_due(&self) -> bool {
+        !self.dirty.is_empty() || self.has_new_uncommitted
+    }
+
+    /// False if nothing was deferred.
+    fn make_deferred_due(&mut self) -> bool {
+        let deferred = std::mem::take(&mut self.deferred);
+        let has_any = !deferred.is_empty();
+        self.dirty.merge(deferred);
+        has_any
     }
 }
 
@@ -124,7 +143,7 @@ impl AppliedState {
         let index = index_of(&live);
         let (applied, _) = watch::channel(index);
         let mut changes = PendingChanges::default();
-        changes.add(index, ChangeSet::everything());
+        changes.add(index, ChangeSet::everything(), BTreeSet::new());
         Self {
             data_journal: DataJournal::new(live.clone()),
             live: RwLock::new(live),
@@ -189,6 +208,7 @@ impl AppliedState {
     /// afterwards may be newer. Only the reconciler may call this.
     pub fn take_changes(&self) -> (ChangeSet, LogIndex) {
         let mut changes = self.changes.lock();
+        changes.make_deferred_due();
         (std::mem::take(&mut changes.dirty), changes.complete_up_to)
     }
 
@@ -198,11 +218,23 @@ impl AppliedState {
         self.changes.lock().objects_changed
     }
 
-    /// Waits until there are changes to take. Only the reconciler may call this.
+    /// Waits until there are changes to take, and briefly for more if they are only writes of data objects. Only the
+    /// reconciler may call this.
     pub async fn changed(&self) {
-        let has_none = |changes: &PendingChanges| changes.dirty.is_empty() && !changes.has_new_uncommitted;
-        while has_none(&self.changes.lock()) {
+        self.wait_until(|changes| changes.is_due() || !changes.deferred.is_empty()).await;
+        let _ = tokio::time::timeout(VALUE_RECONCILE_DELAY, self.wait_until(PendingChanges::is_due)).await;
+    }
+
+    async fn wait_until(&self, holds: fn(&PendingChanges) -> bool) {
+        while !holds(&self.changes.lock()) {
             self.changes_added.notified().await;
+        }
+    }
+
+    /// Ends the brief wait of [`Self::changed`], for a caller that needs the index of objects.
+    pub fn hurry_changes(&self) {
+        if self.changes.lock().make_deferred_due() {
+            self.changes_added.notify_one();
         }
     }
 
@@ -235,6 +267,12 @@ impl AppliedState {
         is_routine: bool,
     ) {
         let (index, last) = (index_of(&live), live.last);
+        let routine = data.iter().flatten().filter(|_| is_routine).flat_map(|entry| &entry.changes);
+        let written = routine.filter_map(|change| match change {
+            DataChange::Set(object) => Some(object.content.object),
+            DataChange::Deleted(_) | DataChange::Purged(_) => None,
+        });
+        let written = written.collect();
         let old = std::mem::replace(&mut *self.live.write(), live.clone());
         self.data_journal.add(live, data);
         // The changes are added after the state is published, so that the reconciler finds them there. They
@@ -243,13 +281,15 @@ impl AppliedState {
         if let Some(uncommitted) = &mut changes.uncommitted {
             uncommitted.remove_decided(last, &mut dirty.objects);
         }
-        changes.add(index, dirty);
+        let is_news = changes.add(index, dirty, written);
         drop(changes);
         if !is_routine {
             self.last_non_routine.send_replace(index);
         }
         self.applied.send_replace(index);
-        self.changes_added.notify_one();
+        if is_news {
+            self.changes_added.notify_one();
+        }
         // Freeing memory that only the old state used may take a while, so it happens outside of the lock.
         drop(old);
     }
@@ -270,13 +310,28 @@ mod tests {
     #[test]
     fn only_object_changes_advance_the_index_for_searches() {
         let mut changes = PendingChanges::default();
-        changes.add(LogIndex(5), objects(&[1]));
+        changes.add(LogIndex(5), objects(&[1]), BTreeSet::new());
         assert_eq!((changes.objects_changed, changes.complete_up_to), (LogIndex(5), LogIndex(5)));
         // First a failed PIN attempt, then an invitation.
-        changes.add(LogIndex(6), ChangeSet::default());
-        changes.add(LogIndex(7), ChangeSet { group_data_changed: true, ..ChangeSet::default() });
+        changes.add(LogIndex(6), ChangeSet::default(), BTreeSet::new());
+        changes.add(
+            LogIndex(7),
+            ChangeSet { group_data_changed: true, ..ChangeSet::default() },
+            BTreeSet::new(),
+        );
         assert_eq!((changes.objects_changed, changes.complete_up_to), (LogIndex(5), LogIndex(7)));
-        changes.add(LogIndex(8), ChangeSet::everything());
+        changes.add(LogIndex(8), ChangeSet::everything(), BTreeSet::new());
         assert_eq!((changes.objects_changed, changes.complete_up_to), (LogIndex(8), LogIndex(8)));
+    }
+
+    #[test]
+    fn written_values_wait_together_until_they_are_needed() {
+        let mut changes = PendingChanges::default();
+        let mut put = |index, id| changes.add(LogIndex(index), objects(&[id]), objects(&[id]).objects);
+        assert_eq!([put(5, 1), put(6, 2)], [true, false]);
+        assert_eq!((changes.is_due(), changes.objects_changed), (false, LogIndex(6)));
+        assert!(changes.add(LogIndex(7), objects(&[3, 4]), objects(&[3]).objects) && changes.is_due());
+        assert!(changes.make_deferred_due() && !changes.make_deferred_due());
+        assert_eq!(changes.dirty, objects(&[1, 2, 3, 4]));
     }
 }

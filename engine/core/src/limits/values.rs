@@ -26,3 +26,5 @@ pub const VALUE_CACHE_MAX_BYTES: usize = 64 << 20;
 pub const VALUE_BUCKETS: u16 = 4096;
 /// How long a member waits before it tries again to read the envelopes of its values.
 pub const VALUE_INDEX_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long written data objects are collected for the reconciler, unless a request needs the index of objects.
+pub const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(10);
