@@ -12,6 +12,7 @@ use super::settings::{Timings, config};
 use super::snapshot_store::{SnapshotStore, blocking};
 use super::state_machine::StateMachine;
 use crate::leadership::LeaderTransfer;
+use futures::FutureExt;
 use keyraft_core::codec;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
@@ -19,7 +20,7 @@ use keyraft_core::limits::{APPEND_MAX_BYTES, OVERALL, RETRY_PAUSE};
 use keyraft_protocol::RaftCall;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
-use keyraft_state::{Bootstrap, Command, CommandResult, Rejection};
+use keyraft_state::{Bootstrap, Command, CommandResult, ObjectChange, Rejection};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
@@ -190,9 +191,16 @@ impl Consensus {
             return Err(ConsensusError::TooLarge { bytes, limit: APPEND_MAX_BYTES });
         }
         let _announcement = self.state().announce(command.new_objects().iter().map(|object| (object, None)));
-        let ((responder, written), (_waiting, answered)) =
-            (ProgressResponder::complete_only(), oneshot::channel());
-        let queued = self.inner.proposals.queue.send(Proposal { command, term, responder, answered }).await;
+        let (responder, committed, written) = ProgressResponder::<TypeConfig, _>::new();
+        // This handle is kept until the result is there, because openraft warns if nobody listens.
+        let committed = committed.map(drop).shared();
+        let (_waiting, answered) = oneshot::channel::<()>();
+        let settled = match command {
+            // The proposer's thread may be scheduled late, and has no second entry that could join the next batch.
+            Command::ChangeObjects { change: ObjectChange::Value(_), .. } => committed.clone().boxed(),
+            _ => answered.map(drop).boxed(),
+        };
+        let queued = self.inner.proposals.queue.send(Proposal { command, term, responder, settled }).await;
         queued.map_err(|_| ConsensusError::stopped("Raft stopped"))?;
         let Ok(written) = written.await else {
             self.check_not_shut_down()?;

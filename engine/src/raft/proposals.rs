@@ -4,13 +4,14 @@
 use super::applied_state::AppliedState;
 use super::leadership::Leadership;
 use super::state_machine::StateMachine;
+use futures::future::BoxFuture;
 use keyraft_core::limits::{EXPECTED_PROPOSAL_WAIT, MEMBER_DEAD, PROPOSAL_DELAY_MAX, RAFT_QUEUE_MAX};
 use keyraft_state::Command;
 use keyraft_state::raft::{LeaderId, TypeConfig};
 use openraft::Raft;
 use openraft::type_config::alias::WriteResponderOf;
 use std::sync::Weak;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 /// A command for the log.
@@ -19,8 +20,8 @@ pub(super) struct Proposal {
     /// If it is set, the command is refused in any other term.
     pub term: Option<u64>,
     pub responder: WriteResponderOf<TypeConfig>,
-    /// Closed when the proposer has its result, or has stopped waiting.
-    pub answered: oneshot::Receiver<()>,
+    /// Ends when the next batch need not wait for this proposal any more.
+    pub settled: BoxFuture<'static, ()>,
 }
 
 /// Counts a proposal that is about to be made, until it is dropped.
@@ -111,7 +112,7 @@ async fn submit_in_batches(
         }
         let _ = timeout(EXPECTED_PROPOSAL_WAIT, expected.wait_for(|count| *count == 0)).await;
         batch.extend(std::iter::from_fn(|| proposals.try_recv().ok()).take(RAFT_QUEUE_MAX as usize));
-        for Proposal { command, term, responder, answered } in batch.drain(..) {
+        for Proposal { command, term, responder, settled } in batch.drain(..) {
             let write = raft.write(command).responder(responder);
             let write = match term {
                 Some(term) => write.with_leader(LeaderId { term }),
@@ -121,7 +122,7 @@ async fn submit_in_batches(
                 // Raft has stopped. The proposers learn it because their responders are dropped.
                 return;
             }
-            previous = Some(answered);
+            previous = Some(settled);
         }
     }
 }
