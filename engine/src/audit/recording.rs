@@ -1,6 +1,8 @@
 //! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
 
-use super::requests::{attempted_use, called_partition, partition_change};
+use super::requests::{
+    attempted_use, called_partition, first_disclosed_name, generates_key, partition_change, requested_name,
+};
 use super::{AuditLog, Class, Outcome, Record};
 use crate::audit;
 use crate::telemetry::step_ended;
@@ -11,8 +13,8 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, JoinAnswer, JoinRequest, KeyRef,
-    SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, JoinAnswer, JoinRequest, KeyRef, SlotAnswer,
+    SlotCall,
 };
 use std::sync::atomic::Ordering;
 use tracing::error;
@@ -22,6 +24,7 @@ use tracing::error;
 pub struct AuditedRequest {
     description: Option<(Class, Record)>,
     values: Option<ValueRequest>,
+    value_name: Option<String>,
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
 }
@@ -58,6 +61,7 @@ impl AuditLog {
         Ok(AuditedRequest {
             description,
             values: ValueRequest::of(client.caller(), request),
+            value_name: requested_name(request),
             partition: called_partition(request),
             attempted: attempted_use(request),
         })
@@ -67,7 +71,7 @@ impl AuditLog {
     pub async fn finish_request(
         &self,
         client: &Admitted<'_>,
-        AuditedRequest { description, values, partition, attempted }: AuditedRequest,
+        AuditedRequest { description, values, value_name, partition, attempted }: AuditedRequest,
         by: MemberId,
         result: ApiResult<Answer>,
     ) -> ApiResult<Answer> {
@@ -103,7 +107,8 @@ impl AuditLog {
         }
         let mut answer = result?;
         if let Some(values) = values {
-            self.release_values(client, partition, values, by, &mut answer).await?;
+            let name = value_name.or_else(|| first_disclosed_name(&answer));
+            self.release_values(client, partition, (values, name), by, &mut answer).await?;
         }
         Ok(answer)
     }
@@ -113,7 +118,7 @@ impl AuditLog {
         &self,
         client: &Admitted<'_>,
         partition: PartitionId,
-        request: ValueRequest,
+        (request, name): (ValueRequest, Option<String>),
         by: MemberId,
         answer: &mut Answer,
     ) -> ApiResult<()> {
@@ -125,6 +130,7 @@ impl AuditLog {
             }
             record.executed_by = (by != self.cx.me).then(|| by.to_string());
             self.add_label(&mut record);
+            name.iter().for_each(|name| record.set_label(name));
             self.enqueue_record(class, record)
         };
         let certificate = self.cx.state.read(|state| client.caller().certificate(state));
@@ -279,7 +285,7 @@ impl AuditLog {
 
     /// Why the audit log is not written and what follows from that, for the operator.
     pub fn audit_finding(&self) -> Option<String> {
-        let problem = self.status.borrow().problem.clone();
+        let problem = self.status.read().problem.clone();
         let too_slow = || self.queue.lock().is_congested().then(|| "its disk is too slow".into());
         let problem = problem.or_else(too_slow)?;
         let effect = match self.cx.state.read(|state| state.options().audit_full) {
@@ -298,7 +304,7 @@ impl AuditLog {
     }
 
     pub(super) fn report_audit_problem(&self, problem: String) {
-        self.status.send_modify(|status| status.problem = Some(problem));
+        self.status.write().set_problem(problem);
         if let Some(finding) = self.audit_finding()
             && self.warnings.should_log(Event::AuditNotWritten, self.cx.clock.now())
         {
@@ -341,7 +347,7 @@ impl AuditLog {
 
     /// The error sends the caller to another member.
     fn check_may_record(&self) -> ApiResult<()> {
-        if self.status.borrow().is_closed {
+        if self.status.read().is_closed {
             return Err(ApiError::new(
                 FailureKind::Stopping,
                 format!("{} is shutting down", self.cx.named(self.cx.me)),
@@ -355,7 +361,7 @@ impl AuditLog {
     /// called before the key is proposed, or the request is passed to the primary.
     pub async fn wait_for_deferred_intents(&self) {
         let position = self.deferred_intent.load(Ordering::Relaxed);
-        if position > self.status.borrow().synced {
+        if position > self.status.read().synced {
             self.wait_until_synced(Some(position)).await;
         }
     }
@@ -423,29 +429,14 @@ impl AuditLog {
     /// False if the record is not on disk. Does not wait for a disk that is known to fail.
     async fn wait_until_synced(&self, position: Option<u64>) -> bool {
         let Some(position) = position else { return false };
+        let synced = self.status.write().wait_for(position);
         self.awaited.notify_one();
-        let mut status = self.status.subscribe();
-        let ended = status.wait_for(|status| status.synced >= position || status.problem.is_some());
-        let ended = tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, ended).await;
-        matches!(ended, Ok(Ok(status)) if status.synced >= position)
+        matches!(tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, synced).await, Ok(Ok(())))
     }
 
     pub fn forget_login(&self, connection: ConnectionId) {
         self.certificate_logins.lock().remove(&connection);
     }
-}
-
-/// True for a request that has no effect before its key is proposed to the log.
-fn generates_key(request: &ClientRequest) -> bool {
-    let request = match request {
-        ClientRequest::Slot(call) if !call.is_to_member_slot() => &call.request,
-        ClientRequest::Operator(call) => &call.request,
-        _ => return false,
-    };
-    matches!(
-        request,
-        SlotRequest::Create { by, .. } if matches!(**by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. })
-    )
 }
 
 fn member_principal(member: MemberId) -> String {
