@@ -238,7 +238,14 @@ impl Group {
     /// # Errors
     /// See [`Error`].
     pub fn keys(&self) -> Result<Vec<Key>, Error> {
-        self.list(&Attributes::new())
+        let (_call, mut rows) = (Call::begin(), Vec::new());
+        // A search for all objects would also read the content of every value.
+        for class in [ObjectClass::SecretKey, ObjectClass::PrivateKey, ObjectClass::PublicKey] {
+            let template = [(AttributeType::CLASS, AttributeValue::Number(class.number()))].into();
+            rows.extend(run_blocking(self.0.objects()?.list(&template, usize::MAX))?.0);
+        }
+        rows.sort_by_key(|row| row.object);
+        Ok(self.keys_of(rows))
     }
 
     fn list(&self, template: &Attributes) -> Result<Vec<Key>, Error> {

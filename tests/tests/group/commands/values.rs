@@ -219,6 +219,8 @@ async fn roles_partitions_and_quotas_apply_to_values() {
 async fn audit_log_has_the_name_and_no_file_has_the_content() {
     let group = Group::form(&[Embedded]).await;
     put(&group, "db/password", CONTENT).await;
+    let library = keyraft::Group::connect([group.members[0].socket.path()]).expect("has a member");
+    assert!(library.keys().await.expect("lists").is_empty());
     get(&group, "db/password").await;
     let object = run_json(&group, "value list").await["values"][0]["object"].as_u64();
     run_json(&group, "value delete db/password").await;
@@ -234,6 +236,8 @@ async fn audit_log_has_the_name_and_no_file_has_the_content() {
         assert_eq!(done.objects.first().map(|object| object.0), object, "{done:?}");
         assert!(of_action().any(|record| record.label.as_deref() == Some("db/password")), "{records:#?}");
     }
+    let reads = records.iter().filter(|record| record.action == "read-value");
+    assert_eq!(reads.count(), 1, "only the get reads the content: {records:#?}");
     let found = SecretPatterns::of(CONTENT).find_in_folder(&group.members[0].dir);
     assert!(found.files > 0 && found.hits.is_empty(), "{:?}", found.hits);
 }
