@@ -1,6 +1,7 @@
 //! Keeps openraft's details out of the program's log. openraft reports each step of a start, an election or a snapshot
-//! at the level INFO, and has no setting for that. So the members' own threads put a filter in front of the program's
-//! subscriber, which stays as it is for all other threads.
+//! at the level INFO, warns of each message that a member misses, and has no setting for that. The member reports such
+//! events itself, once. So the members' own threads put a filter in front of the program's subscriber, which stays as it
+//! is for all other threads.
 
 use std::cell::OnceCell;
 use std::sync::OnceLock;
@@ -31,11 +32,13 @@ pub(crate) fn apply_to_thread() {
     });
 }
 
-/// Passes everything to the program's subscriber, but openraft's INFO only if that wants openraft's DEBUG.
+/// Passes everything to the program's subscriber, but openraft's INFO and WARN only if that wants openraft's DEBUG.
 struct Filter(Dispatch);
 
 fn is_detail(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && *metadata.level() == Level::INFO && metadata.target().starts_with("openraft")
+    metadata.is_event()
+        && matches!(*metadata.level(), Level::INFO | Level::WARN)
+        && metadata.target().starts_with("openraft")
 }
 
 impl Subscriber for Filter {

@@ -114,7 +114,7 @@ impl From<SetupError> for Error {
 /// there is free space.
 ///
 /// It logs through the program's global subscriber of the crate `tracing`, and logs nothing while it is idle. The
-/// warnings and errors of openraft arrive there too. Its INFO arrives only if DEBUG is enabled for the target `openraft`.
+/// errors of openraft arrive there too. Its other messages arrive only if DEBUG is enabled for the target `openraft`.
 #[derive(Clone)]
 pub struct Member(Arc<Shared>);
 

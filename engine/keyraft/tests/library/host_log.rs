@@ -36,7 +36,7 @@ async fn run_group() {
 }
 
 #[tokio::test]
-async fn default_subscriber_gets_little_at_work_nothing_when_idle_and_all_warnings() {
+async fn default_subscriber_gets_little_at_work_nothing_when_idle_and_the_loss_of_a_member() {
     if own_process::argument().is_some() {
         tracing_subscriber::fmt().with_ansi(false).init();
         return run_group().await;
@@ -49,7 +49,8 @@ async fn default_subscriber_gets_little_at_work_nothing_when_idle_and_all_warnin
     assert_eq!(idle, "", "{log}");
     let of_raft =
         |text: &str, level| text.lines().any(|line| line.contains(level) && line.contains(" openraft::"));
-    assert!(!of_raft(&log, " INFO ") && of_raft(loss, " WARN "), "{log}");
+    assert!(!of_raft(&log, " INFO ") && !of_raft(&log, " WARN "), "{log}");
+    assert!(loss.contains("KR1604") && loss.lines().count() < 20, "{log}");
 }
 
 #[tokio::test]
