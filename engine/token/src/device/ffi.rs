@@ -34,12 +34,14 @@ const DIGEST_MAX_BYTES: usize = 64;
 /// Handles that are requested by one C_FindObjects.
 const FIND_BATCH: usize = 512;
 
-/// Starts the embedded token's OpenSSL without its configuration file. False if that fails.
+/// Starts the embedded token's OpenSSL without its configuration file. False if that fails. It must not free its state
+/// at the exit of the process, because the token's threads may still run then.
 #[cfg(feature = "embedded")]
 pub(crate) fn init_openssl() -> bool {
     const NO_LOAD_CONFIG: u64 = 0x80;
+    const NO_ATEXIT: u64 = 0x8_0000;
     // SAFETY: takes no pointer, and may be called at any time by any thread.
-    unsafe { openssl_sys::OPENSSL_init_crypto(NO_LOAD_CONFIG, std::ptr::null()) == 1 }
+    unsafe { openssl_sys::OPENSSL_init_crypto(NO_LOAD_CONFIG | NO_ATEXIT, std::ptr::null()) == 1 }
 }
 
 /// An object handle as assigned by the token.
@@ -532,4 +534,21 @@ impl Session {
 
 fn to_usize(count: CK_ULONG) -> usize {
     usize::try_from(count).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    #[cfg(feature = "embedded")]
+    #[test]
+    fn openssl_still_works_while_the_process_exits() {
+        unsafe extern "C" {
+            safe fn atexit(handler: extern "C" fn()) -> std::ffi::c_int;
+        }
+        extern "C" fn check() {
+            assert!(super::init_openssl(), "OpenSSL has freed its state");
+        }
+        // Handlers run in reverse order, so this one would follow OpenSSL's.
+        assert_eq!(atexit(check), 0);
+        assert!(super::init_openssl());
+    }
 }
