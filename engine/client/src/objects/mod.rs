@@ -22,7 +22,7 @@ pub use crate::session::SendRequest;
 pub use encapsulation::SharedSecret;
 pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
-pub use template::NewObject;
+pub use template::{NewObject, of_public_key};
 pub use values::ValueError;
 
 use crate::failover::{GroupCallError, GroupClient, Io};
@@ -162,7 +162,7 @@ impl<R: SendRequest> ObjectClient<R> {
         {
             // C_CreateObject creates a single object, so the public key is another one.
             let public = NewObject::PublicKey(*algorithm, spki.to_vec());
-            let created = self.create_once(&public, &template::of_public_key(&private.attributes)).await;
+            let created = self.create_once(&public, &of_public_key(&private.attributes)).await;
             let created = created.map_err(|failure| ApiError {
                 message: format!("private key {} has no public key yet: {failure}", private.object),
                 ..failure

@@ -174,7 +174,7 @@ impl NewObject {
 }
 
 /// The attributes of a public key that follow from those of its private key.
-pub(super) fn of_public_key(private: &Attributes) -> Attributes {
+pub fn of_public_key(private: &Attributes) -> Attributes {
     let shared = PAIRED_ATTRIBUTES.map(|attribute| (attribute, attribute));
     let pairs = PAIRED_USAGES.into_iter().chain(shared);
     pairs.filter_map(|(from, to)| Some((to, private.get(&from)?.clone()))).collect()

@@ -6,21 +6,11 @@ use crate::{Derivation, Error, KeySpec, KeyWrap};
 use keyraft_client::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, RequestId,
 };
-use keyraft_client::objects::{NewObject, ObjectRow, created_rows};
+use keyraft_client::objects::{NewObject, created_rows, of_public_key};
 use keyraft_client::protocol::{ApiError, Change, CreateMethod, KeyRef, Persistence, SlotRequest};
 use keyraft_client::run_blocking;
 use std::sync::Arc;
 use zeroize::Zeroizing;
-
-/// The attributes of a private key, each with the attribute of its public key that gets the same value.
-const PAIRED: [(A, A); 6] = [
-    (A::LABEL, A::LABEL),
-    (A::ID, A::ID),
-    (A::SIGN, A::VERIFY),
-    (A::DECRYPT, A::ENCRYPT),
-    (A::UNWRAP, A::WRAP),
-    (A::DECAPSULATE, A::ENCAPSULATE),
-];
 
 impl Key {
     /// Encrypts another key with this one, without revealing it to the program. `key` must be
@@ -193,7 +183,8 @@ impl Key {
             && let Some(spki) = private.bytes(A::PUBLIC_KEY_INFO)
         {
             let public = NewObject::PublicKey(spec.key_type, spki.to_vec());
-            let created = run_blocking(objects.create(&public, &of_public_key(private))).map_err(|failure| {
+            let attributes = of_public_key(&private.attributes);
+            let created = run_blocking(objects.create(&public, &attributes)).map_err(|failure| {
                 let object = private.object;
                 Error::Undecided(format!(
                     "the private key was created as object {object}, but may lack its public key: {failure}"
@@ -218,8 +209,4 @@ fn template_of(spec: &KeySpec, request: RequestId) -> Result<Attributes, ApiErro
     template.insert(A::CLASS, V::Number(spec.key_type.resident_class().number()));
     template.insert(A::KEY_TYPE, V::Number(spec.key_type.key_type()));
     Ok(template)
-}
-
-fn of_public_key(private: &ObjectRow) -> Attributes {
-    PAIRED.into_iter().filter_map(|(from, to)| Some((to, private.attributes.get(&from)?.clone()))).collect()
 }
