@@ -1,11 +1,11 @@
 //! What applied entries have done to data objects, in order, until the index of values takes it.
 
-use keyraft_core::domain::LogIndex;
+use keyraft_core::domain::{ContentKey, LogIndex};
 use keyraft_core::limits::DIRTY_MAX;
 use keyraft_state::store::Checkpoint;
 use keyraft_state::{DataChange, State};
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -31,11 +31,23 @@ struct Unread {
     changes: usize,
     /// The state after all of them.
     live: Arc<Checkpoint>,
+    /// The envelopes of the entries that the reader has taken and is still processing.
+    taken: Vec<(LogIndex, ContentKey)>,
 }
 
 impl Unread {
     fn at(live: Arc<Checkpoint>) -> Self {
-        Self { base: Some(live.state.clone()), entries: VecDeque::new(), changes: 0, live }
+        Self { base: Some(live.state.clone()), entries: VecDeque::new(), changes: 0, live, taken: Vec::new() }
+    }
+
+    /// The envelopes that `entries` refer to, each with the index of its entry.
+    fn contents(&self) -> impl Iterator<Item = (LogIndex, ContentKey)> {
+        self.entries.iter().flat_map(|entry| {
+            entry.changes.iter().filter_map(move |change| match change {
+                DataChange::Set(object) => Some((entry.index, object.content)),
+                DataChange::Deleted(_) | DataChange::Purged(_) => None,
+            })
+        })
     }
 }
 
@@ -77,9 +89,23 @@ impl DataJournal {
     pub fn take_entries(&self) -> Option<(VecDeque<DataEntry>, Arc<Checkpoint>)> {
         let mut unread = self.unread.lock();
         unread.base.is_none().then(|| {
+            let taken: Vec<_> = unread.contents().collect();
+            unread.taken = taken;
             unread.changes = 0;
             (std::mem::take(&mut unread.entries), unread.live.clone())
         })
+    }
+
+    /// Notes that the reader has processed the entries that it has taken.
+    pub fn release_taken(&self) {
+        self.unread.lock().taken.clear();
+    }
+
+    /// The envelopes that the reader still needs for the entries after `index`. Later entries may have replaced them.
+    pub(super) fn needed_contents(&self, index: LogIndex) -> BTreeSet<ContentKey> {
+        let unread = self.unread.lock();
+        let all = unread.contents().chain(unread.taken.iter().copied());
+        all.filter(|(at, _)| *at > index).map(|(_, key)| key).collect()
     }
 
     /// Lets the reader begin anew from the newest state.

@@ -1,9 +1,9 @@
 //! Stores checkpoints in order, and deletes envelopes that are not referenced any more.
 //!
 //! An envelope is needed while the live state, the checkpoint on disk, or a snapshot that is being sent or
-//! received refers to it. Envelopes are stored before anything refers to them, so they are pinned while they
-//! are written. The garbage collection announces what it is about to delete, so that nobody stores the same
-//! envelope at that moment.
+//! received refers to it, and until the index of values has read it. Envelopes are stored before anything refers
+//! to them, so they are pinned while they are written. The garbage collection announces what it is about to
+//! delete, so that nobody stores the same envelope at that moment.
 
 use super::applied_state::{AppliedState, ChangeSet};
 use super::data_journal::DataEntry;
@@ -224,7 +224,7 @@ impl SnapshotStore {
         if self.needed().iter().any(|checkpoint| checkpoint.state.applied() < index) {
             return Ok(false);
         }
-        self.collect_garbage()?;
+        self.collect_garbage_sparing(index)?;
         let _guard = self.collecting.lock();
         self.store.erase_deleted().map(|()| true)
     }
@@ -232,6 +232,12 @@ impl SnapshotStore {
     /// Deletes unreferenced envelopes and returns their number. Blocks while it reads all names. Meanwhile it
     /// delays only those who want to store an envelope that is being deleted.
     pub(super) fn collect_garbage(&self) -> io::Result<u64> {
+        self.collect_garbage_sparing(LogIndex(0))
+    }
+
+    /// The same, but the index of values keeps only the envelopes of the entries after `index`, so that it cannot
+    /// delay an erasure.
+    fn collect_garbage_sparing(&self, index: LogIndex) -> io::Result<u64> {
         let _guard = self.collecting.lock();
         let is_referenced = |needed: &[Arc<Checkpoint>], key| {
             needed.iter().any(|checkpoint| checkpoint.state.has_content(key))
@@ -248,9 +254,12 @@ impl SnapshotStore {
         let announced = {
             let mut gate = self.gate.lock();
             let needed = self.needed();
+            // An envelope stays pinned until its entry is in the journal.
+            let unread = self.state.data_journal().needed_contents(index);
             let deleting = unreferenced
                 .into_inner()
                 .into_iter()
+                .filter(|key| !unread.contains(key))
                 .filter(|key| !gate.pinned.contains_key(key) && !is_referenced(&needed, *key));
             gate.deleting = deleting.collect();
             if gate.deleting.is_empty() {

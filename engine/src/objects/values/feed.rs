@@ -85,6 +85,7 @@ impl Objects {
         let (entries, live) = self.cx.state.data_journal().take_entries()?;
         view.waiting = entries;
         self.process_waiting(view).ok()?;
+        self.cx.state.data_journal().release_taken();
         Some(read(view, &live))
     }
 

@@ -1,10 +1,11 @@
 use super::fakes::MemoryStore;
 use super::samples;
 use crate::raft::applied_state::ChangeSet;
+use crate::raft::data_journal::DataEntry;
 use crate::raft::snapshot_store::SnapshotStore;
-use keyraft_core::domain::{ContentKey, LogIndex};
-use keyraft_state::Command;
+use keyraft_core::domain::{ContentKey, LogIndex, PartitionId};
 use keyraft_state::store::{Checkpoint, Store};
+use keyraft_state::{Command, DataChange, DataObject};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -117,6 +118,37 @@ async fn contents_being_written_are_not_deleted() {
     assert_eq!(fixture.collect(), 0, "it is being written");
     drop(pin);
     assert_eq!(fixture.collect(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replaced_content_stays_until_the_index_of_values_has_read_it() {
+    let fixture = Fixture::new();
+    fixture.bootstrap(10).await;
+    fixture.put(1).await;
+    let (snapshot_store, content) = (&fixture.snapshot_store, samples::content_key(2));
+    let journal = snapshot_store.state().data_journal();
+    assert!(journal.take_base().is_some());
+    let live = Checkpoint::clone(&snapshot_store.state().live());
+    let index = live.state.applied();
+    let envelope = fixture.store.contents()[&samples::content_key(1)].clone();
+    // The state does not refer to the envelope, as if the same batch had replaced it.
+    let publish = || {
+        let object = DataObject { content, partition: PartitionId::DEFAULT, protected: false, index };
+        let data = vec![DataEntry { index, changes: vec![DataChange::Set(object)] }];
+        let contents = vec![(content, envelope.clone())];
+        snapshot_store.publish(live.clone(), contents, ChangeSet::default(), data, true)
+    };
+
+    publish().await.expect("publishes");
+    assert_eq!(fixture.collect(), 0, "its entry is in the journal");
+    assert!(journal.take_entries().is_some());
+    assert_eq!(fixture.collect(), 0, "its entry is being processed");
+    journal.release_taken();
+    assert_eq!(fixture.collect(), 1);
+
+    publish().await.expect("publishes");
+    assert!(snapshot_store.erase_up_to(index).expect("erases"));
+    assert_eq!(fixture.contents(), keys(&[1]), "an erasure does not wait for the index");
 }
 
 /// While an envelope is being deleted, a replay or a snapshot refers to it again.
