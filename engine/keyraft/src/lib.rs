@@ -196,6 +196,10 @@
 #![warn(unnameable_types)]
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
+#![cfg_attr(
+    not(all(feature = "hsm-member", feature = "rustls")),
+    allow(rustdoc::broken_intra_doc_links, reason = "the guide links to items of all features")
+)]
 
 mod access; // partitions, clients and quotas as results
 mod admin; // the async interface for operators
