@@ -4,6 +4,7 @@
 use keyraft::{KeySpec, SigningKey, blocking::Group, rcgen::*};
 use std::time::{Duration, SystemTime};
 
+#[expect(clippy::disallowed_methods, reason = "an application reads the time itself")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let usage = "usage: certificate_authority root|issue|crl KEY_TYPE SOCKET...";
     let (command, key_type) = std::env::args().nth(1).zip(std::env::args().nth(2)).ok_or(usage)?;

@@ -25,7 +25,7 @@ const GARBLED: u64 = 0;
 
 /// The only member that a worker uses. The first writer and the first watcher use any.
 pub fn member_of(config: &WorkloadConfig, index: usize) -> Option<usize> {
-    (index % WRITERS > 0).then(|| (index + config.seed as usize % config.members) % config.members)
+    (!index.is_multiple_of(WRITERS)).then(|| (index + config.seed as usize % config.members) % config.members)
 }
 
 /// Makes one call at a time.

@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 const POLL_WAIT: Duration = Duration::from_secs(1);
 
 /// Print a line for each change of values. The line has the position after the change, 'put' or 'delete', and the name.
-/// The command waits while the group does not answer, and ends with a signal or when its output is closed
+/// Once it has started, the command waits while the group does not answer, and ends with a signal or when its output is closed
 #[derive(Debug, Args)]
 pub struct ValueWatch {
     /// Only values whose names begin with this
