@@ -51,7 +51,7 @@ impl Key {
     /// # doc_group::run(async |group| {
     /// use keyraft::Mechanism::AesGcm;
     /// let key = group.generate(keyraft::KeySpec::aes(256)).await?;
-    /// let ciphertext = key.encrypt_with(AesGcm, b"2 apples".to_vec(), b"order 1").await?;
+    /// let ciphertext = key.encrypt_with(AesGcm, b"2 apples", b"order 1").await?;
     /// assert_eq!(*key.decrypt_with(AesGcm, ciphertext, b"order 1").await?, b"2 apples");
     /// # Ok(()) });
     /// ```
@@ -61,10 +61,11 @@ impl Key {
     pub async fn encrypt_with(
         &self,
         mechanism: Mechanism,
-        data: impl Into<Zeroizing<Vec<u8>>>,
-        associated_data: impl Into<Vec<u8>>,
+        data: impl AsRef<[u8]>,
+        associated_data: impl AsRef<[u8]>,
     ) -> Result<Vec<u8>, Error> {
-        let (data, associated_data) = (data.into(), associated_data.into());
+        let (data, associated_data) =
+            (Zeroizing::new(data.as_ref().to_vec()), associated_data.as_ref().to_vec());
         call(&self.0, move |key| key.encrypt_with(mechanism, &data, &associated_data)).await
     }
 
@@ -75,7 +76,7 @@ impl Key {
     /// # doc_group::run(async |group| {
     /// use keyraft::Mechanism::AesGcm;
     /// let key = group.generate(keyraft::KeySpec::aes(256)).await?;
-    /// let ciphertext = key.encrypt_with(AesGcm, b"2 apples".to_vec(), b"order 1").await?;
+    /// let ciphertext = key.encrypt_with(AesGcm, b"2 apples", b"order 1").await?;
     /// let swapped = key.decrypt_with(AesGcm, ciphertext, b"order 2").await;
     /// assert!(matches!(swapped, Err(keyraft::Error::InvalidCiphertext(_))));
     /// # Ok(()) });
@@ -86,10 +87,10 @@ impl Key {
     pub async fn decrypt_with(
         &self,
         mechanism: Mechanism,
-        ciphertext: impl Into<Vec<u8>>,
-        associated_data: impl Into<Vec<u8>>,
+        ciphertext: impl AsRef<[u8]>,
+        associated_data: impl AsRef<[u8]>,
     ) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let (ciphertext, associated_data) = (ciphertext.into(), associated_data.into());
+        let (ciphertext, associated_data) = (ciphertext.as_ref().to_vec(), associated_data.as_ref().to_vec());
         call(&self.0, move |key| key.decrypt_with(mechanism, &ciphertext, &associated_data)).await
     }
 

@@ -26,7 +26,7 @@ impl Group {
     /// ```
     /// # doc_group::run(async |group| {
     /// let orders = group.key_ring("orders", keyraft::KeySpec::aes(256)).await?;
-    /// let ciphertext = orders.encrypt(b"2 apples".to_vec(), b"order 1").await?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1").await?;
     /// assert_eq!(*orders.decrypt(ciphertext, b"order 1").await?, b"2 apples");
     /// # Ok(()) });
     /// ```
@@ -92,7 +92,7 @@ impl KeyRing {
     /// ```
     /// # doc_group::run(async |group| {
     /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256)).await?;
-    /// let ciphertext = orders.encrypt(b"2 apples".to_vec(), b"order 1").await?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1").await?;
     /// assert_eq!(ciphertext.len(), 8 + 44);
     /// # Ok(()) });
     /// ```
@@ -101,10 +101,11 @@ impl KeyRing {
     /// See [`Error`].
     pub async fn encrypt(
         &self,
-        data: impl Into<Zeroizing<Vec<u8>>>,
-        associated_data: impl Into<Vec<u8>>,
+        data: impl AsRef<[u8]>,
+        associated_data: impl AsRef<[u8]>,
     ) -> Result<Vec<u8>, Error> {
-        let (data, associated_data) = (data.into(), associated_data.into());
+        let (data, associated_data) =
+            (Zeroizing::new(data.as_ref().to_vec()), associated_data.as_ref().to_vec());
         call(&self.0, move |ring| ring.encrypt(&data, &associated_data)).await
     }
 
@@ -114,7 +115,7 @@ impl KeyRing {
     /// ```
     /// # doc_group::run(async |group| {
     /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256)).await?;
-    /// let ciphertext = orders.encrypt(b"2 apples".to_vec(), b"order 1").await?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1").await?;
     /// orders.rotate().await?;
     /// assert_eq!(*orders.decrypt(ciphertext, b"order 1").await?, b"2 apples");
     /// # Ok(()) });
@@ -124,10 +125,10 @@ impl KeyRing {
     /// See [`Error`].
     pub async fn decrypt(
         &self,
-        ciphertext: impl Into<Vec<u8>>,
-        associated_data: impl Into<Vec<u8>>,
+        ciphertext: impl AsRef<[u8]>,
+        associated_data: impl AsRef<[u8]>,
     ) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let (ciphertext, associated_data) = (ciphertext.into(), associated_data.into());
+        let (ciphertext, associated_data) = (ciphertext.as_ref().to_vec(), associated_data.as_ref().to_vec());
         call(&self.0, move |ring| ring.decrypt(&ciphertext, &associated_data)).await
     }
 
@@ -146,9 +147,9 @@ impl KeyRing {
     /// See [`Error`].
     pub async fn data_key(
         &self,
-        associated_data: impl Into<Vec<u8>>,
+        associated_data: impl AsRef<[u8]>,
     ) -> Result<(Zeroizing<Vec<u8>>, Vec<u8>), Error> {
-        let associated_data = associated_data.into();
+        let associated_data = associated_data.as_ref().to_vec();
         call(&self.0, move |ring| ring.data_key(&associated_data)).await
     }
 
@@ -158,7 +159,7 @@ impl KeyRing {
     /// ```
     /// # doc_group::run(async |group| {
     /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256)).await?;
-    /// let ciphertext = orders.encrypt(b"2 apples".to_vec(), b"order 1").await?;
+    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1").await?;
     /// let newest = orders.rotate().await?;
     /// assert_eq!(keyraft::KeyVersion::of(&orders.rewrap(ciphertext, b"order 1").await?)?, newest);
     /// # Ok(()) });
@@ -168,10 +169,10 @@ impl KeyRing {
     /// See [`Error`].
     pub async fn rewrap(
         &self,
-        ciphertext: impl Into<Vec<u8>>,
-        associated_data: impl Into<Vec<u8>>,
+        ciphertext: impl AsRef<[u8]>,
+        associated_data: impl AsRef<[u8]>,
     ) -> Result<Vec<u8>, Error> {
-        let (ciphertext, associated_data) = (ciphertext.into(), associated_data.into());
+        let (ciphertext, associated_data) = (ciphertext.as_ref().to_vec(), associated_data.as_ref().to_vec());
         call(&self.0, move |ring| ring.rewrap(&ciphertext, &associated_data)).await
     }
 

@@ -46,10 +46,10 @@ impl Key {
     pub async fn unwrap_key(
         &self,
         mechanism: KeyWrap,
-        wrapped: impl Into<Vec<u8>>,
+        wrapped: impl AsRef<[u8]>,
         spec: KeySpec,
     ) -> Result<Key, Error> {
-        let wrapped = wrapped.into();
+        let wrapped = wrapped.as_ref().to_vec();
         call(&self.0, move |key| key.unwrap_key(mechanism, &wrapped, spec)).await.map(Key)
     }
 
