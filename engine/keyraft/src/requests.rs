@@ -101,6 +101,7 @@ impl Requests {
             Some(_) => limit.min(self.timeout().saturating_sub(Clock.now().saturating_duration_since(began))),
             None => limit.min(TIMEOUT_MAX),
         };
+        let is_without_pin = matches!(request, ClientRequest::Operator(_));
         let result = match &request {
             ClientRequest::Slot(call) if matches!(call.request, SlotRequest::Login { .. }) => {
                 self.log_in(left, request)
@@ -114,6 +115,10 @@ impl Requests {
             // `Unavailable` would promise that nothing was changed.
             Some(Progress { has_changed: true, .. }) if error.retry_advice() != RetryAdvice::Fail => {
                 ApiError::new(FailureKind::Deadline, format!("only a part of the call was executed: {error}"))
+            }
+            _ if is_without_pin && error.kind == FailureKind::Forbidden => {
+                let help = "An application logs in with ConnectOptions::pin. Without a PIN, the caller must be an operator";
+                ApiError { message: format!("{error}. {help}"), ..error }
             }
             _ => error,
         })

@@ -56,6 +56,11 @@ async fn client_works_only_where_and_while_it_has_a_role() {
     admin.set_user_pin("default", PIN).await.expect("sets the PIN");
     member.group().generate(KeySpec::ec_p256().label("other")).await.expect("generates");
 
+    let without_pin = Group::connect_with(web.connect_options()).expect("has members").keys().await;
+    assert!(
+        matches!(&without_pin, Err(Error::Refused(why)) if why.contains("ConnectOptions::pin")),
+        "{without_pin:?}"
+    );
     let as_web = connect(&web, "billing", PIN);
     let key = as_web.find("invoices").await.expect("is in its partition");
     let signature = key.sign("message").await.expect("signs");
