@@ -94,9 +94,13 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
     // A post-quantum public key would fill up to a hundred lines.
     let is_post_quantum = row.algorithm.is_some_and(KeyAlgorithm::is_post_quantum);
     let is_public_key = |name: &str| name == "CKA_PUBLIC_KEY_INFO" || (name == "CKA_VALUE" && !is_key);
+    // The JSON has it, because programs may read it there.
+    let is_value = row.class == ObjectClass::Data
+        && row.attributes.get(&AttributeType::PRIVATE) == Some(&AttributeValue::Bool(true));
     let shown = attributes.iter().map(|(name, v)| {
         let text = match v.as_str() {
             Some(_) if is_post_quantum && is_public_key(name) => "<use --pem or --json>".to_string(),
+            Some(hex) if is_value && name == "CKA_VALUE" => format!("<{} bytes>", hex.len() / 2),
             Some(text) => printable(text),
             None => v.to_string(),
         };
