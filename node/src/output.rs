@@ -151,6 +151,7 @@ pub(crate) mod tests {
             smk: keyraft_protocol::SmkStatus { current: Generation(1), ..Default::default() },
             leader_changes: 0,
             feature_level: Default::default(),
+            has_newer_values: false,
             removed: vec![],
         }
     }

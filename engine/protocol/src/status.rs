@@ -48,6 +48,8 @@ pub struct GroupStatus {
     pub removed: Vec<RemovedMember>,
     /// The group's feature level.
     pub feature_level: FeatureLevel,
+    /// True if a value was written after the last backup.
+    pub has_newer_values: bool,
 }
 
 /// A member in `status`.

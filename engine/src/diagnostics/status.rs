@@ -99,6 +99,7 @@ impl Diagnostics {
                 leader_changes,
                 removed,
                 feature_level: state.feature_level(),
+                has_newer_values: state.has_values_newer_than_backup(),
             }
         })))
     }

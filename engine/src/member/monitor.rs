@@ -76,8 +76,13 @@ impl Monitor {
         }
         let expiries = member.diagnostics.known_certificates().expiries;
         let lock = lock_status(&state, Clock.unix()).unwrap_or_default();
-        let group =
-            group_metrics(backup_status(&state), &lock, &partition_rows(member.cx.group, &state), &expiries);
+        let group = group_metrics(
+            backup_status(&state),
+            state.has_values_newer_than_backup(),
+            &lock,
+            &partition_rows(member.cx.group, &state),
+            &expiries,
+        );
         Some(own.and_then(|own| Ok(own + &group?)))
     }
 }

@@ -29,6 +29,7 @@ const COLUMNS: [Column; 6] = [
 /// The metrics in Prometheus' text format.
 pub fn group_metrics(
     backup: BackupStatus,
+    has_newer_values: bool,
     lock: &LockStatus,
     partitions: &[PartitionRow],
     expiries: &[Expiry],
@@ -42,6 +43,7 @@ pub fn group_metrics(
         ("backup_possible", "1 if the group has a recovery key", backup.has_recovery_key.into()),
         ("backup_timestamp_seconds", "When the last backup was created, 0 if never", last),
         ("backup_newer_keys", "Secret and private keys that the last backup lacks", backup.newer_keys),
+        ("backup_newer_values", "1 if a value was written after the last backup", has_newer_values.into()),
         ("locked", "1 if the group is locked", lock.smk.is_some().into()),
         ("ceremony_due", "1 if a member or a rotation waits for a ceremony", is_due.into()),
         ("ceremony_running", "1 while a ceremony runs", is_running.into()),

@@ -315,6 +315,7 @@ mod tests {
             smk: Default::default(),
             leader_changes: 0,
             feature_level: Default::default(),
+            has_newer_values: false,
             removed: Vec::new(),
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn view(snapshot: &Snapshot) -> Value {
         "members": members.map(|(row, role)| member(snapshot, row, role, &shares)).collect::<Value>(),
         "objects": status.objects,
         "gaps": snapshot.gaps.as_ref().map_or_else(|why| json!({"error": why}), gaps),
-        "backup": known_risks.backup.map(|backup| output::backup_status(backup, *now).text),
+        "backup": known_risks.backup.map(|backup| output::backup_status(backup, status.has_newer_values, *now).text),
         "partitions": snapshot.partitions.as_deref().map_or_else(|why| json!({"error": why}), partitions),
         "activity_error": snapshot.activity.as_ref().err(),
         "silent": silent.map(|(member, _)| member.to_string()).collect::<Value>(),

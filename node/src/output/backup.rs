@@ -6,26 +6,32 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_protocol::BackupStatus;
 
 /// The line about the last backup in `status`.
-pub fn backup_status(status: BackupStatus, now: UnixMillis) -> CommandOutput {
+pub fn backup_status(status: BackupStatus, has_newer_values: bool, now: UnixMillis) -> CommandOutput {
     // The member that created it may have a faster clock.
     let age = status.last.map(|last| now.0.saturating_sub(last.0));
-    let keys =
-        if status.newer_keys == 1 { "1 key is".into() } else { format!("{} keys are", status.newer_keys) };
+    let keys = match (status.newer_keys, has_newer_values) {
+        (0, true) => "some values are".into(),
+        (1, true) => "1 key and some values are".into(),
+        (1, false) => "1 key is".into(),
+        (keys, true) => format!("{keys} keys and some values are"),
+        (keys, false) => format!("{keys} keys are"),
+    };
     let text = match age {
         Some(age) => format!("last backup: {} ago; {keys} newer", format_duration(age)),
         None if status.has_recovery_key => format!("last backup: never; {keys} in no backup"),
         None => "last backup: never, because the group has no recovery key".into(),
     };
-    let json = LastBackup::new(status, age);
+    let json = LastBackup::new(status, has_newer_values, age);
     CommandOutput::new(text, json)
 }
 
 fields! {
-    struct LastBackup(status: BackupStatus, age: Option<u64>) {
+    struct LastBackup(status: BackupStatus, has_newer_values: bool, age: Option<u64>) {
         recovery_key: bool = status.has_recovery_key,
         created: Option<String> = status.last.map(format_utc),
         age_seconds: Option<u64> = age.map(|age| age / 1000),
         newer_keys: u64 = status.newer_keys,
+        newer_values: bool = has_newer_values,
     }
 }
 
@@ -43,7 +49,7 @@ mod tests {
         ] {
             let status = BackupStatus { has_recovery_key, last: last.map(UnixMillis), newer_keys: 2 };
             assert_eq!(
-                backup_status(status, UnixMillis(10_800_000)).text,
+                backup_status(status, false, UnixMillis(10_800_000)).text,
                 format!("last backup: {expected}")
             );
         }

@@ -202,6 +202,7 @@ pub fn status() -> GroupStatus {
         leader_changes: 2,
         removed: Vec::new(),
         feature_level: FeatureLevel::FIRST,
+        has_newer_values: false,
     }
 }
 

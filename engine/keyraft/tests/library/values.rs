@@ -298,9 +298,18 @@ async fn restore_brings_values_back_and_ends_earlier_revisions() {
     let [public, private] = ["public", "private"].map(|name| std::fs::read(path(name)).expect(name));
     let member = options(dir.path(), "a").recovery_key(public).create_group("test").await.expect("creates");
     let values = connect(dir.path(), LONG);
+    let backup_lacks_values = |name: &str| {
+        let sockets = Sockets::new(vec![MemberAddress::Socket(path(name).join("keyraft.sock"))], |_| ());
+        let client = GroupClient::new(sockets, ClientOptions::new(1, LONG));
+        matches!(run_blocking(client.send(ClientRequest::Status)), Ok(Answer::Status(status)) if status.has_newer_values)
+    };
+    assert!(!backup_lacks_values("a"));
     let saved = values.put("db/password", "in the backup").await.expect("puts");
+    assert!(backup_lacks_values("a"));
     member.group().admin().backup_to_file(path("backup")).await.expect("is written");
+    assert!(!backup_lacks_values("a"));
     let lost = values.put("db/password", "after the backup").await.expect("puts");
+    assert!(backup_lacks_values("a"));
     let mut running = values.watch("db/", lost).await.expect("watches");
     member.stop().await;
 
@@ -308,6 +317,7 @@ async fn restore_brings_values_back_and_ends_earlier_revisions() {
         options(dir.path(), "b").restore_group(path("backup"), private).await.expect("restores");
     let restored = read(&values, "db/password").await;
     assert_eq!(restored.data(), b"in the backup");
+    assert!(!backup_lacks_values("b"));
     for old in [saved, lost] {
         let written = values.put_if("db/password", "x", old).await;
         assert!(matches!(written, Err(Error::ConditionFailed { .. })), "{written:?}");

@@ -80,6 +80,7 @@ fn status() -> GroupStatus {
         leader_changes: 0,
         removed: Vec::new(),
         feature_level: FeatureLevel(7),
+        has_newer_values: false,
     }
 }
 

@@ -4,7 +4,7 @@ use crate::apply::{Applied, malformed};
 use crate::{Effects, Phase, State, shared};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ApplicationName, BackupPoint, Feature, ObjectId};
+use keyraft_core::domain::{ApplicationName, BackupPoint, Feature, LogIndex, ObjectId};
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -29,6 +29,11 @@ impl State {
     /// The number of secret and private keys that the last backup lacks.
     pub fn keys_newer_than_backup(&self) -> u64 {
         self.backups.newer_keys
+    }
+
+    /// True if a value or another data object was written after the last backup.
+    pub fn has_values_newer_than_backup(&self) -> bool {
+        self.values.last_write > self.backups.last.as_ref().map_or(LogIndex(0), |last| last.index)
     }
 
     /// The KMIP clients that a group restored from the last backup would refuse. Empty without a backup.
@@ -129,7 +134,7 @@ mod tests {
     use super::*;
     use crate::tests::fixtures::{apply, create_objects, group_of_three, object, request_context};
     use crate::{Command, CommandResult};
-    use keyraft_core::domain::{ContentKey, Generation, LogIndex, MemberId, ObjectClass, Version};
+    use keyraft_core::domain::{ContentKey, Generation, MemberId, ObjectClass, Version};
 
     fn create(state: &mut State, id: u64, class: ObjectClass) {
         let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };

@@ -83,6 +83,8 @@ pub(crate) struct Values {
     written: OrdMap<u16, LogIndex>,
     #[serde(deserialize_with = "shared::map")]
     marks: OrdMap<PartitionId, Marks>,
+    /// The last entry that has written a data object of any partition.
+    pub(super) last_write: LogIndex,
 }
 
 /// The last entries that may have taken a name from a partition.
@@ -152,13 +154,20 @@ impl State {
     pub(crate) fn restart_revisions(&mut self, random: u64) {
         if self.supports(Feature::Values) {
             let offset = self.values.offset + 1 + random % WIDE_GAP_MAX;
-            self.values = Values { first: self.applied, offset, ..Values::default() };
+            self.values = Values {
+                first: self.applied,
+                offset,
+                last_write: self.values.last_write,
+                ..Values::default()
+            };
         }
     }
 
     /// Begins the revisions of a group that has just got the feature.
     pub(crate) fn begin_revisions(&mut self) {
         self.values.first = self.applied;
+        let data = self.objects().filter(|(_, row)| row.class == ObjectClass::Data);
+        self.values.last_write = data.map(|(_, row)| row.index).max().unwrap_or_default();
         // It may have been restored from a backup of a lower level. Its object ids are all that is random in such a state.
         if self.group().is_some_and(|group| group.epoch > ClusterEpoch(1)) {
             self.restart_revisions(self.next_object.wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -277,6 +286,9 @@ impl State {
             let mut new = self.data_object(id);
             if new == old {
                 continue;
+            }
+            if self.supports(Feature::Values) && new.is_some() {
+                self.values.last_write = self.applied;
             }
             if self.supports(Feature::Values) && !before.is_value_write {
                 for object in old.iter().chain(&new) {

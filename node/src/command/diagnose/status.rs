@@ -109,7 +109,9 @@ pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
     let callers = callers.unwrap_or_default();
     let mut view =
         output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix());
-    if let Some(backup) = risks.backup.map(|backup| output::backup_status(backup, Clock.unix())) {
+    if let Some(backup) =
+        risks.backup.map(|backup| output::backup_status(backup, group.has_newer_values, Clock.unix()))
+    {
         view.text = format!("{}\n{}", view.text, backup.text);
         view = view.with(LastBackup { backup: backup.json });
     }

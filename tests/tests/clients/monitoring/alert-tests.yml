@@ -408,6 +408,10 @@ tests:
     input_series:
       - series: 'keyraft_backup_newer_keys{job="keyraft",instance="a"}'
         values: 3x400
+      - series: 'keyraft_backup_newer_values{job="keyraft",instance="a"}'
+        values: 1x400
+      - series: 'keyraft_backup_newer_values{job="keyraft-unchanged",instance="a"}'
+        values: 0x400
       - series: 'keyraft_backup_timestamp_seconds{job="keyraft",instance="a"}'
         values: 0x330 99000x70
       - series: 'keyraft_backup_possible{job="keyraft",instance="a"}'
@@ -448,6 +452,14 @@ tests:
               summary: "keyraft has had no backup for a day, and 3 keys are in none"
               description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
       - { eval_time: 28h, alertname: KeyraftKeysNotBackedUp, exp_alerts: [] }
+      - eval_time: 27h
+        alertname: KeyraftValuesNotBackedUp
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft has had no backup for a day, and its values have changed"
+              description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
+      - { eval_time: 28h, alertname: KeyraftValuesNotBackedUp, exp_alerts: [] }
 
   - name: a certificate is renewed in its last 30 days
     interval: 1m

@@ -243,6 +243,16 @@ async fn audit_log_has_the_name_and_no_file_has_the_content() {
 }
 
 #[tokio::test]
+async fn key_show_has_only_the_length_and_status_knows_that_no_backup_has_the_value() {
+    let group = Group::form(&[Embedded]).await;
+    assert_eq!(run_json(&group, "status").await["backup"]["newer_values"], false);
+    put(&group, "db/password", b"s3cret").await;
+    assert_eq!(run_json(&group, "status").await["backup"]["newer_values"], true);
+    let shown = group.run(0, &["key", "show", "db/password"]).await.stdout;
+    assert!(shown.contains("<6 bytes>") && !shown.contains("733363726574"), "{shown}");
+}
+
+#[tokio::test]
 async fn locked_group_keeps_values_across_a_ceremony() {
     let mut group = locked::form(&[Embedded]).await;
     let revision = put(&group, "db/password", CONTENT).await;
