@@ -81,12 +81,20 @@ impl PartitionClient {
         Ok(self.protecting.get_or_init(|| objects))
     }
 
+    /// The client that creates a key with or without protection.
+    pub fn creating(&self, is_protected: bool) -> Result<&Objects, Error> {
+        if is_protected { self.protecting() } else { self.objects() }
+    }
+
     /// A client for the management of the whole group. It works even if the partition does not exist.
     pub fn operator(&self) -> Result<&Objects, Error> {
         if self.pin.is_some() {
             let text = "a user PIN does not permit managing the group: connect without a PIN, as root or the members' \
                         user at a socket, or with ConnectOptions::operator";
             return Err(Error::Refused(text.into()));
+        }
+        if let Some(objects) = self.operator.get() {
+            return Ok(objects);
         }
         let objects = self.new_client()?;
         Ok(self.operator.get_or_init(|| objects))

@@ -111,7 +111,7 @@ impl Group {
 
     fn create(&self, object: &NewObject, spec: &KeySpec) -> Result<Key, Error> {
         let _call = Call::begin();
-        let objects = if spec.is_protected { self.0.protecting()? } else { self.0.objects()? };
+        let objects = self.0.creating(spec.is_protected)?;
         let rows = run_blocking(objects.create(object, &spec.attributes))?;
         let mut keys = self.keys_of(rows);
         keys.pop().ok_or_else(|| Error::Refused("the group created no key".into()))
@@ -171,7 +171,7 @@ impl Group {
                 found => return found,
             }
             let condition = Condition { unused: [(AttributeType::LABEL, label.into())].into(), except };
-            let objects = if spec.is_protected { self.0.protecting()? } else { self.0.objects()? };
+            let objects = self.0.creating(spec.is_protected)?;
             match run_blocking(objects.create_together(&new, &condition)) {
                 Ok(Some(rows)) => return Self::only_key(label, self.keys_of(rows)),
                 Ok(None) => {}

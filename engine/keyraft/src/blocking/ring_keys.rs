@@ -175,7 +175,7 @@ impl RingKeys {
         let spec = spec.encrypt_only().label(version.label(&self.id)).id(self.id.as_str());
         let except = listing.objects.iter().copied().collect();
         let condition = Condition { unused: [(A::ID, self.id.clone().into())].into(), except };
-        let client = if spec.is_protected { self.group.0.protecting()? } else { self.group.0.objects()? };
+        let client = self.group.0.creating(spec.is_protected)?;
         let new = [(NewObject::Generated(spec.key_type), spec.attributes)];
         let created = run_blocking(client.create_together(&new, &condition));
         let (mut known, now) = (self.known.lock(), Clock.now());

@@ -171,8 +171,7 @@ impl Key {
         spec: &KeySpec,
         method: impl Fn(Attributes) -> CreateMethod,
     ) -> Result<Key, Error> {
-        let objects =
-            if spec.is_protected { self.partition.protecting()? } else { self.partition.objects()? };
+        let objects = self.partition.creating(spec.is_protected)?;
         let request = |change: Change| {
             let by = Box::new(method(template_of(spec, change.request)?));
             Ok(SlotRequest::Create { change, keep: Persistence::Replicated, by })
