@@ -76,15 +76,23 @@ async fn one_member() -> (tempfile::TempDir, Member) {
 
 /// Three members in this process.
 async fn three_members(dir: &Path) -> Vec<Member> {
-    let first = options(dir, "a").create_group("test").await.expect("creates a group");
-    let mut members = vec![first];
-    for name in ["b", "c"] {
-        let invitation = members[0].invite().await.expect("invites");
-        let member = options(dir, name).join(&invitation).await.expect("joins");
+    form(&["a", "b", "c"].map(|name| options(dir, name))).await
+}
+
+async fn form(all: &[MemberOptions]) -> Vec<Member> {
+    let mut members = vec![all[0].create_group("test").await.expect("creates a group")];
+    for joining in &all[1..] {
+        let member = joining.join(&members[0].invite().await.expect("invites")).await.expect("joins");
         member.ready().await.expect("receives the keys");
         members.push(member);
     }
     members
+}
+
+fn threads(name: &str) -> usize {
+    let threads = std::fs::read_dir("/proc/self/task").expect("is readable").flatten();
+    let names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
+    names.filter(|own| own.trim() == name).count()
 }
 
 fn sockets(dir: &Path) -> [PathBuf; 3] {

@@ -17,7 +17,7 @@ fn start(program: &mut Command) -> (Server, impl Iterator<Item = String> + use<>
 }
 
 /// Creates recovery.key, and returns its public half.
-fn recovery_key(dir: &Path) -> String {
+pub fn recovery_key(dir: &Path) -> String {
     openssl(dir, "genrsa -out recovery.key 2048");
     openssl(dir, "pkey -in recovery.key -pubout")
 }

@@ -1,7 +1,7 @@
 //! Key rings lose no data, and their ciphertexts keep the documented format.
 
 use super::ciphers::{assert_invalid, assert_refused, hex, known_key};
-use super::member_settings::shell;
+use super::examples::recovery_key;
 use super::{one_member, options, sockets, three_members};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use keyraft::blocking::{Group, KeyRing};
@@ -185,7 +185,7 @@ fn rotate_smk(dir: &Path) {
 #[tokio::test]
 async fn running_program_follows_rotations_of_the_smk_and_the_restore_of_an_older_backup() {
     let dir = tempfile::tempdir().expect("creates a directory");
-    let public = shell(dir.path(), "openssl genrsa -out private 2048; openssl rsa -in private -pubout");
+    let public = recovery_key(dir.path());
     let options = options(dir.path(), "a").recovery_key(public);
     let member = options.create_group("test").await.expect("creates a group");
     let connect = || Group::connect([dir.path().join("a/keyraft.sock")]).expect("has a member");
@@ -201,7 +201,7 @@ async fn running_program_follows_rotations_of_the_smk_and_the_restore_of_an_olde
 
     member.stop().await;
     std::fs::remove_dir_all(dir.path().join("a")).expect("deletes");
-    let key = std::fs::read(dir.path().join("private")).expect("exists");
+    let key = std::fs::read(dir.path().join("recovery.key")).expect("exists");
     let (member, _) = options.restore_group(dir.path().join("backup"), key).await.expect("restores");
     let fresh = orders(member.group().blocking());
     let successor = fresh.rotate().expect("rotates");

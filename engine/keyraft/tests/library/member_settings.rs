@@ -58,7 +58,7 @@ async fn locked_group_needs_a_recovery_key_and_an_accepted_token() {
     let locked = options(dir.path(), "a").locked();
     let refused = locked.clone().accept_token("a").create_group("test").await;
     assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("recovery key")), "{refused:?}");
-    let locked = locked.recovery_key(shell(dir.path(), "openssl genrsa 2048 | openssl rsa -pubout"));
+    let locked = locked.recovery_key(super::examples::recovery_key(dir.path()));
     let refused = locked.clone().accept_token("b").create_group("test").await;
     assert!(matches!(&refused, Err(Error::Member(why)) if why.contains("accept_token")), "{refused:?}");
     assert!(!locked.exists());

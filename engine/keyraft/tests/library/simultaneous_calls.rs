@@ -21,12 +21,6 @@ fn connect(socket: impl Into<PathBuf>, timeout: Duration) -> Group {
     Group::connect_with(ConnectOptions::new().member(socket).timeout(timeout)).expect("has a member")
 }
 
-fn call_threads() -> usize {
-    let threads = std::fs::read_dir("/proc/self/task").expect("is readable").flatten();
-    let names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
-    names.filter(|name| name.trim() == "keyraft-call").count()
-}
-
 /// 10,000 calls at once, of which each tenth creates a key. Returns the most threads that were seen.
 async fn burst(group: &Group) -> usize {
     let key = group.generate(KeySpec::hmac(32)).await.expect("generates");
@@ -43,7 +37,7 @@ async fn burst(group: &Group) -> usize {
     while let Some(result) = calls.join_next().await {
         result.expect("does not panic").expect("succeeds");
         if calls.len() % 500 == 0 {
-            threads = threads.max(call_threads());
+            threads = threads.max(super::threads("keyraft-call"));
         }
     }
     assert_eq!(group.keys().await.expect("lists").len(), before + 1000);

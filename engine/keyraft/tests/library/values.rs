@@ -1,6 +1,7 @@
 //! Values and watches.
 
-use super::{one_member, options, own_process, sockets};
+use super::examples::recovery_key;
+use super::{form, one_member, options, own_process, sockets, threads};
 use keyraft::{
     ConnectOptions, Error, Group, Member, MemberOptions, MemberRole, Revision, Value, Values, Watch,
 };
@@ -9,7 +10,6 @@ use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::{Answer, ClientRequest};
 use keyraft_client::{MemberAddress, Sockets, limits, run_blocking};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -21,12 +21,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Three voters, with the options that start them again.
 async fn three_voters(dir: &Path) -> (Vec<Member>, [MemberOptions; 3]) {
     let all = ["a", "b", "c"].map(|name| options(dir, name));
-    let mut members = vec![all[0].create_group("test").await.expect("creates a group")];
-    for joining in &all[1..] {
-        let member = joining.join(&members[0].invite().await.expect("invites")).await.expect("joins");
-        member.ready().await.expect("receives the keys");
-        members.push(member);
-    }
+    let members = form(&all).await;
     let admin = members[0].group().admin();
     wait_until(async || {
         admin.members().await.is_ok_and(|rows| rows.iter().all(|row| row.role != MemberRole::Learner))
@@ -70,12 +65,6 @@ async fn next(watch: &mut Watch) -> (String, Revision, Option<Vec<u8>>) {
 /// Puts a value whose content is its name, and returns what [`next`] has to report.
 async fn put(values: &Values, name: &str) -> (String, Revision, Option<Vec<u8>>) {
     (name.into(), values.put(name, name).await.expect("puts"), Some(name.into()))
-}
-
-fn threads(name: &str) -> usize {
-    let threads = std::fs::read_dir("/proc/self/task").expect("is readable").flatten();
-    let names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
-    names.filter(|own| own.trim() == name).count()
 }
 
 #[tokio::test]
@@ -292,10 +281,8 @@ async fn waiting_watch_does_not_keep_the_directory_of_a_stopped_member() {
 async fn restore_brings_values_back_and_ends_earlier_revisions() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let path = |name: &str| dir.path().join(name);
-    let script = "openssl genrsa -out private 2048; openssl rsa -in private -pubout -out public";
-    let made = Command::new("sh").args(["-ec", script]).current_dir(dir.path()).output().expect("runs");
-    assert!(made.status.success(), "{made:?}");
-    let [public, private] = ["public", "private"].map(|name| std::fs::read(path(name)).expect(name));
+    let public = recovery_key(dir.path());
+    let private = std::fs::read(path("recovery.key")).expect("exists");
     let member = options(dir.path(), "a").recovery_key(public).create_group("test").await.expect("creates");
     let values = connect(dir.path(), LONG);
     let backup_lacks_values = |name: &str| {
