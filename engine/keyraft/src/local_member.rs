@@ -6,7 +6,7 @@ use keyraft_client::CallError;
 use keyraft_client::clock::Clock;
 use keyraft_client::failover::{AttemptEnd, AttemptResult};
 use keyraft_client::protocol::{Answer, ApiError, ClientRequest, FailureKind};
-use keyraft_engine::member::Service;
+use keyraft_engine::member::{Engine, Monitor, Service};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,14 +25,20 @@ pub(crate) struct LocalMember {
 
 #[derive(Clone)]
 enum State {
-    Running(Service),
+    Running(Service, Monitor),
     Restarting,
     Stopped,
 }
 
+impl State {
+    fn running(engine: &Engine) -> Self {
+        Self::Running(engine.service(), engine.monitor())
+    }
+}
+
 impl LocalMember {
-    pub fn new(service: Service) -> Self {
-        let state = Arc::new(RwLock::new(State::Running(service)));
+    pub fn new(engine: &Engine) -> Self {
+        let state = Arc::new(RwLock::new(State::running(engine)));
         Self { state, has_changed: Arc::default(), workers: Arc::default() }
     }
 
@@ -41,11 +47,11 @@ impl LocalMember {
         let (changed, state) = (self.has_changed.notified(), self.state.read().clone());
         match state {
             // The request of a watch would keep the data directory open until its wait is over.
-            State::Running(service) if is_long_poll(&request) => tokio::select! {
+            State::Running(service, _) if is_long_poll(&request) => tokio::select! {
                 answer = Box::pin(service.call(request)) => answer,
                 () = changed => Err(ApiError::new(FailureKind::Busy, "the member in this process is stopping")),
             },
-            State::Running(service) => service.call(request).await,
+            State::Running(service, _) => service.call(request).await,
             State::Restarting => {
                 Err(ApiError::new(FailureKind::Busy, "the member in this process is restarting"))
             }
@@ -56,10 +62,10 @@ impl LocalMember {
     }
 
     /// Sets where requests go, unless the member was stopped. None while it restarts.
-    pub fn replace(&self, service: Option<Service>) {
+    pub fn replace(&self, engine: Option<&Engine>) {
         let mut state = self.state.write();
         if !matches!(*state, State::Stopped) {
-            *state = service.map_or(State::Restarting, State::Running);
+            *state = engine.map_or(State::Restarting, State::running);
         }
         self.has_changed.notify_waiters();
     }
@@ -71,6 +77,11 @@ impl LocalMember {
             Ok(answer) => AttemptResult::done(answer.map_err(CallError::Failed)),
             Err(_) => AttemptResult { end: AttemptEnd::Unfinished, answer_lost: true, member_lost: false },
         }
+    }
+
+    /// True if it uses keys, or is a standby member that could.
+    pub fn serves(&self) -> bool {
+        matches!(&*self.state.read(), State::Running(_, monitor) if monitor.health().refuses.is_none())
     }
 
     pub fn is_stopped(&self) -> bool {

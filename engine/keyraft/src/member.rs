@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 const INVITATION_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How often [`Member::ready`] asks.
-const READY_POLL: Duration = Duration::from_millis(50);
+const READY_POLL: Duration = Duration::from_millis(20);
 
 /// How long a member waits until the group lists its address. That never happens if the others reach it only at another.
 const ANNOUNCEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ pub(crate) async fn start(
     if let Some(note) = short_pin_note(&config.token) {
         tracing::info!(code = Event::CheckWarning.code(), "{note}");
     }
-    let local = LocalMember::new(engine.service());
+    let local = LocalMember::new(&engine);
     let group = local_group(&local, timeout, None)?;
     let (id, address, mut supervisor) = (engine.member(), config.advertise.clone(), JoinSet::new());
     let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
@@ -80,6 +80,11 @@ async fn wait_until_listed(
             _ => tokio::time::sleep(READY_POLL).await,
         }
     }
+}
+
+/// After a start, the stored state lists a member as in sync before a quorum has confirmed it and it serves.
+async fn wait_until_serving(local: LocalMember, me: MemberId) -> Result<(), Error> {
+    wait_until_listed(local.clone(), me, |row| row.in_sync && local.serves()).await
 }
 
 /// The state of a member that has just started may still be empty.
@@ -198,8 +203,18 @@ impl Member {
     /// # Errors
     /// The member was stopped.
     pub async fn ready(&self) -> Result<(), Error> {
-        spawn_cancellable(wait_until_listed(self.0.local.clone(), self.0.id, |row| row.in_sync)).await?;
+        spawn_cancellable(wait_until_serving(self.0.local.clone(), self.0.id)).await?;
         self.wait_until_announced().await
+    }
+
+    /// Lets the only member of a new group begin to serve. If that takes too long, the status says why. It is no error,
+    /// because the group exists, and cannot be created again.
+    pub(crate) async fn wait_for_new_group(&self) {
+        let serving = wait_until_serving(self.0.local.clone(), self.0.id);
+        let limit = self.0.timeout;
+        let _ =
+            spawn_cancellable(async move { tokio::time::timeout(limit, serving).await.unwrap_or(Ok(())) })
+                .await;
     }
 
     async fn wait_until_announced(&self) -> Result<(), Error> {
@@ -209,7 +224,7 @@ impl Member {
         self.0.announced.get_or_try_init(|| spawn_cancellable(limited)).await.copied()
     }
 
-    /// True if its group has a recovery key, and so can have backups. Waits like [`Member::ready`].
+    /// True if its group has a recovery key, and so can have backups. Waits until this member is in sync.
     ///
     /// ```
     /// # doc_group::with_member(async |member| {

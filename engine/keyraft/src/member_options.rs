@@ -366,7 +366,7 @@ impl MemberOptions {
         !matches!(data_dir::load(&self.dir), Err(DataDirError::Empty(_)))
     }
 
-    /// Creates a group with this member, and starts it.
+    /// Creates a group with this member, starts it, and waits until it serves.
     ///
     /// **Without a [`MemberOptions::recovery_key`], the group can never have a backup**, and its keys are lost with its
     /// tokens. This is logged as the warning KR2306.
@@ -391,7 +391,9 @@ impl MemberOptions {
                 true => None,
                 false => Some(setup::create_group(&config, token.as_ref(), group).await?.recoverable),
             };
-            start(config, timeout, is_recoverable.is_none()).await.map(|member| (member, is_recoverable))
+            let member = start(config, timeout, is_recoverable.is_none()).await?;
+            member.wait_for_new_group().await;
+            Ok::<_, Error>((member, is_recoverable))
         })
         .await?;
         if is_recoverable == Some(false) {

@@ -79,6 +79,8 @@ impl MemberOptions {
             summary: BackupSummary::new(&report.backup),
             unsupported: unsupported.chain(kept).collect(),
         };
-        Ok((self.start().await?, restored))
+        let member = self.start().await?;
+        member.wait_for_new_group().await;
+        Ok((member, restored))
     }
 }

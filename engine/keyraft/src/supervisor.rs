@@ -93,7 +93,7 @@ pub(crate) async fn supervise(
                 }
             }
         };
-        local.replace(Some(engine.service()));
+        local.replace(Some(&engine));
     }
     engine.stop().await;
 }

@@ -2,10 +2,10 @@
 
 use super::key_rings::operator;
 use super::member_settings::shell;
-use super::{one_member, options, own_process, sockets, three_members};
+use super::{form, one_member, options, own_process, sockets};
 use keyraft::operations::request;
 use keyraft::{
-    Admin, ConnectOptions, Error, Events, Group, GroupEvent, InviteOptions, KeySpec, MemberHealth,
+    Admin, ConnectOptions, Error, Events, Group, GroupEvent, InviteOptions, KeySpec, Member, MemberHealth,
     MemberRole, Status, Verdict,
 };
 use keyraft_client::domain::{GroupOption, PartialKeys};
@@ -17,6 +17,12 @@ use tokio::time::{sleep, timeout};
 
 /// Only ends a test that has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Three members, of which "a" stays the primary although a busy machine delays its heartbeats.
+async fn with_steady_primary(dir: &Path) -> Vec<Member> {
+    let (min, max) = (Duration::from_secs(2), Duration::from_secs(3));
+    form(&["a", "b", "c"].map(|name| options(dir, name).election_timeout(min, max))).await
+}
 
 async fn status_when(admin: &Admin, is_expected: impl Fn(&Status) -> bool) -> Status {
     let mut last = None;
@@ -50,9 +56,23 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
 }
 
 #[tokio::test]
+async fn member_serves_once_it_has_created_a_group_or_is_ready_after_a_start() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let options = options(dir.path(), "a");
+    let mut member = options.create_group("test").await.expect("creates a group");
+    for _ in 0..5 {
+        let status = member.group().admin().status().await.expect("answers");
+        assert_eq!(status.verdict, Verdict::NoRedundancy, "{status:#?}");
+        member.stop().await;
+        member = options.start().await.expect("starts");
+        member.ready().await.expect("runs");
+    }
+}
+
+#[tokio::test]
 async fn status_and_events_follow_a_group_that_loses_its_members() {
     let dir = tempfile::tempdir().expect("creates a directory");
-    let mut members = three_members(dir.path()).await;
+    let mut members = with_steady_primary(dir.path()).await;
     let admin = members[0].group().admin();
     let well = status_when(&admin, Status::is_well).await;
     assert_eq!(well.summary, "OK: 3 of 3 members are in sync, the primary is m1 ('a')");
@@ -98,7 +118,7 @@ async fn status_and_events_follow_a_group_that_loses_its_members() {
 #[tokio::test]
 async fn member_that_lost_its_disk_is_removed_and_joins_again_under_its_name() {
     let dir = tempfile::tempdir().expect("creates a directory");
-    let mut members = three_members(dir.path()).await;
+    let mut members = with_steady_primary(dir.path()).await;
     members[0].group().generate(KeySpec::ec_p256().label("web")).await.expect("generates");
     let admin = Group::connect(sockets(dir.path())).expect("connects").admin();
     status_when(&admin, Status::is_well).await;
@@ -175,7 +195,7 @@ async fn events_report_an_outage_once_and_continue_after_it() {
     let member = options.create_group("test").await.expect("creates a group");
     member.ready().await.expect("serves");
     let remote =
-        ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).timeout(Duration::from_secs(2));
+        ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).timeout(Duration::from_secs(5));
     let mut events = Group::connect_with(remote).expect("connects").admin().events().await.expect("watches");
     member.stop().await;
     let outage = async {
@@ -187,7 +207,7 @@ async fn events_report_an_outage_once_and_continue_after_it() {
     };
     let error = timeout(PATIENCE, outage).await.expect("is reported");
     assert!(matches!(error, Error::Unavailable(_)), "{error:?}");
-    sleep(Duration::from_secs(4)).await;
+    sleep(Duration::from_secs(7)).await;
     let _member = options.start().await.expect("starts");
     events_until(&mut events, |event| *event == GroupEvent::VerdictChanged(Verdict::NoRedundancy)).await;
 }
