@@ -101,7 +101,7 @@ impl RingKeys {
         Ok(listing)
     }
 
-    /// Reads no object if they are still those of `last`.
+    /// Reads only the newest version if the objects are still those of `last`.
     fn list(&self, last: &Listing) -> Result<Listing, Error> {
         let client = self.group.0.objects()?;
         let template = [(A::ID, AttributeValue::Bytes(self.id.clone().into()))].into();
@@ -113,7 +113,12 @@ impl RingKeys {
             found.is_confirmed &= page.is_confirmed;
         }
         if found.objects[..] == last.objects[..] {
-            return Ok(Listing { is_confirmed: found.is_confirmed, ..last.clone() });
+            // A new group at the same address gives the same ids to other keys.
+            let newest = Vec::from_iter(last.versions.last().map(|newest| newest.row.object));
+            let now = run_blocking(client.read_all(&newest))?.pop().and_then(|row| self.version_of(row));
+            if now.map(|newest| newest.name) == last.versions.last().map(|newest| newest.name) {
+                return Ok(Listing { is_confirmed: found.is_confirmed, ..last.clone() });
+            }
         }
         let rows = run_blocking(client.read_all(&found.objects))?;
         let mut versions: Vec<Version> = rows.into_iter().filter_map(|row| self.version_of(row)).collect();

@@ -219,6 +219,26 @@ async fn running_program_follows_rotations_of_the_smk_and_the_restore_of_an_olde
 }
 
 #[tokio::test]
+async fn running_program_takes_no_key_of_a_new_group_for_that_of_the_old_one() {
+    let (dir, member) = one_member().await;
+    let running = orders(&Group::connect([dir.path().join("a/keyraft.sock")]).expect("has a member"));
+    let old = running.encrypt(b"2 apples", b"").expect("encrypts");
+
+    member.stop().await;
+    std::fs::remove_dir_all(dir.path().join("a")).expect("deletes");
+    let member = options(dir.path(), "a").create_group("test").await.expect("creates a group");
+    let fresh = orders(member.group().blocking());
+    // Its log must be longer than the old one, or the member would wait for what the program has seen.
+    for number in 0..20 {
+        member.group().values().put(&number.to_string(), "").await.expect("puts");
+    }
+    tokio::time::sleep(KeyRing::REFRESH).await;
+    let new = running.encrypt(b"3 pears", b"").expect("encrypts");
+    assert_eq!(*fresh.decrypt(&new, b"").expect("decrypts"), b"3 pears");
+    assert_missing(&running, &old);
+}
+
+#[tokio::test]
 async fn client_with_a_pin_rotates_only_an_unprotected_ring() {
     let (dir, member) = one_member().await;
     let group = member.group().blocking();
