@@ -7,7 +7,7 @@ use keyraft_core::domain::{LogIndex, ObjectId};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, RetryAdvice};
 use keyraft_state::{Object, Phase};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -52,6 +52,21 @@ impl SharedBarriers {
             barrier.await
         };
         shared.get_or_init(|| run).await.clone()
+    }
+}
+
+/// Repeats a read barrier while the primary changes, for as long as there is time.
+async fn retry_barrier<F: Future<Output = ApiResult<LogIndex>>>(
+    attempt: impl Fn() -> F,
+    has_time: impl Fn() -> bool,
+) -> ApiResult<LogIndex> {
+    loop {
+        match attempt().await {
+            Err(failure) if failure.retry_advice() != RetryAdvice::Fail && has_time() => {
+                tokio::time::sleep(limits::RETRY_PAUSE).await;
+            }
+            result => return result,
+        }
     }
 }
 
@@ -112,22 +127,15 @@ impl Quorum {
     /// The same, with one request to the primary for all concurrent callers. It is repeated while the primary changes, for
     /// at most `patience`.
     pub async fn share_confirmed_index(&self, patience: Duration) -> ApiResult<LogIndex> {
-        let attempts = async {
-            loop {
-                let barrier = Box::pin(self.wait_confirmed_index());
-                // With its lease the primary sends nothing, so sharing would only add a wait.
-                let result = match self.cx.consensus.current_leadership().is_me {
-                    true => barrier.await,
-                    false => self.barriers.pass(barrier).await,
-                };
-                match result {
-                    Err(failure) if failure.retry_advice() != keyraft_protocol::RetryAdvice::Fail => {
-                        tokio::time::sleep(limits::RETRY_PAUSE).await;
-                    }
-                    result => return result,
-                }
+        let attempt = || async {
+            let barrier = Box::pin(self.wait_confirmed_index());
+            // With its lease the primary sends nothing, so sharing would only add a wait.
+            match self.cx.consensus.current_leadership().is_me {
+                true => barrier.await,
+                false => self.barriers.pass(barrier).await,
             }
         };
+        let attempts = retry_barrier(attempt, || true);
         let no_quorum = |_| Err(ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable"));
         tokio::time::timeout(self.quorum_patience(patience), attempts).await.unwrap_or_else(no_quorum)
     }
@@ -167,17 +175,7 @@ impl Quorum {
     /// Repeats [`Self::wait_read_index`] while the primary changes, but begins no attempt after `time`.
     pub async fn retry_read_index(&self, time: Duration) -> ApiResult<LogIndex> {
         let deadline = self.cx.clock.now() + time;
-        loop {
-            match self.wait_read_index().await {
-                Err(failure)
-                    if failure.retry_advice() != keyraft_protocol::RetryAdvice::Fail
-                        && self.cx.clock.now() < deadline =>
-                {
-                    tokio::time::sleep(limits::RETRY_PAUSE).await;
-                }
-                other => return other,
-            }
-        }
+        retry_barrier(|| self.wait_read_index(), || self.cx.clock.now() < deadline).await
     }
 
     /// In a group with fencing: waits until all deletions that this member has applied are complete. Before

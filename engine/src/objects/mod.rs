@@ -26,7 +26,7 @@ mod streams; // operations that are too long for one call
 mod values; // values by name
 
 pub(crate) use replication::Destination;
-pub(crate) use source::{ObjectSource, set_storage_attributes};
+pub(crate) use source::{ObjectSource, set_token_attributes};
 
 use crate::audit::AuditLog;
 use crate::context::{Context, internal};

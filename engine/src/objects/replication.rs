@@ -2,7 +2,7 @@
 //! it, and only then is the request acknowledged.
 
 use super::Objects;
-use super::source::{ObjectSource, set_storage_attributes};
+use super::source::{ObjectSource, set_token_attributes};
 use crate::context::{failpoints, rejection_failure, unexpected};
 use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
@@ -113,7 +113,7 @@ impl Objects {
             let record = &content.record;
             let excluded = self.check_key_type(record.algorithm.filter(|_| record.class.is_resident()))?;
             self.check_lock(permit.partition(), generation, content)?;
-            set_storage_attributes(&mut content.record, true, format!("{:016x}", id.0));
+            set_token_attributes(&mut content.record, *id);
             let name = ContentKey { object: *id, version: FIRST_VERSION, generation };
             self.seal(name, content, &excluded)
         });

@@ -4,7 +4,7 @@ use crate::virtual_slot::key_lock;
 use crate::virtual_slot::template::{ImportPlan, KeyPlan, PairPlan, Provenance};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    Generation, KeyAlgorithm, Mechanism,
+    Generation, KeyAlgorithm, Mechanism, ObjectId,
 };
 use keyraft_protocol::CreateMethod;
 use keyraft_token::UsedKey;
@@ -127,8 +127,13 @@ impl ObjectSource {
     }
 }
 
+/// Adds the attributes of a token object with this id.
+pub(crate) fn set_token_attributes(record: &mut AttributeRecord, id: ObjectId) {
+    set_storage_attributes(record, true, format!("{:016x}", id.0));
+}
+
 /// Adds the attributes that depend on where the object is stored.
-pub(crate) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
+pub(super) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
     record.attributes.insert(A::TOKEN, V::Bool(token));
     record.attributes.insert(A::UNIQUE_ID, V::Bytes(unique.into_bytes()));
 }

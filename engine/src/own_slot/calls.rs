@@ -8,7 +8,7 @@ use super::OwnSlot;
 use crate::context::internal;
 use crate::keyring::may_pass_by_value;
 use crate::local_changes::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
-use crate::objects::{SlotError, SlotResult, is_change, set_storage_attributes, to_slot_result};
+use crate::objects::{SlotError, SlotResult, is_change, set_token_attributes, to_slot_result};
 use crate::virtual_slot::{mechanisms, template, visible, visible_to_creator};
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
@@ -289,7 +289,7 @@ impl OwnSlot {
             let mut new_objects = Vec::new();
             for (object, mut content) in ids.iter().zip(contents) {
                 self.objects.check_lock(permit.partition(), generation, &content)?;
-                set_storage_attributes(&mut content.record, true, format!("{:016x}", object.0));
+                set_token_attributes(&mut content.record, *object);
                 let content_key = ContentKey { object: *object, version: FIRST_VERSION, generation };
                 new_objects.push(self.seal_direct(content_key, &content, change.request)?);
             }

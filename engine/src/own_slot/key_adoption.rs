@@ -4,7 +4,7 @@
 use super::OwnSlot;
 use crate::context::token_failure;
 use crate::local_changes::LocalChangeList;
-use crate::objects::set_storage_attributes;
+use crate::objects::set_token_attributes;
 use crate::virtual_slot::template::Provenance;
 use crate::virtual_slot::{adoption, template};
 use keyraft_core::domain::{
@@ -195,7 +195,7 @@ impl OwnSlot {
             ApiError::new(FailureKind::Refused, text)
         };
         let object = list.next_ids(1).map_err(is_full)?[0];
-        set_storage_attributes(&mut content.record, true, format!("{:016x}", object.0));
+        set_token_attributes(&mut content.record, object);
         let name = ContentKey { object, version: FIRST_VERSION, generation };
         list.put_reference(key.name, self.seal_direct(name, &content, self.cx.own_request()?)?)
             .map_err(is_full)?;

@@ -2,6 +2,7 @@
 
 use super::ConsensusError;
 use keyraft_core::limits;
+use keyraft_core::time_format::millis;
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
 
@@ -55,10 +56,6 @@ pub fn check_timings(timings: Timings) -> Result<(), TimingsError> {
         return Err(TimingsError::ElectionMaxTooShort);
     }
     Ok(())
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {

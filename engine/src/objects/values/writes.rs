@@ -2,7 +2,7 @@
 
 use super::index::Holder;
 use crate::context::{internal, rejection_failure, unexpected};
-use crate::objects::{Objects, set_storage_attributes};
+use crate::objects::{Objects, set_token_attributes};
 use crate::virtual_slot::template::{self, ImportedObject};
 use futures::FutureExt;
 use keyraft_core::domain::{
@@ -144,7 +144,7 @@ impl Objects {
         record.attributes.insert(A::VALUE, V::Bytes(data.0.to_vec()));
         self.check_limits()?;
         let object = self.primary.take_ids(1).await?.pop().ok_or_else(|| internal("no id was reserved"))?;
-        set_storage_attributes(&mut record, true, format!("{:016x}", object.0));
+        set_token_attributes(&mut record, object);
         let content = ContentKey { object, version: FIRST_VERSION, generation };
         let mut new = self.seal(content, &EnvelopeContent { record, wrapped: None }, &BTreeMap::new())?;
         self.quotas.assign_owner(std::slice::from_mut(&mut new), &permit.author())?;
