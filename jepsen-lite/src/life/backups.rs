@@ -1,6 +1,7 @@
 //! Backups, restores of keys, and the commands that begin a new cluster epoch.
 
 use super::model::{Outcome, Versions};
+use super::ring::predictable;
 use super::run::{Check, Checked, Life, NEW_TOKEN, RECOVERY_KEY, recovery_key};
 use super::site::{Action, MACHINES};
 use super::state::{Change, Key, Permissions, Place};
@@ -44,7 +45,8 @@ fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
     let (mut backup, mut keys) =
         (VerifiedBackup::open(std::fs::File::open(path)?, recovery_key())?, BTreeMap::new());
     backup.for_each_object(|object| {
-        let place = Place { partition: object.partition.to_string(), label: object.content.record.label() };
+        let label = predictable(object.content.record.label());
+        let place = Place { partition: object.partition.to_string(), label };
         if object.content.record.class == ObjectClass::Data {
             let content = content_of(&SecretBytes(object.content.record.bytes(A::VALUE).to_vec().into()));
             return contents.extend((!object.deleted).then_some((place, content)));
@@ -75,6 +77,9 @@ impl Life<'_> {
         let Listing { mut keys, contents, is_locked } =
             listed.or_else(|error| Check::Effects.fails(format!("the backup: {error}")))?;
         let has_quorum = created["quorum"] == true;
+        if has_quorum && created["recorded"] == true && self.model.undecided() == 0 {
+            self.has_newer_values = Some(false);
+        }
         let possible = if has_quorum { self.model.possible() } else { self.model.possible_at(at) };
         let mut sorted = Vec::from_iter(keys.values().cloned());
         sorted.sort();
@@ -119,7 +124,7 @@ impl Life<'_> {
                 row["object"] == object.0
                     && row["difference"] == ObjectDifference::Created.to_string()
                     && row["partition"] == key.place.partition
-                    && row["label"] == key.place.label
+                    && predictable(row["label"].as_str().unwrap_or_default().into()) == key.place.label
             };
             if !rows.iter().any(names_it) {
                 return Check::Keys.fails(format!("the list of the conflict omits {}: {rows:?}", key.place));
@@ -201,6 +206,7 @@ impl Life<'_> {
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
         self.model.begin_epoch(versions);
         self.unlocked_versions.clear();
+        self.has_newer_values = None;
         self.watches.values_mut().for_each(|watch| watch.is_foreign = true);
         // Members of an earlier epoch have to stay down.
         self.snapshots.clear();

@@ -78,6 +78,7 @@ impl Life<'_> {
 
     pub fn check_processes(&mut self) -> Checked {
         for (machine, why) in self.site.take_exits() {
+            self.machines[machine].steady_since = None;
             if why.contains("panicked") || !self.is_damaged && self.machines[machine].member.is_some() {
                 return Check::Processes.fails(format!("the member on m{machine} has ended: {why}"));
             }
@@ -111,8 +112,16 @@ impl Life<'_> {
                 return Check::Keys.fails(format!("applied changes are lost: {text}"));
             }
         }
-        for machine in self.confirmed.keys() {
-            self.machines[*machine].may_lack_token = false;
+        for (at, machine) in self.machines.iter_mut().enumerate() {
+            let is_confirmed = self.confirmed.contains_key(&at);
+            machine.may_lack_token &= !is_confirmed;
+            machine.steady_since = is_confirmed.then(|| machine.steady_since.unwrap_or(self.site.now()));
+        }
+        if let Some(expected) = self.has_newer_values.take().filter(|_| !self.model.may_have_forked)
+            && let Some((at, _)) =
+                self.confirmed.iter().find(|(_, view)| view.status.has_newer_values != expected)
+        {
+            return Check::Effects.fails(format!("newer_values is not {expected} in the status of m{at}"));
         }
         self.is_ok = statuses.values().any(|status| self.is_ok_about_all(status));
         if self.is_ok {

@@ -1,6 +1,7 @@
 //! Draws the next step. It looks at the model, so that most steps name something that exists.
 
 use super::operations::{OPERATIONS, Operation, Topic};
+use super::ring;
 use super::run::Life;
 use super::script::{Argument, Step};
 use super::site::MACHINES;
@@ -58,7 +59,7 @@ const EPISODES: &[(Topic, &[&str])] = &[
 
 pub struct Generator {
     rng: Rng,
-    /// For the steps of [`Topic::Values`], so that they do not change which others a seed draws.
+    /// For the steps of [`Topic::Values`] and [`Topic::Ring`], so that they do not change which others a seed draws.
     value_rng: Rng,
     topics: Vec<Topic>,
     /// The beginnings of the next steps.
@@ -74,7 +75,7 @@ impl Generator {
         topics.dedup();
         topics.retain(|topic| match topic {
             Topic::Keys => true,
-            Topic::Values => false,
+            Topic::Values | Topic::Ring => false,
             Topic::SimulatedFaults if !is_simulated => false,
             Topic::Locking => rng.below(3) == 0,
             _ => !is_simulated || rng.below(3) > 0,
@@ -101,7 +102,7 @@ impl Generator {
         drawn.unwrap_or_else(|| "wait 100".into()).parse().expect("drawn arguments are valid")
     }
 
-    /// The step about values that follows, after one of three other steps.
+    /// The step about values or the key ring that follows, after one of three other steps.
     pub fn next_about_values(&mut self, life: &Life<'_>) -> Option<Step> {
         if self.value_rng.below(3) > 0 {
             return None;
@@ -109,7 +110,11 @@ impl Generator {
         let mut own = Self {
             rng: Rng::new(self.value_rng.below(u64::MAX)),
             value_rng: self.value_rng.clone(),
-            topics: vec![Topic::Values],
+            topics: if life.site.is_simulated() {
+                vec![Topic::Values]
+            } else {
+                vec![Topic::Values, Topic::Ring]
+            },
             planned: VecDeque::new(),
             serial: self.serial,
         };
@@ -176,7 +181,10 @@ impl Generator {
     fn draw(&mut self, argument: Argument, previous: &str, life: &Life<'_>) -> Option<String> {
         let initial = State::initial();
         let state = life.model.state().unwrap_or(&initial);
-        let places = |keys: &[Key]| Vec::from_iter(keys.iter().map(|key| key.place.to_string()));
+        let places = |keys: &[Key]| {
+            let others = keys.iter().filter(|key| ring::number_in(&key.place.label).is_none());
+            Vec::from_iter(others.map(|key| key.place.to_string()))
+        };
         let names =
             |machines: Vec<usize>| Vec::from_iter(machines.iter().map(|machine| format!("m{machine}")));
         let is_wild = self.rng.below(10) == 0;

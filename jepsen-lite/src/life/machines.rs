@@ -23,11 +23,19 @@ pub struct Machine {
     pub may_lack_token: bool,
     /// The newest feature level of its program.
     pub level: FeatureLevel,
+    /// Since when its member has certainly applied every entry in one process, and so has the history of values.
+    pub steady_since: Option<Duration>,
 }
 
 impl Default for Machine {
     fn default() -> Self {
-        Self { member: None, is_running: false, may_lack_token: false, level: Release::BUILT.newest_level }
+        Self {
+            member: None,
+            is_running: false,
+            may_lack_token: false,
+            level: Release::BUILT.newest_level,
+            steady_since: None,
+        }
     }
 }
 
@@ -50,6 +58,12 @@ impl Life<'_> {
             Action::Stop | Action::Kill | Action::CutPower => self.machines[machine].is_running = false,
             Action::Install(level) => self.machines[machine].level = level,
             _ => {}
+        }
+        match action {
+            Action::Isolate(false) => {}
+            // Any member that lags may get the snapshot.
+            Action::Compact => self.machines.iter_mut().for_each(|one| one.steady_since = None),
+            _ => self.machines[machine].steady_since = None,
         }
         self.is_ok = false;
         self.site.act(machine, action);
@@ -90,7 +104,7 @@ impl Life<'_> {
     }
 
     /// The status at the read index, if the member has a quorum.
-    fn latest_status(&mut self, at: usize) -> Option<GroupStatus> {
+    pub fn latest_status(&mut self, at: usize) -> Option<GroupStatus> {
         let socket = self.site.socket(at);
         let member = Requests::new(&socket, self.patience(1));
         block_on(self.site, member.request(typed::status_at_read_index())).ok()
@@ -280,6 +294,7 @@ impl Life<'_> {
             self.model.disks[machine] = disk;
             (self.model.may_have_forked, self.is_damaged) = (true, true);
             self.watches.clear();
+            self.ring.restart();
             self.earlier_revisions.clear();
             self.count("disks rolled back");
         }

@@ -12,6 +12,7 @@ mod machines; // kills, rollbacks, joins, removals and upgrades
 mod model; // the states that the group may be in (pure)
 mod operations; // the table of all operations
 mod repair; // does what docs/how-to/recover.md says
+mod ring; // a key ring of the library, with real members only
 mod run; // one life
 mod script; // steps as text (pure)
 mod site; // where the members run
@@ -23,7 +24,8 @@ pub use run::{Check, Counts, Progress, Steps, Violation, live};
 pub use script::{Script, Step, shrink};
 pub use site::{Action, MACHINES, Site, block_on};
 
-/// The names of all operations.
+/// The names of the operations that the simulation executes.
 pub fn operation_names() -> impl Iterator<Item = &'static str> {
-    operations::OPERATIONS.iter().map(|operation| operation.name)
+    let simulated = operations::OPERATIONS.iter().filter(|one| one.topic != operations::Topic::Ring);
+    simulated.map(|operation| operation.name)
 }

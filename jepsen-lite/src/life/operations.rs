@@ -25,6 +25,8 @@ pub enum Topic {
     Rollbacks,
     /// Its steps are drawn between the others, with random numbers of their own.
     Values,
+    /// The same, but only with real members, because the library blocks on real sockets.
+    Ring,
 }
 
 pub struct Operation {
@@ -175,13 +177,31 @@ operations! {
             |life, s| life.write_value(s, None, s.word(2), None, s.word(3));
         1 "get" [Running, Partition, NAME] |life, s| life.get_value(s, None, s.word(2));
         2 "get-locally" [Member, Partition, NAME] |life, s| life.get_local_value(s, s.word(2));
-        7 "watch" [Running, Partition] |life, s| life.watch(s);
+        7 "watch" [Running, Partition] |life, s| life.watch(s, None);
         3 "user-puts" [Running, Partition, Pin, NAME, Serial, PUT_IF]
             |life, s| life.write_value(s, Some(s.number(2)), s.word(3), Some(s.number(4)), s.word(5));
+        1 "user-deletes-value" [Running, Partition, Pin, NAME, DELETE_IF]
+            |life, s| life.write_value(s, Some(s.number(2)), s.word(3), None, s.word(4));
+        3 "user-watches" [Running, Partition, Pin] |life, s| life.watch(s, Some(s.number(2)));
+        1 "put-too-much" [Running, Partition, NAME] |life, s| life.put_too_much(s, s.word(2));
+        2 "protect-value" [Running, Partition, NAME, OneOf(&["protect", "unprotect"])] |life, s| {
+            let line = format!("key {} {} --partition {}", s.word(3), s.word(2), s.word(1));
+            let place = state::Place { partition: s.word(1).into(), label: s.word(2).into() };
+            life.change(s.machine(0), &line, &Change::ProtectValue(place, s.word(3) == "protect"))
+        };
+        2 "move-value" [Running, Partition, NAME, Partition] |life, s| {
+            let line = format!("key move {} --partition {} --to {}", s.word(2), s.word(1), s.word(3));
+            let place = state::Place { partition: s.word(1).into(), label: s.word(2).into() };
+            life.change(s.machine(0), &line, &Change::MoveValue(place, s.word(3).into()))
+        };
         2 "user-gets" [Running, Partition, Pin, NAME] |life, s| life.get_value(s, Some(s.number(2)), s.word(3));
         1 "quota" [Running, Partition, OneOf(&["1", "4", "8", "unlimited", "unlimited"])] |life, s| {
             let line = format!("partition set {} --objects {}", s.word(1), s.word(2));
             life.change(s.machine(0), &line, &Change::SetQuota(s.word(1).into(), s.word(2).parse().ok()))
         };
+    }
+    Ring {
+        25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "use"]), Serial]
+            |life, s| life.ring_step(s.machine(0), s.word(1), s.number(2));
     }
 }

@@ -4,6 +4,7 @@ use super::backups::Backup;
 use super::generator::Generator;
 use super::machines::{Machine, Snapshot};
 use super::model::Model;
+use super::ring::Ring;
 use super::script::{Argument, Step};
 use super::site::{Action, MACHINES, Site, block_on};
 use super::state::Place;
@@ -39,7 +40,7 @@ pub enum Check {
     /// An acknowledged key is in the group, or it is named and can be got back, unless every copy is gone.
     #[display("no lost key")]
     Keys,
-    /// A watch gets every write once and in order, or is told that its revision is too old or from an earlier epoch.
+    /// A watch gets every write once and in order, unless its revision is from an earlier epoch or the history is lost.
     #[display("watches")]
     Watches,
     /// The documented steps bring the group back to OK. Without a loss or a rollback, no member has to be replaced.
@@ -77,7 +78,7 @@ pub enum Steps<'a> {
     Drawn {
         /// The seed of the generator.
         seed: u64,
-        /// Their number, without the steps about values that are drawn between them.
+        /// Their number, without the steps about values and the key ring that are drawn between them.
         count: usize,
     },
     /// They are those of a script.
@@ -121,6 +122,9 @@ pub struct Life<'a> {
     pub watches: BTreeMap<String, Watch>,
     /// The revision that each value had before the last step that tried to write it.
     pub earlier_revisions: BTreeMap<Place, Revision>,
+    /// What `status` has to say after this step about values that the last backup lacks.
+    pub has_newer_values: Option<bool>,
+    pub ring: Ring,
     files: u32,
     counts: &'a mut Counts,
     progress: &'a mut dyn FnMut(Progress<'_>),
@@ -156,6 +160,8 @@ pub fn live(
         unlocked_versions: Vec::new(),
         watches: BTreeMap::new(),
         earlier_revisions: BTreeMap::new(),
+        has_newer_values: None,
+        ring: Ring::default(),
         files: 0,
         counts,
         progress,
@@ -193,8 +199,8 @@ impl Life<'_> {
             Argument::Empty => self.machines[step.machine(at)].member.is_none(),
             _ => true,
         };
-        (self.site.is_simulated() || step.operation.topic != Topic::SimulatedFaults)
-            && step.operation.arguments.iter().enumerate().all(fits)
+        let impossible = if self.site.is_simulated() { Topic::Ring } else { Topic::SimulatedFaults };
+        step.operation.topic != impossible && step.operation.arguments.iter().enumerate().all(fits)
     }
 
     fn take_step(&mut self, step: &Step) -> Checked {

@@ -60,6 +60,10 @@ pub trait Site {
     fn now(&self) -> Duration;
     /// The socket of a machine's member.
     fn socket(&self, machine: usize) -> MemberClient;
+    /// The files of all sockets, for the library. The simulation has none.
+    fn socket_paths(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
     /// Runs a task in a tokio runtime, while the members run.
     fn run(&mut self, task: LocalBoxFuture<'_, ()>);
     /// Runs `keyraft --json` on a machine, with these further arguments.

@@ -64,6 +64,8 @@ pub struct State {
     pub deleted: Vec<Key>,
     /// The number that the last put of each name has stored.
     pub contents: BTreeMap<Place, u32>,
+    /// The names whose contents are protected.
+    pub protected_contents: BTreeSet<Place>,
     /// The names of the deleted contents that are kept, sorted.
     pub deleted_contents: Vec<Place>,
     pub has_application: bool,
@@ -110,6 +112,9 @@ pub enum Change {
         content: Option<u32>,
         condition: Condition,
     },
+    ProtectValue(Place, bool),
+    /// To the partition with this name.
+    MoveValue(Place, String),
     /// A get, a listing or a watch in this partition.
     ReadValues(String),
     SetQuota(String, Option<u64>),
@@ -240,7 +245,7 @@ impl State {
             Change::WriteValue { place, content, condition } => {
                 let keeps_deleted = self.partitions.get(&place.partition)?.keeps_deleted;
                 let before = self.contents.remove(place);
-                require(content.or(before).is_some())?;
+                require(content.or(before).is_some() && !self.protected_contents.contains(place))?;
                 require(match *condition {
                     Condition::Always => true,
                     Condition::Absent => before.is_none(),
@@ -250,6 +255,18 @@ impl State {
                 self.contents.extend(content.map(|content| (place.clone(), content)));
                 let is_kept = keeps_deleted && content.is_none();
                 self.deleted_contents.extend(is_kept.then(|| place.clone()));
+            }
+            Change::ProtectValue(place, protected) => {
+                require(self.contents.contains_key(place))?;
+                self.protected_contents.remove(place);
+                self.protected_contents.extend(protected.then(|| place.clone()));
+            }
+            Change::MoveValue(from, partition) => {
+                let content = self.contents.remove(from)?;
+                let to = Place { partition: partition.clone(), ..from.clone() };
+                require(self.partitions.contains_key(partition))?;
+                require(*from == to || !self.protected_contents.contains(from))?;
+                require(self.contents.insert(to, content).is_none())?;
             }
             Change::ReadValues(name) => require(self.partitions.contains_key(name))?,
             Change::SetQuota(name, max) => self.partitions.get_mut(name)?.objects_max = *max,
@@ -320,6 +337,7 @@ impl State {
         let partitions = self.partitions.iter().map(|(name, partition)| format!("{name}: {partition:?}"));
         keys.chain(deleted)
             .chain(self.contents.iter().map(|(place, content)| format!("{place} with the content {content}")))
+            .chain(self.protected_contents.iter().map(|place| format!("protected content {place}")))
             .chain(self.deleted_contents.iter().map(|place| format!("deleted content {place}")))
             .chain(partitions)
             .chain(self.has_application.then(|| "the application".into()))

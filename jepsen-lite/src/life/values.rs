@@ -1,16 +1,17 @@
 //! Puts, deletes, reads and watches of values. Each content is a number that no other put has.
 
-use super::model::Versions;
+use super::model::{Outcome, Versions};
 use super::run::{Check, Checked, Life};
 use super::script::Step;
 use super::site::block_on;
 use super::state::{Change, Condition, Place};
 use super::view::{content_of, pin};
 use keyraft_client::objects::ValueError;
-use keyraft_core::domain::{Feature, PartitionId, Revision};
+use keyraft_core::domain::{Feature, Generation, PartitionId, Revision};
+use keyraft_core::limits::{RETIRED_GENERATIONS_MAX, VALUE_HISTORY_MAX_AGE, VALUE_MAX_BYTES};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::{Objects, Requests};
-use keyraft_protocol::{ApiError, Consistency, SecretBytes, ValueCondition, typed};
+use keyraft_protocol::{ApiError, Consistency, SecretBytes, SlotRequest, ValueCall, ValueCondition, typed};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,6 +22,10 @@ type Write = (Revision, String, Option<u32>);
 pub struct Watch {
     partition: PartitionId,
     revision: Revision,
+    /// When it has reached that revision.
+    since: Duration,
+    /// No later change is in an envelope of an earlier generation.
+    generation: Generation,
     contents: BTreeMap<String, u32>,
     /// The acknowledged writes that it has still to see.
     due: Vec<Write>,
@@ -78,6 +83,36 @@ impl Life<'_> {
         self.confirmed.get(&at).is_some_and(|view| view.status.feature_level.supports(Feature::Values))
     }
 
+    /// A call has succeeded. The feature level never falls, so one that is too low afterwards was so during the call.
+    fn check_level(&mut self, at: usize) -> Checked {
+        if !self.has_values(at)
+            && let Some(status) = self.latest_status(at)
+            && !status.feature_level.supports(Feature::Values)
+        {
+            let level = status.feature_level.0;
+            return Check::Effects
+                .fails(format!("a call about values has succeeded at feature level {level}"));
+        }
+        Ok(())
+    }
+
+    /// [`Life::change_by`] for a call that a group without the feature has to refuse.
+    fn value_change(
+        &mut self,
+        at: usize,
+        change: &Change,
+        execute: impl FnOnce(&mut Self) -> Result<(), CommandError>,
+    ) -> Checked {
+        let has_values = self.has_values(at);
+        if self.change_by(at, change, has_values, execute)? == Outcome::Done {
+            return self.check_level(at);
+        }
+        if self.is_ok && !has_values {
+            self.count("calls about values refused at an earlier level");
+        }
+        Ok(())
+    }
+
     /// Makes a call that needs a quorum, and compares its outcome with the model's. None if it has failed.
     fn predicted_call<T: std::fmt::Debug>(
         &mut self,
@@ -91,8 +126,8 @@ impl Life<'_> {
             Some(pin) => Change::AsUser { partition: caller.partition.into(), pin, change: change.into() },
             None => change,
         };
-        let (is_due, mut answer) = (self.has_values(caller.at), None);
-        self.change_by(caller.at, &change, is_due, |life| {
+        let mut answer = None;
+        self.value_change(caller.at, &change, |life| {
             life.call(caller, call).map(|done| answer = Some(done))
         })?;
         Ok(answer)
@@ -120,7 +155,7 @@ impl Life<'_> {
         }
     }
 
-    /// A put, or without a content a delete, for a step that begins with a machine and a partition. Users only put.
+    /// A put, or without a content a delete, for a step that begins with a machine and a partition.
     pub fn write_value(
         &mut self,
         step: &Step,
@@ -134,15 +169,24 @@ impl Life<'_> {
         let Some((condition, sent)) = self.condition(caller.at, &place, condition) else { return Ok(()) };
         self.values.has_contents = true;
         let change = Change::WriteValue { place: place.clone(), content, condition };
-        let written = match pin.zip(content) {
-            Some((_, number)) => {
+        let written = match (pin, content) {
+            (Some(_), Some(number)) => {
                 let data = SecretBytes(number.to_string().into_bytes().into());
                 let put = async |objects: Objects<'_>| objects.put_value(name, data, sent).await;
                 self.predicted_call(caller, change, put)?
             }
-            None => {
+            (Some(_), None) => {
+                let revision =
+                    if let ValueCondition::IfRevision(revision) = sent { Some(revision) } else { None };
+                let delete = async |objects: Objects<'_>| {
+                    let deleted = objects.delete_value(name, revision).await?;
+                    deleted.ok_or(ValueError::ConditionFailed { current: None })
+                };
+                self.predicted_call(caller, change, delete)?
+            }
+            (None, _) => {
                 let (line, mut revision) = (self.write_command(&place, content, sent), None);
-                self.change_by(caller.at, &change, self.has_values(caller.at), |life| {
+                self.value_change(caller.at, &change, |life| {
                     life.command(caller.at, &line).map(|output| revision = output["revision"].as_u64())
                 })?;
                 revision.map(Revision)
@@ -150,6 +194,7 @@ impl Life<'_> {
         };
         if let Some(revision) = written {
             self.count("values written");
+            self.has_newer_values = content.map(|_| true);
             if let Some(watch) = self.watches.get_mut(caller.partition) {
                 watch.due.push((revision, name.into(), content));
             }
@@ -157,6 +202,20 @@ impl Life<'_> {
             self.count("earlier revisions refused");
         }
         Ok(())
+    }
+
+    /// A put of one byte more than the limit. It is sent without the client's own check, so the member has to refuse it.
+    pub fn put_too_much(&mut self, step: &Step, name: &str) -> Checked {
+        let (caller, data) = (Caller::of(step, None), SecretBytes(vec![b'0'; VALUE_MAX_BYTES + 1].into()));
+        let request = |change| {
+            let (data, condition) = (Some(data.clone()), ValueCondition::Always);
+            Ok(SlotRequest::Values(Box::new(ValueCall::Write { change, name: name.into(), data, condition })))
+        };
+        let put = async |objects: Objects<'_>| Ok(objects.change(request).await.map(drop)?);
+        match self.call(caller, put) {
+            Ok(()) => Check::Effects.fails("a put above the limit has succeeded"),
+            Err(_) => Ok(()),
+        }
     }
 
     fn write_command(&mut self, place: &Place, content: Option<u32>, condition: ValueCondition) -> String {
@@ -199,6 +258,7 @@ impl Life<'_> {
         };
         match self.call(caller, get) {
             Ok(value) => {
+                self.check_level(caller.at)?;
                 let versions = &self.model.possible_at(caller.at) | &self.model.possible();
                 self.check_read(&caller.place(name), value.map(|value| content_of(&value.data)), versions)
             }
@@ -217,24 +277,37 @@ impl Life<'_> {
         }
     }
 
+    /// A member that certainly has all changes that a watch lacks, and that answers if the watch continues on `at`.
+    fn keeper_of_history(&self, watch: &Watch, at: usize) -> Option<usize> {
+        let rotations = self.confirmed.get(&at)?.status.smk.current.0.saturating_sub(watch.generation.0);
+        // Half of the age leaves room for clocks with another rate.
+        let is_kept = (rotations as usize) < RETIRED_GENERATIONS_MAX
+            && self.site.now() < watch.since + VALUE_HISTORY_MAX_AGE / 2;
+        // A process on a busy machine can answer another member too late.
+        let answers = |machine: usize| machine == at || self.is_ok && self.site.is_simulated();
+        let is_steady =
+            |machine: usize| self.machines[machine].steady_since.is_some_and(|since| since < watch.since);
+        let keeper = self.running().into_iter().find(|machine| is_steady(*machine) && answers(*machine));
+        keeper.filter(|_| is_kept && !self.is_interrupted)
+    }
+
     /// Lets the watch of a partition catch up. If there is none, or it is refused, a listing begins a new one.
-    pub fn watch(&mut self, step: &Step) -> Checked {
+    pub fn watch(&mut self, step: &Step, pin: Option<u32>) -> Checked {
         // After a rollback, the manual asks for a restart of the programs that keep revisions.
         if self.model.may_have_forked {
             return Ok(());
         }
-        let caller = Caller::of(step, None);
+        let caller = Caller::of(step, pin);
+        let generation =
+            self.confirmed.get(&caller.at).map(|view| view.status.smk.current).unwrap_or_default();
         let read = Change::ReadValues(caller.partition.into());
         if let Some(watch) = self.watches.get(caller.partition) {
             let (partition, after) = (watch.partition, watch.revision);
             let catch_up = async |objects: Objects<'_>| {
-                // Another partition has got the name.
-                if objects.partition() != partition {
-                    return Ok(None);
-                }
                 match objects.value_changes("", Some(after.into()), Duration::ZERO).await {
                     Err(error @ ValueError::Failed(_)) => Err(error),
-                    answer => Ok(Some(answer)),
+                    // Another partition may have got the name.
+                    answer => Ok((objects.partition() == partition).then_some(answer)),
                 }
             };
             let Some(answer) = self.predicted_call(caller, read.clone(), catch_up)? else { return Ok(()) };
@@ -245,12 +318,19 @@ impl Life<'_> {
                     });
                     return self.follow(
                         caller.partition,
-                        watch,
+                        Watch { generation, ..watch },
                         writes.collect(),
                         page.next.complete_up_to(),
                     );
                 }
-                (Some(Err(ValueError::TooOld(_))), _) => self.count("watches that were too old"),
+                (Some(Err(ValueError::TooOld(_))), Some(watch)) => {
+                    if let Some(keeper) = self.keeper_of_history(&watch, caller.at) {
+                        return Check::Watches.fails(format!(
+                            "the watch from {after} is too old, but m{keeper} has its changes"
+                        ));
+                    }
+                    self.count("watches that were too old");
+                }
                 (Some(Err(ValueError::ForeignRevision(_))), Some(watch)) if watch.is_foreign => {
                     self.count("watches from an earlier epoch refused");
                 }
@@ -267,7 +347,9 @@ impl Life<'_> {
         let Some((partition, page)) = self.predicted_call(caller, read, list)? else { return Ok(()) };
         let rows = page.values.into_iter().filter_map(|row| Some((row.name, content_of(&row.data?))));
         let (revision, contents) = (page.revision, rows.collect());
-        let watch = Watch { partition, revision, contents, due: Vec::new(), is_foreign: false };
+        let since = self.site.now();
+        let watch =
+            Watch { partition, revision, since, generation, contents, due: Vec::new(), is_foreign: false };
         self.follow(caller.partition, watch, Vec::new(), revision)
     }
 
@@ -297,7 +379,7 @@ impl Life<'_> {
         if !contents_in(self.model.possible(), partition).contains(&watch.contents) {
             return fails(&format!("and then has {:?}", watch.contents));
         }
-        self.watches.insert(partition.into(), Watch { revision: reached, ..watch });
+        self.watches.insert(partition.into(), Watch { revision: reached, since: self.site.now(), ..watch });
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! Reads the state of one member: its keys by using them, its values, and the user's roles by trying them.
 
+use super::ring;
 use super::state::{Client, Key, Partition, Permissions, Place, State};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
 use cryptoki_sys::{CKM_AES_ECB, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};
@@ -29,6 +30,10 @@ pub struct Values {
     unseen: RefCell<BTreeSet<u32>>,
     /// True once a step has tried to write a value. Until then, the listing of objects shows that there is none.
     pub has_contents: bool,
+    /// The value of each version of the key ring, by its whole label.
+    pub versions: RefCell<BTreeMap<String, u32>>,
+    /// The value of the next new version. Its label is random, and is learnt when it is first seen.
+    pub next_version: u32,
 }
 
 impl Values {
@@ -53,7 +58,10 @@ impl Values {
 
     pub fn number(&self, label: &str, ciphertext: Vec<u8>) -> u32 {
         *self.known.borrow_mut().entry(ciphertext).or_insert_with(|| {
-            let number = label.strip_prefix('k').and_then(|number| number.parse().ok());
+            let number = match ring::number_in(label) {
+                Some(_) => Some(*self.versions.borrow_mut().entry(label.into()).or_insert(self.next_version)),
+                None => label.strip_prefix('k').and_then(|number| number.parse().ok()),
+            };
             number.and_then(|number| self.unseen.borrow_mut().take(&number)).unwrap_or(UNKNOWN)
         })
     }
@@ -74,7 +82,8 @@ struct PartitionView {
     partition: Partition,
     keys: Vec<(ObjectId, Key)>,
     deleted: Vec<Key>,
-    contents: Vec<(Place, u32, Revision)>,
+    /// Each with whether it is protected.
+    contents: Vec<(Place, u32, Revision, bool)>,
     deleted_contents: Vec<Place>,
 }
 
@@ -109,7 +118,8 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
         state.keys.extend(keys.into_iter().map(|(_, key)| key));
         state.deleted.extend(deleted);
         state.deleted_contents.extend(deleted_contents);
-        for (place, content, revision) in contents {
+        for (place, content, revision, is_protected) in contents {
+            state.protected_contents.extend(is_protected.then(|| place.clone()));
             revisions.insert(place.clone(), revision);
             state.contents.insert(place, content);
         }
@@ -143,7 +153,7 @@ async fn read_partition(
     let (deleted_contents, deleted): (Vec<_>, Vec<_>) =
         deleted.into_iter().partition(|kept| kept.record.class == ObjectClass::Data);
     let ciphertexts = try_join_all(listed.iter().map(|key| encrypt(&objects, key.object))).await?;
-    let place = |label: String| Place { partition: row.name.to_string(), label };
+    let place = |label: String| Place { partition: row.name.to_string(), label: ring::predictable(label) };
     let keys = listed.iter().zip(ciphertexts).map(|(key, ciphertext)| {
         let label = String::from_utf8_lossy(key.bytes(AttributeType::LABEL).unwrap_or_default()).into_owned();
         let (value, protected) = (values.number(&label, ciphertext), protected.contains(&key.object));
@@ -169,9 +179,10 @@ async fn read_partition(
         pin: row.user_pin.then_some(0),
         objects_max: row.quotas.get(&Resource::Objects).copied(),
     };
-    let contents = stored
-        .into_iter()
-        .map(|value| (place(value.name), value.data.as_ref().map_or(UNKNOWN, content_of), value.revision));
+    let contents = stored.into_iter().map(|value| {
+        let content = value.data.as_ref().map_or(UNKNOWN, content_of);
+        (place(value.name), content, value.revision, protected.contains(&value.object))
+    });
     Ok(PartitionView {
         partition,
         keys: keys.collect(),

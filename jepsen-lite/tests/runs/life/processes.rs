@@ -75,6 +75,10 @@ impl Site for Processes {
         MemberClient::clone(&SocketClient::new(self.group.members[machine].socket.path().to_path_buf()))
     }
 
+    fn socket_paths(&self) -> Vec<PathBuf> {
+        self.group.members.iter().map(|member| member.socket.path().to_path_buf()).collect()
+    }
+
     fn run(&mut self, task: LocalBoxFuture<'_, ()>) {
         self.runtime.block_on(task);
     }
@@ -153,6 +157,17 @@ fn assert_passes(seed: u64, steps: &Steps<'_>) -> Counts {
     });
     result.unwrap_or_else(|violation| panic!("{violation}\n{script}"));
     counts
+}
+
+#[test]
+fn key_ring_decrypts_exactly_with_the_versions_that_exist() {
+    let script: Script = include_str!("key-ring.life").parse().expect("is a script");
+    let counts = assert_passes(script.seed, &Steps::Given(&script.steps));
+    for name in
+        ["ciphertexts decrypted", "ciphertexts without their version", "keyraft key restore", "keys got back"]
+    {
+        assert!(counts.contains_key(name), "no '{name}' in {counts:?}");
+    }
 }
 
 #[test]

@@ -52,7 +52,9 @@ fn scripts_pass_and_have_every_operation() {
         "values written",
         "values read",
         "earlier revisions refused",
+        "calls about values refused at an earlier level",
         "changes watched",
+        "watches that were too old",
         "watches from an earlier epoch refused",
     ];
     let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));
