@@ -56,6 +56,10 @@ impl Waiter {
         let is_wanted = |change: &ValueChange| is_unreported(change, &self.prefix, &self.position);
         match outcome {
             Ok(_) if order(&self.position) < order(after) => {}
+            // A restore can lower the revisions. Only the watch's own request shows whether it is from before that.
+            Ok(page) if page.next.revision < self.position.revision => {
+                self.outcome = Some(Err(Error::ForeignRevision("the watch is ahead of the group".into())));
+            }
             Ok(page) if !page.changes.iter().any(is_wanted) => {
                 if order(&page.next) > order(&self.position) {
                     self.position = page.next.clone();
@@ -173,6 +177,8 @@ mod tests {
             ("a/", at(7, Some("a/1")), (false, next.clone())),
             ("c/", at(5, None), (false, next.clone())),
             ("b/", at(7, None), (false, at(7, None))),
+            // No member has accepted this position.
+            ("c/", at(8, None), (true, at(8, None))),
             // The page says nothing about revision 5.
             ("a/", at(4, None), (false, at(4, None))),
             ("c/", at(5, Some("c/1")), (false, at(5, Some("c/1")))),
