@@ -9,8 +9,8 @@ use crate::{Error, Group, blocking, recovery_key};
 use keyraft_client::domain::MemberId;
 use keyraft_client::events::Event;
 use keyraft_client::failover::ClientOptions;
-use keyraft_client::protocol::{Answer, ClientRequest, FailureKind, MemberStatus};
-use keyraft_engine::member::{MemberConfig, StartError, short_pin_note};
+use keyraft_client::protocol::{Answer, ClientRequest, FailureKind, MemberStatus, typed};
+use keyraft_engine::member::{InitGroup, MemberConfig, StartError, short_pin_note};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,15 +82,10 @@ async fn wait_until_listed(
     }
 }
 
-/// After a start, the stored state lists a member as in sync before a quorum has confirmed it and it serves.
-async fn wait_until_serving(local: LocalMember, me: MemberId) -> Result<(), Error> {
-    wait_until_listed(local.clone(), me, |row| row.in_sync && local.serves()).await
-}
-
 /// The state of a member that has just started may still be empty.
 async fn has_recovery_key(local: LocalMember, me: MemberId) -> Result<bool, Error> {
     wait_until_listed(local.clone(), me, |row| row.in_sync).await?;
-    let status = keyraft_client::protocol::typed::backup_status();
+    let status = typed::backup_status();
     Ok(local.call(status.request).await.and_then(status.read)?.has_recovery_key)
 }
 
@@ -201,20 +196,42 @@ impl Member {
     /// ```
     ///
     /// # Errors
-    /// The member was stopped.
+    /// The member was stopped, or has [failed](Member::failed).
     pub async fn ready(&self) -> Result<(), Error> {
-        spawn_cancellable(wait_until_serving(self.0.local.clone(), self.0.id)).await?;
+        spawn_cancellable(self.wait_until_serving()).await?;
         self.wait_until_announced().await
+    }
+
+    /// After a start, the stored state lists a member as in sync before a quorum has confirmed it and it serves.
+    fn wait_until_serving(&self) -> impl Future<Output = Result<(), Error>> + use<> {
+        let (local, me, mut failure) = (self.0.local.clone(), self.0.id, self.0.failure.clone());
+        async move {
+            let failed = async { failure.wait_for(Option::is_some).await.ok()?.clone() };
+            tokio::select! {
+                serving = wait_until_listed(local.clone(), me, |row| row.in_sync && local.serves()) => serving,
+                Some(reason) = failed => Err(Error::Member(reason)),
+            }
+        }
     }
 
     /// Lets the only member of a new group begin to serve. If that takes too long, the status says why. It is no error,
     /// because the group exists, and cannot be created again.
     pub(crate) async fn wait_for_new_group(&self) {
-        let serving = wait_until_serving(self.0.local.clone(), self.0.id);
-        let limit = self.0.timeout;
+        let (serving, limit) = (self.wait_until_serving(), self.0.timeout);
         let _ =
             spawn_cancellable(async move { tokio::time::timeout(limit, serving).await.unwrap_or(Ok(())) })
                 .await;
+    }
+
+    /// The recovery key or the locking that this member's group lacks. Only its creation can give it these.
+    pub(crate) async fn lacking_setting(&self, wanted: &InitGroup) -> Result<Option<&'static str>, Error> {
+        let (status, lock) = (typed::status(), typed::lock_status());
+        let copies = self.0.local.call(status.request).await.and_then(status.read)?.recovery;
+        let is_locked = self.0.local.call(lock.request).await.and_then(lock.read)?.is_some();
+        Ok(match &wanted.recovery_key {
+            Some(key) if copies.iter().all(|(_, copy)| copy.recipient != *key) => Some("this recovery key"),
+            _ => (wanted.locked && !is_locked).then_some("locking"),
+        })
     }
 
     async fn wait_until_announced(&self) -> Result<(), Error> {

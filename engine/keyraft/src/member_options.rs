@@ -381,22 +381,34 @@ impl MemberOptions {
     ///
     /// # Errors
     /// The data directory already contains a member, or an option is missing or wrong. After an interruption, the same
-    /// call continues.
+    /// call continues. It is refused if it asks for locking or a recovery key that the first call did not ask for.
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
-        let (member, is_recoverable) = spawn(async move {
-            // The interrupted call may have had other options.
-            let is_recoverable = match setup::was_interrupted(&config.dir, false)? {
-                true => None,
-                false => Some(setup::create_group(&config, token.as_ref(), group).await?.recoverable),
-            };
-            let member = start(config, timeout, is_recoverable.is_none()).await?;
+        let dir = config.dir.clone();
+        let (member, was_interrupted) = spawn(async move {
+            let was_interrupted = setup::was_interrupted(&config.dir, false)?;
+            if !was_interrupted {
+                setup::create_group(&config, token.as_ref(), group.clone()).await?;
+            }
+            let member = start(config, timeout, was_interrupted).await?;
             member.wait_for_new_group().await;
-            Ok::<_, Error>((member, is_recoverable))
+            // The interrupted call may have had other options.
+            if was_interrupted && let Some(setting) = member.lacking_setting(&group).await? {
+                member.stop().await;
+                return Err(Error::Refused(format!(
+                    "an interrupted call has created the group in {} without {setting}, and nothing has used it yet: \
+                     delete that directory, and try again with an empty token",
+                    dir.display()
+                )));
+            }
+            Ok((member, was_interrupted))
         })
         .await?;
-        if is_recoverable == Some(false) {
+        if was_interrupted && let Some(pin) = &self.user_pin {
+            member.group().admin().set_user_pin("default", pin.as_str()).await?;
+        }
+        if !was_interrupted && self.recovery_key.is_none() {
             recovery_key::warn_of_absence();
         }
         Ok(member)

@@ -75,6 +75,30 @@ async fn locked_group_needs_a_recovery_key_and_an_accepted_token() {
 }
 
 #[tokio::test]
+async fn interrupted_creation_continues_only_with_its_recovery_key_and_locking() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let [key, other] = [(); 2].map(|()| super::examples::recovery_key(dir.path()));
+    // The group is created, and then its member cannot start.
+    let interrupted = async |name: &str| {
+        let taken = std::net::TcpListener::bind(free_address()).expect("binds");
+        let options = options(dir.path(), name).recovery_key(key.clone());
+        let first = options.clone().listen(taken.local_addr().expect("is bound"));
+        assert!(first.create_group("test").await.is_err() && options.exists());
+        options
+    };
+    for (again, lacking) in [
+        (interrupted("b").await.locked().accept_token("b"), "without locking"),
+        (interrupted("c").await.recovery_key(other), "without this recovery key"),
+    ] {
+        let refused = again.create_group("test").await;
+        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains(lacking)), "{refused:?}");
+    }
+    let _member = interrupted("a").await.user_pin("1234-user").create_group("test").await.expect("continues");
+    let user = ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).pin("1234-user");
+    Group::connect_with(user).expect("connects").generate(KeySpec::aes(256)).await.expect("logs in");
+}
+
+#[tokio::test]
 async fn member_listens_on_one_address_and_advertises_another() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let (advertised, listen) = (free_address(), free_address());
