@@ -89,9 +89,12 @@ impl Admin {
     /// Removes the member with this name permanently, and begins a rotation of the SMK. It does not have to run. A member
     /// that has lost its disk can then join again under its name, and inherits its places in host configurations.
     ///
+    /// Objects that were never replicated, such as those of its own slot, are lost with it, and nothing checks for them.
+    ///
     /// # Errors
-    /// [`Error::Refused`] if it is the primary (see [`Admin::step_down`]), if no other member has one of its keys or
-    /// mechanisms, or if the other voters that answer would be no quorum. [`Error::NotFound`] if there is no such member.
+    /// [`Error::Refused`] if it is the primary (see [`Admin::step_down`]), if no other member is known to have one of the
+    /// group's keys or mechanisms that it has, or if the other voters that answer would be no quorum.
+    /// [`Error::NotFound`] if there is no such member.
     ///
     /// ```
     /// # doc_group::with_member(async |a| {
@@ -112,7 +115,7 @@ impl Admin {
                 "{member} ('{name}') is the primary, and cannot be removed: call Admin::step_down first"
             )));
         }
-        let mut losses = run_blocking(members::lost_with(client, &group, member))?;
+        let mut losses = run_blocking(members::possibly_lost_with(client, &group, member))?;
         losses.extend(run_blocking(members::quorum_lost_with(client, &group, member))?);
         if !losses.is_empty() {
             return Err(Error::Refused(format!(

@@ -55,6 +55,18 @@ pub async fn lost_with(
     Ok(DependencyView::new(&gather::dependencies(client, group).await?, |_| true).lost_with(member))
 }
 
+/// The same, and also the other members that may lack keys because they have not said which they hold.
+pub async fn possibly_lost_with(
+    client: &impl SendRequest,
+    group: &GroupStatus,
+    member: MemberId,
+) -> Result<Vec<String>, ApiError> {
+    let mut dependencies = gather::dependencies(client, group).await?;
+    dependencies.silent.retain(|silent| *silent != member);
+    let view = DependencyView::new(&dependencies, |_| true);
+    Ok(view.lost_with(member).into_iter().chain(view.uncertainty()).collect())
+}
+
 /// Why the other voters would be no quorum after the removal of this member. None if they would.
 pub async fn quorum_lost_with(
     client: &impl SendRequest,

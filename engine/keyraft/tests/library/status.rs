@@ -189,6 +189,19 @@ async fn last_member_that_has_a_key_is_removed_only_by_force() {
 }
 
 #[tokio::test]
+async fn silent_member_does_not_count_as_a_holder_of_keys_if_members_may_lack_some() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let mut members = with_steady_primary(dir.path()).await;
+    let allow = typed::change(ClientRequest::SetOption(GroupOption::PartialKeys(PartialKeys::Allow)));
+    run_blocking(request(&operator(dir.path()), allow)).expect("is set");
+    members.remove(2).stop().await;
+    let admin = members[0].group().admin();
+    let why = refusal(admin.remove_member("b").await);
+    assert!(why.contains("m3 did not report in time"), "{why}");
+    admin.remove_member("c").await.expect("its own silence loses nothing");
+}
+
+#[tokio::test]
 async fn events_report_an_outage_once_and_continue_after_it() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let options = options(dir.path(), "a");

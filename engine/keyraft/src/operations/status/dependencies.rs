@@ -78,7 +78,8 @@ impl<'a> DependencyView<'a> {
             .collect()
     }
 
-    fn uncertainty(&self) -> Option<String> {
+    /// Names the members that count as holders of keys only because they are silent.
+    pub fn uncertainty(&self) -> Option<String> {
         (!self.silent.is_empty()).then(|| {
             format!(
                 "{} did not report in time, and may lack keys: see 'keyraft coverage'",
