@@ -112,10 +112,11 @@ impl NewClient {
     /// [`Error::Io`] if the folder has one of the files already, or cannot be written. Another folder can be tried.
     pub fn write_folder(&self, folder: impl AsRef<Path>) -> Result<(), Error> {
         let folder = folder.as_ref();
+        let is_new = !folder.is_dir();
         prepare_folder(folder, &self.files.each_ref().map(|file| file.name)).map_err(file_error)?;
         self.files.iter().try_for_each(|file| file.write(folder)).map_err(file_error)?;
         let sync = |dir: &Path| File::open(dir)?.sync_all();
-        let synced = sync(folder).and_then(|()| sync(&folder.join("..")));
+        let synced = sync(folder).and_then(|()| if is_new { sync(&folder.join("..")) } else { Ok(()) });
         synced.map_err(|error| file_error(io_error("writing", folder, &error)))
     }
 }
