@@ -40,7 +40,7 @@ impl signature::Signer<Signature> for SigningKey {
     }
 }
 
-/// The hash function follows from the length of the digest: SHA-256, SHA-384 or SHA-512.
+/// RSA takes SHA-256, SHA-384 or SHA-512, by the length of the digest. ECDSA takes only the hash of its curve's size.
 impl signature::hazmat::PrehashSigner<Signature> for SigningKey {
     fn sign_prehash(&self, digest: &[u8]) -> Result<Signature, signature::Error> {
         let mechanisms = self.kind.schemes.iter().map(|(_, mechanism)| *mechanism);

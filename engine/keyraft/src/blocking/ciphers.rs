@@ -130,7 +130,7 @@ impl Key {
     /// ```
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`Error::Refused`] if the ciphertext has another length, or see [`Error`].
     pub fn decapsulate(&self, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
         let _call = Call::begin();
         let (object, key_type) = (self.data.object, Some(self.data.key_type));
