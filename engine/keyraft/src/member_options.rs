@@ -105,6 +105,9 @@ impl MemberOptions {
 
     /// Uses the initialised token with this label in a PKCS#11 library, instead of the embedded one.
     ///
+    /// [Stop](Member::stop) such a member before the program exits. Some libraries, such as SoftHSM, crash if the process
+    /// exits during one of their calls.
+    ///
     /// ```
     /// # doc_group::with_options(async |options| {
     /// let options = options.token_library("./libvendor.so", "shop");

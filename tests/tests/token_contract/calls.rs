@@ -160,11 +160,14 @@ case!(slow_generations_leave_sessions_for_uses, |bench: Bench| async move {
     device.set_rules("C_GenerateKeyPair hang");
     let attributes = key_attributes(rsa);
     let generations = (0..8).map(|_| device.token.generate_and_wrap(G1, rsa, &attributes));
+    let mut generations = futures::future::join_all(generations);
     tokio::select! {
         biased;
-        _ = futures::future::join_all(generations) => panic!("the generations hang"),
+        _ = &mut generations => panic!("the generations hang"),
         signed = timeout(WHILE * 100, device.sign(1)) => signed.expect("a session is free"),
     }
     device.set_rules("");
+    // SoftHSM crashes if the process exits during a generation, which can take longer than a dropped token waits.
+    assert!(generations.await.iter().all(Result::is_ok));
     device.take_calls().await;
 });
