@@ -14,7 +14,9 @@ pub fn consensus_failure(error: &ConsensusError) -> ApiError {
     let kind = match error {
         ConsensusError::NotLeader { leader } => FailureKind::NotPrimary { primary: *leader },
         ConsensusError::NoQuorum => FailureKind::NoQuorum,
-        ConsensusError::Unknown | ConsensusError::Deadline(_) => FailureKind::Deadline,
+        ConsensusError::Unknown | ConsensusError::Deadline(_) | ConsensusError::StoppedMeanwhile(_) => {
+            FailureKind::Deadline
+        }
         ConsensusError::Stopped(_) => FailureKind::Stopping,
         ConsensusError::ChangeInProgress | ConsensusError::Behind { .. } => FailureKind::Busy,
         ConsensusError::NotAMember(_)

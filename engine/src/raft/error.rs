@@ -106,6 +106,9 @@ pub enum ConsensusError {
     /// Raft has stopped at this member, which must be restarted.
     #[error("Raft has stopped on this member ({0}): restart it")]
     Stopped(String),
+    /// Possibly executed: Raft has stopped after it got the request, and other members may have its entry.
+    #[error("Raft has stopped on this member ({0}), but the change may still happen: restart the member")]
+    StoppedMeanwhile(String),
 }
 
 impl ConsensusError {
@@ -117,7 +120,9 @@ impl ConsensusError {
     /// Whether a retry can help. A new error has to be classified here.
     pub fn retry_advice(&self) -> RetryAdvice {
         match self {
-            Self::NotLeader { .. } | Self::Stopped(_) | Self::Store(_) => RetryAdvice::RetryElsewhere,
+            Self::NotLeader { .. } | Self::Stopped(_) | Self::StoppedMeanwhile(_) | Self::Store(_) => {
+                RetryAdvice::RetryElsewhere
+            }
             Self::NoQuorum
             | Self::Unknown
             | Self::Deadline(_)
@@ -141,6 +146,6 @@ impl ConsensusError {
 
     /// True if the request was not executed and never will be.
     pub fn is_certain(&self) -> bool {
-        !matches!(self, Self::Unknown | Self::Deadline(_) | Self::Stopped(_))
+        !matches!(self, Self::Unknown | Self::Deadline(_) | Self::Stopped(_) | Self::StoppedMeanwhile(_))
     }
 }

@@ -184,6 +184,9 @@ impl Consensus {
         command: Command,
     ) -> Result<(LogIndex, CommandResult), ConsensusError> {
         self.check_not_shut_down()?;
+        if let Some(why) = self.inner.fatal.borrow().clone() {
+            return Err(ConsensusError::Stopped(why));
+        }
         let command =
             self.state().read(|state| state.decodable(command)).map_err(ConsensusError::MissingFeature)?;
         let bytes = codec::encoded_len(&command)?;
@@ -203,9 +206,10 @@ impl Consensus {
         let queued = self.inner.proposals.queue.send(Proposal { command, term, responder, settled }).await;
         queued.map_err(|_| ConsensusError::stopped("Raft stopped"))?;
         let Ok(written) = written.await else {
-            self.check_not_shut_down()?;
+            self.check_not_shut_down()
+                .map_err(|_| ConsensusError::StoppedMeanwhile("it shuts down".into()))?;
             // Any call shows whether Raft has stopped, and why. Its metrics may not say so yet.
-            self.inner.raft.is_initialized().await.map_err(ConsensusError::stopped)?;
+            self.inner.raft.is_initialized().await.map_err(|fatal| write_error(RaftError::Fatal(fatal)))?;
             return Err(ConsensusError::Unknown);
         };
         let written = written.map_err(|error| write_error(RaftError::APIError(error)))?;
@@ -405,6 +409,6 @@ pub(super) fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConf
         RaftError::APIError(
             ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_),
         ) => ConsensusError::ChangeInProgress,
-        RaftError::Fatal(fatal) => ConsensusError::stopped(fatal),
+        RaftError::Fatal(fatal) => ConsensusError::StoppedMeanwhile(fatal.to_string()),
     }
 }

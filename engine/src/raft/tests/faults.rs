@@ -194,7 +194,10 @@ async fn member_with_a_failed_store_stops_and_another_leads() {
     let failed = group.members[&M1].propose(samples::put(1, 10)).await;
     // The state machine drops the proposal before the Raft core learns of its failure. The entry is committed, so
     // an unknown result is true too.
-    assert!(matches!(failed, Err(ConsensusError::Stopped(_) | ConsensusError::Unknown)), "{failed:?}");
+    assert!(
+        matches!(failed, Err(ConsensusError::StoppedMeanwhile(_) | ConsensusError::Unknown)),
+        "{failed:?}"
+    );
     let mut fatal = group.members[&M1].fatal();
     let reason =
         tokio::time::timeout(TIMEOUT, fatal.wait_for(Option::is_some)).await.expect("it reports the error");

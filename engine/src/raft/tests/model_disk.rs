@@ -210,5 +210,8 @@ async fn only_durable_changes_are_acknowledged() {
     second.bootstrap(samples::bootstrap()).await.unwrap();
     assert!(second.state().read(State::applied) >= index);
     disk.set_fault(Some(DiskFault::Fails));
-    assert!(matches!(second.propose(samples::reserve_one()).await, Err(ConsensusError::Stopped(_))));
+    // A leader sends an entry to its followers while it writes it.
+    let failed = second.propose(samples::reserve_one()).await.expect_err("the disk fails");
+    assert!(matches!(failed, ConsensusError::StoppedMeanwhile(_)), "{failed:?}");
+    assert!(crate::context::consensus_failure(&failed).may_have_happened());
 }
