@@ -3,6 +3,7 @@
 use crate::link::Link;
 use crate::local_member::LocalMember;
 use crate::member_runtime::{spawn, spawn_cancellable};
+use crate::operations::status::gather;
 use crate::setup::SetupError;
 use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking, recovery_key};
@@ -227,7 +228,8 @@ impl Member {
     pub(crate) async fn lacking_setting(&self, wanted: &InitGroup) -> Result<Option<&'static str>, Error> {
         let (status, lock) = (typed::status(), typed::lock_status());
         let copies = self.0.local.call(status.request).await.and_then(status.read)?.recovery;
-        let is_locked = self.0.local.call(lock.request).await.and_then(lock.read)?.is_some();
+        let lock = self.0.local.call(lock.request).await.and_then(lock.read)?;
+        let is_locked = lock.as_ref().is_some_and(gather::is_locked);
         Ok(match &wanted.recovery_key {
             Some(key) if copies.iter().all(|(_, copy)| copy.recipient != *key) => Some("this recovery key"),
             _ => (wanted.locked && !is_locked).then_some("locking"),

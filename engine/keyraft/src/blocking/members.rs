@@ -115,7 +115,7 @@ impl Admin {
                 "{member} ('{name}') is the primary, and cannot be removed: call Admin::step_down first"
             )));
         }
-        let mut losses = run_blocking(members::possibly_lost_with(client, &group, member))?;
+        let mut losses = run_blocking(members::lost_with(client, &group, member))?;
         losses.extend(run_blocking(members::quorum_lost_with(client, &group, member))?);
         if !losses.is_empty() {
             return Err(Error::Refused(format!(

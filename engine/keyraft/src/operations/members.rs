@@ -46,17 +46,9 @@ pub async fn step_down(client: &impl SendRequest, to: Option<MemberId>) -> Resul
     request(client, typed::status()).await
 }
 
-/// The keys and mechanisms that only this member has, one sentence each.
+/// The keys and mechanisms that only this member has, one sentence each. A last sentence names the other members that
+/// may lack keys, because they have not said which they hold.
 pub async fn lost_with(
-    client: &impl SendRequest,
-    group: &GroupStatus,
-    member: MemberId,
-) -> Result<Vec<String>, ApiError> {
-    Ok(DependencyView::new(&gather::dependencies(client, group).await?, |_| true).lost_with(member))
-}
-
-/// The same, and also the other members that may lack keys because they have not said which they hold.
-pub async fn possibly_lost_with(
     client: &impl SendRequest,
     group: &GroupStatus,
     member: MemberId,
