@@ -21,6 +21,13 @@ const FAILURE_TIME_MIN: Duration = Duration::from_millis(250);
 /// How a poll has ended.
 pub(crate) type Outcome = Result<Arc<ChangePage>, Error>;
 
+/// Why the wait of a watch has ended.
+pub(crate) enum WaitEnd {
+    Polled(Outcome),
+    /// The shared request says nothing certain about this watch's position or prefix, so the watch has to send its own.
+    Undecided,
+}
+
 /// The polls of one partition, by their prefixes. Each has a thread, which ends when no watch waits for it.
 #[derive(Clone, Default)]
 pub(crate) struct LongPolls(Arc<Mutex<BTreeMap<String, LongPoll>>>);
@@ -31,12 +38,12 @@ struct LongPoll {
     waiters: Vec<Weak<Mutex<Waiter>>>,
 }
 
-/// A watch that has returned all changes that it knows. It waits until it has an outcome, or is dropped.
+/// A watch that has returned all changes that it knows. It waits until its wait has an end, or it is dropped.
 pub(crate) struct Waiter {
     prefix: String,
     /// It advances while only other values change, so that an idle watch does not become too old.
     pub position: Position,
-    pub outcome: Option<Outcome>,
+    pub end: Option<WaitEnd>,
     pub waker: Waker,
 }
 
@@ -57,17 +64,16 @@ impl Waiter {
         match outcome {
             Ok(_) if order(&self.position) < order(after) => {}
             // A restore can lower the revisions. Only the watch's own request shows whether it is from before that.
-            Ok(page) if page.next.revision < self.position.revision => {
-                self.outcome = Some(Err(Error::ForeignRevision("the watch is ahead of the group".into())));
-            }
+            Ok(page) if page.next.revision < self.position.revision => self.end = Some(WaitEnd::Undecided),
             Ok(page) if !page.changes.iter().any(is_wanted) => {
                 if order(&page.next) > order(&self.position) {
                     self.position = page.next.clone();
                 }
             }
-            _ => self.outcome = Some(outcome.clone()),
+            Err(Error::RevisionTooOld(_) | Error::ForeignRevision(_)) => self.end = Some(WaitEnd::Undecided),
+            _ => self.end = Some(WaitEnd::Polled(outcome.clone())),
         }
-        self.outcome.is_some()
+        self.end.is_some()
     }
 }
 
@@ -81,7 +87,7 @@ impl LongPolls {
         fetch: impl Fn(&str, Position, Duration) -> Result<ChangePage, Error> + Send + 'static,
     ) -> Result<Option<Arc<Mutex<Waiter>>>, Error> {
         let waker = Waker::noop().clone();
-        let waiter = Waiter { prefix: prefix.into(), position: position.clone(), outcome: None, waker };
+        let waiter = Waiter { prefix: prefix.into(), position: position.clone(), end: None, waker };
         let waiter = Arc::new(Mutex::new(waiter));
         let mut polls = self.0.lock();
         let prefix = if polls.len() < OWN_POLLS_MAX || polls.contains_key(prefix) { prefix } else { "" };
@@ -184,7 +190,7 @@ mod tests {
             ("c/", at(5, Some("c/1")), (false, at(5, Some("c/1")))),
         ] {
             let waker = Waker::noop().clone();
-            let mut waiter = Waiter { prefix: prefix.into(), position, outcome: None, waker };
+            let mut waiter = Waiter { prefix: prefix.into(), position, end: None, waker };
             assert_eq!((waiter.offer(&at(5, None), &outcome), waiter.position), expected, "{prefix}");
         }
     }

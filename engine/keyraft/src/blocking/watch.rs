@@ -1,7 +1,7 @@
 //! Watches values. A watch keeps only its position and one page of changes.
 
 use super::Values;
-use crate::long_polls::{Outcome, Waiter, is_unreported};
+use crate::long_polls::{Outcome, WaitEnd, Waiter, is_unreported};
 use crate::runtime::{Handle, call};
 use crate::{Error, ValueChange, WatchPosition};
 use keyraft_client::clock::Clock;
@@ -183,19 +183,16 @@ impl Watch {
             match &mut self.state {
                 &mut State::Idle { has_failed } => self.state = self.wait(has_failed)?,
                 State::Waiting(waiter) => {
-                    let outcome = {
+                    let end = {
                         let mut waiter = waiter.lock();
                         waiter.waker.clone_from(context.waker());
                         self.position.clone_from(&waiter.position);
-                        waiter.outcome.take()
+                        waiter.end.take()
                     };
-                    match outcome {
+                    match end {
                         None => return Poll::Pending,
-                        // That may be true only for the position or the prefix of the shared request.
-                        Some(Err(Error::RevisionTooOld(_) | Error::ForeignRevision(_))) => {
-                            self.state = self.fetch();
-                        }
-                        Some(outcome) => self.accept(outcome)?,
+                        Some(WaitEnd::Undecided) => self.state = self.fetch(),
+                        Some(WaitEnd::Polled(outcome)) => self.accept(outcome)?,
                     }
                 }
                 State::Fetching(request) => {
