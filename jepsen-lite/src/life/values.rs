@@ -11,7 +11,9 @@ use keyraft_core::domain::{Feature, Generation, PartitionId, Revision};
 use keyraft_core::limits::{RETIRED_GENERATIONS_MAX, VALUE_HISTORY_MAX_AGE, VALUE_MAX_BYTES};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::{Objects, Requests};
-use keyraft_protocol::{ApiError, Consistency, SecretBytes, SlotRequest, ValueCall, ValueCondition, typed};
+use keyraft_protocol::{
+    ApiError, Consistency, InvalidValue, SecretBytes, SlotRequest, ValueCall, ValueCondition, typed,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -213,9 +215,14 @@ impl Life<'_> {
         };
         let put = async |objects: Objects<'_>| Ok(objects.change(request).await.map(drop)?);
         match self.call(caller, put) {
-            Ok(()) => Check::Effects.fails("a put above the limit has succeeded"),
-            Err(_) => Ok(()),
+            Ok(()) => return Check::Effects.fails("a put above the limit has succeeded"),
+            Err(error) if error.message.contains(&InvalidValue::TooLarge(data.0.len()).to_string()) => {
+                self.count("puts refused for their size");
+            }
+            // The member, the partition or the feature may be missing.
+            Err(_) => {}
         }
+        Ok(())
     }
 
     fn write_command(&mut self, place: &Place, content: Option<u32>, condition: ValueCondition) -> String {

@@ -53,6 +53,7 @@ fn scripts_pass_and_have_every_operation() {
         "values read",
         "earlier revisions refused",
         "calls about values refused at an earlier level",
+        "puts refused for their size",
         "changes watched",
         "watches that were too old",
         "watches from an earlier epoch refused",
