@@ -519,6 +519,7 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::KeysNotCloned(_)
         | StartError::NoLockedSmk(_)
         | StartError::TokenNotAccepted { .. }
+        | StartError::CreatedOtherwise { .. }
         | StartError::QuorumReachable(_) => Exit::Refused,
         StartError::NoMemberReachable(_) => Exit::Unreachable,
         StartError::Listen { .. } | StartError::OtherConfiguration { .. } => Exit::Config,

@@ -302,7 +302,29 @@ fn killed_init_can_be_repeated() {
     member.expect_error(line, 4, "already contains a member's data");
 }
 
-/// The same for a group that has lost its only token.
+#[test]
+fn repeated_init_is_refused_if_the_interrupted_one_had_other_settings() {
+    let member = Member::new();
+    let key = PrivateDecryptingKey::generate(KeySize::Rsa2048).expect("creates a key");
+    let public: PublicKeyX509Der = key.public_key().as_der().expect("has a public key");
+    private(&member.path("r.pem"), &to_pem("PUBLIC KEY", public.as_ref()));
+    let line = "--json init --create-token --so-pin-file so-pin --label test";
+    // The group is created, and then the result cannot be printed.
+    let full = fs::File::create("/dev/full").expect("opens");
+    let same = format!("{line} --group-pin-file so-pin");
+    assert!(!member.command(&same).stdout(full).output().expect("runs").status.success());
+    for (flags, setting) in [
+        ("--group-pin-file so-pin --recovery-key r.pem", "in the recovery key"),
+        ("--group-pin-file so-pin --replication cloning", "in the replication"),
+        ("--group-pin-file so-pin --group-so-pin-file so-pin", "in the security officer's PIN"),
+        ("--group-so-pin-file so-pin", "in the user PIN"),
+    ] {
+        member.expect_error(&format!("{line} {flags}"), 4, setting);
+    }
+    member.run_ok(&same, b"");
+}
+
+/// `recover` continues from any step too, in a group that has lost its only token.
 #[test]
 fn killed_recover_can_be_repeated() {
     let mut member = Member::new();

@@ -3,7 +3,6 @@
 use crate::link::Link;
 use crate::local_member::LocalMember;
 use crate::member_runtime::{spawn, spawn_cancellable};
-use crate::operations::status::gather;
 use crate::setup::SetupError;
 use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking, recovery_key};
@@ -11,7 +10,7 @@ use keyraft_client::domain::MemberId;
 use keyraft_client::events::Event;
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::protocol::{Answer, ClientRequest, FailureKind, MemberStatus, typed};
-use keyraft_engine::member::{InitGroup, MemberConfig, StartError, short_pin_note};
+use keyraft_engine::member::{MemberConfig, StartError, short_pin_note};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,6 +100,9 @@ impl From<SetupError> for Error {
             SetupError::Start(StartError::Group(failure)) => failure.into(),
             SetupError::Start(error @ StartError::TokenNotAccepted { .. }) => {
                 Self::Member(format!("{error}, or in a program with MemberOptions::accept_token"))
+            }
+            SetupError::Start(error @ StartError::CreatedOtherwise { .. }) => {
+                Self::Refused(error.to_string())
             }
             error => Self::Member(error.to_string()),
         }
@@ -222,18 +224,6 @@ impl Member {
         let _ =
             spawn_cancellable(async move { tokio::time::timeout(limit, serving).await.unwrap_or(Ok(())) })
                 .await;
-    }
-
-    /// The recovery key or the locking that this member's group lacks. Only its creation can give it these.
-    pub(crate) async fn lacking_setting(&self, wanted: &InitGroup) -> Result<Option<&'static str>, Error> {
-        let (status, lock) = (typed::status(), typed::lock_status());
-        let copies = self.0.local.call(status.request).await.and_then(status.read)?.recovery;
-        let lock = self.0.local.call(lock.request).await.and_then(lock.read)?;
-        let is_locked = lock.as_ref().is_some_and(gather::is_locked);
-        Ok(match &wanted.recovery_key {
-            Some(key) if copies.iter().all(|(_, copy)| copy.recipient != *key) => Some("this recovery key"),
-            _ => (wanted.locked && !is_locked).then_some("locking"),
-        })
     }
 
     async fn wait_until_announced(&self) -> Result<(), Error> {

@@ -3,6 +3,7 @@
 use crate::error::fill_random;
 use crate::member::{Member, start};
 use crate::member_runtime::spawn;
+use crate::operations::new_group;
 use crate::setup::{self, NewToken};
 use crate::{Error, KmipOptions, recovery_key};
 use keyraft_client::protocol::SecretBytes;
@@ -384,34 +385,18 @@ impl MemberOptions {
     ///
     /// # Errors
     /// The data directory already contains a member, or an option is missing or wrong. After an interruption, the same
-    /// call continues. It is refused if it asks for locking or a recovery key that the first call did not ask for.
+    /// call continues. It is refused if the group exists by then, and has another label, PIN, recovery key or locking.
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
-        let dir = config.dir.clone();
-        let (member, was_interrupted) = spawn(async move {
-            let was_interrupted = setup::was_interrupted(&config.dir, false)?;
-            if !was_interrupted {
-                setup::create_group(&config, token.as_ref(), group.clone()).await?;
-            }
-            let member = start(config, timeout, was_interrupted).await?;
+        let (member, created) = spawn(async move {
+            let created = new_group::create(&config, token.as_ref(), group).await?;
+            let member = start(config, timeout, false).await?;
             member.wait_for_new_group().await;
-            // The interrupted call may have had other options.
-            if was_interrupted && let Some(setting) = member.lacking_setting(&group).await? {
-                member.stop().await;
-                return Err(Error::Refused(format!(
-                    "an interrupted call has created the group in {} without {setting}, and nothing has used it yet: \
-                     delete that directory, and try again with an empty token",
-                    dir.display()
-                )));
-            }
-            Ok((member, was_interrupted))
+            Ok::<_, Error>((member, created))
         })
         .await?;
-        if was_interrupted && let Some(pin) = &self.user_pin {
-            member.group().admin().set_user_pin("default", pin.as_str()).await?;
-        }
-        if !was_interrupted && self.recovery_key.is_none() {
+        if !created.recoverable {
             recovery_key::warn_of_absence();
         }
         Ok(member)

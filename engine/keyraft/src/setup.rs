@@ -149,6 +149,7 @@ pub async fn join(
 }
 
 /// True if an interrupted call has already created the member in this directory, so that it only has to be started.
+/// Its group has the settings of that call, which [`MemberOptions::create_group`] compares with the present ones.
 ///
 /// ```
 /// # doc_group::with_options(async |_| {

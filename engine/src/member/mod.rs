@@ -10,6 +10,7 @@ mod engine; // a running member
 mod force_quorum; // a new cluster epoch after a majority is lost
 mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
+mod interrupted_init; // checks the group that an interrupted init has created
 mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
@@ -34,6 +35,7 @@ pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};
 pub use init::{InitGroup, InitReport, init};
+pub use interrupted_init::confirm_init;
 pub use join::{JoinReport, join, join_through, rejoin_through, rejoin_with_new_token};
 use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
 use keyraft_custody::admission::Domain;
@@ -283,6 +285,18 @@ pub enum StartError {
     /// The record of refused PINs.
     #[error("the record of refused PINs cannot be read: {0}. Check the token's PIN, then remove that file")]
     RefusedPins(keyraft_core::atomic_file::AtomicFileError),
+    /// The repetition of an interrupted `init` has other settings than the first run.
+    #[error(
+        "an interrupted attempt has created the group in {}, and this one differs from it in {setting}. Nothing has \
+         used that group yet: repeat its settings, or delete the directory and begin again with an empty token",
+        .dir.display()
+    )]
+    CreatedOtherwise {
+        /// The data directory.
+        dir: PathBuf,
+        /// The first setting that differs.
+        setting: &'static str,
+    },
 }
 
 impl From<DomainStoreError> for StartError {

@@ -7,6 +7,7 @@ use super::{
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
+use keyraft::operations::new_group;
 use keyraft::setup::{self, NewToken, SetupError};
 use keyraft_custody::admission::Invitation;
 use keyraft_engine::member::{
@@ -34,9 +35,9 @@ impl NewMember {
         Some(Self { member: member?, new_token: so_pin.map(|pin| new_token(config, pin)) })
     }
 
-    /// Creates a group with this member.
+    /// Creates a group with this member, or confirms the one that an interrupted run has created.
     pub async fn init(self, group: InitGroup) -> Result<CreatedMember> {
-        let created = setup::create_group(&self.member, self.new_token.as_ref(), group).await;
+        let created = new_group::create(&self.member, self.new_token.as_ref(), group).await;
         let report = created.map_err(|error| self.map_error(error))?;
         Ok(CreatedMember {
             group: report.group,

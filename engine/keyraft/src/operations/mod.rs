@@ -1,8 +1,8 @@
 //! The one implementation of what an operator does, for `Admin` and for the commands of the program `keyraft`.
 //!
 //! This module is public only for that program, and is no part of the library's interface: it changes with any release.
-//! Its functions take the caller's way to the group as a [`SendRequest`], need no async runtime, and fail with the
-//! group's own errors, from which the commands derive their exit codes.
+//! The functions for a running group take the caller's way to it as a [`SendRequest`], need no async runtime, and fail
+//! with the group's own errors, from which the commands derive their exit codes.
 
 #![allow(clippy::missing_errors_doc, reason = "the methods of Admin document the errors")]
 
@@ -13,6 +13,8 @@ pub mod clients; // clients, grants and quotas
 #[cfg(feature = "hsm-member")]
 pub mod files; // writes credentials and backups
 pub mod members; // invites and removes members, and changes their roles
+#[cfg(feature = "hsm-member")]
+pub mod new_group; // creates a group, also after an interruption
 pub mod partitions; // partitions and PINs
 pub mod requests; // optional and simultaneous requests
 pub mod status; // the verdict about a group

@@ -75,25 +75,34 @@ async fn locked_group_needs_a_recovery_key_and_an_accepted_token() {
 }
 
 #[tokio::test]
-async fn interrupted_creation_continues_only_with_its_recovery_key_and_locking() {
+async fn interrupted_creation_continues_only_with_its_settings() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let [key, other] = [(); 2].map(|()| super::examples::recovery_key(dir.path()));
     // The group is created, and then its member cannot start.
-    let interrupted = async |name: &str| {
-        let taken = std::net::TcpListener::bind(free_address()).expect("binds");
-        let options = options(dir.path(), name).recovery_key(key.clone());
+    let taken = std::net::TcpListener::bind(free_address()).expect("binds");
+    let unlocked = options(dir.path(), "b").recovery_key(key.clone());
+    let options = options(dir.path(), "a").recovery_key(key).user_pin("1234-user");
+    let interrupt = async |options: &MemberOptions| {
         let first = options.clone().listen(taken.local_addr().expect("is bound"));
         assert!(first.create_group("test").await.is_err() && options.exists());
-        options
     };
-    for (again, lacking) in [
-        (interrupted("b").await.locked().accept_token("b"), "without locking"),
-        (interrupted("c").await.recovery_key(other), "without this recovery key"),
+    let locked = unlocked.clone().locked().accept_token("b");
+    interrupt(&options).await;
+    interrupt(&locked).await;
+    for (again, label, setting) in [
+        (options.clone().locked().accept_token("a"), "test", "in the locking"),
+        (options.clone().recovery_key(other), "test", "in the recovery key"),
+        (options.clone().user_pin("5678-user"), "test", "in the user PIN"),
+        (options.clone(), "other", "in the label"),
+        (unlocked.clone(), "test", "in the locking"),
+        (unlocked.locked(), "test", "in the accepted tokens"),
+        (locked.clone().accept_token("c"), "test", "in the accepted tokens"),
     ] {
-        let refused = again.create_group("test").await;
-        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains(lacking)), "{refused:?}");
+        let refused = again.create_group(label).await;
+        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains(setting)), "{refused:?}");
     }
-    let _member = interrupted("a").await.user_pin("1234-user").create_group("test").await.expect("continues");
+    locked.create_group("test").await.expect("continues");
+    let _member = options.create_group("test").await.expect("continues after the refusals");
     let user = ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).pin("1234-user");
     Group::connect_with(user).expect("connects").generate(KeySpec::aes(256)).await.expect("logs in");
 }

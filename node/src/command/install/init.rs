@@ -2,7 +2,7 @@
 
 use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use crate::command::prelude::*;
-use crate::engine::{self, CreatedMember, InitGroup, NewMember};
+use crate::engine::{self, InitGroup, NewMember};
 use crate::inputs::Inputs;
 use crate::recovery_key::{self, KeyInToken};
 use crate::secret::{self, SecretPurpose, SecretSource};
@@ -97,30 +97,26 @@ impl Action for Init {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         let config = self.prepare_offline(global)?;
-        let created = match engine::already_created(&config, false)? {
-            Some(created) => CreatedMember { recoverable: self.recovery_key.is_some(), ..created },
-            None => {
-                let mut inputs = Inputs::default();
-                let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
-                let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
-                inputs.take(self.lock.check_name(&config.name));
-                let recovery_key = inputs.take(initial_recovery_key(self)).flatten();
-                let (user_pin, so_pin) = group_pins(&self.pins, &mut inputs);
-                inputs.check()?;
-                let label = self.label.clone();
-                let group = InitGroup {
-                    label,
-                    recovery_key,
-                    replication: self.replication,
-                    user_pin,
-                    so_pin,
-                    locked: self.lock.locked,
-                    accepted_tokens: self.lock.accept_token.iter().cloned().collect(),
-                    ..InitGroup::default()
-                };
-                runtime(true)?.block_on(member.ok_or_else(secrets_not_read)?.init(group))?
-            }
+        // Another member in the data directory is reported before its port, which is in use.
+        engine::already_created(&config, false)?;
+        let mut inputs = Inputs::default();
+        let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
+        let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
+        inputs.take(self.lock.check_name(&config.name));
+        let recovery_key = inputs.take(initial_recovery_key(self)).flatten();
+        let (user_pin, so_pin) = group_pins(&self.pins, &mut inputs);
+        inputs.check()?;
+        let group = InitGroup {
+            label: self.label.clone(),
+            recovery_key,
+            replication: self.replication,
+            user_pin,
+            so_pin,
+            locked: self.lock.locked,
+            accepted_tokens: self.lock.accept_token.iter().cloned().collect(),
+            ..InitGroup::default()
         };
+        let created = runtime(true)?.block_on(member.ok_or_else(secrets_not_read)?.init(group))?;
         let pins = &self.pins;
         if pins.group_pin_file.is_none()
             && pins.group_pin_env.is_none()

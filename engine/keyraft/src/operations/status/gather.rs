@@ -94,13 +94,10 @@ pub async fn lock_status(
     group: &GroupStatus,
 ) -> Result<Option<LockStatus>, ApiError> {
     let lock = request_if_allowed(client, group, typed::lock_status()).await?.flatten();
-    Ok(lock.filter(is_locked))
-}
-
-/// True if the group is locked, or waits for the ceremony that locks it. An ordinary group also holds a ceremony, to
-/// receive a key from a locked one.
-pub fn is_locked(lock: &LockStatus) -> bool {
-    lock.smk.is_some() || lock.ceremony.as_ref().is_some_and(|it| it.purpose == CeremonyPurpose::Lock)
+    // An ordinary group also holds a ceremony to receive a key from a locked one.
+    Ok(lock.filter(|lock| {
+        lock.smk.is_some() || lock.ceremony.as_ref().is_some_and(|it| it.purpose == CeremonyPurpose::Lock)
+    }))
 }
 
 /// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
