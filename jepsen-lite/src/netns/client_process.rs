@@ -134,7 +134,7 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
             let worker = TenantWorker::new(sockets, &job.config, index);
             scope.spawn(|| block_on(worker.run(&tenant_keys, || !shared.stop.load(Ordering::Relaxed))));
         }
-        for index in (0..values::WORKERS).filter(|_| job.config.workload.has_values()) {
+        for index in 0..values::workers(&job.config) {
             let sockets = job.sockets_of(values::member_of(&job.config, index));
             let options = ClientOptions::new(sockets.len(), Duration::from_millis(limits::CALL_TIMEOUT_MS));
             let sockets = Sockets::new(sockets.into_iter().map(MemberAddress::Socket), |_| {});

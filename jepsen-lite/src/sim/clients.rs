@@ -81,7 +81,7 @@ impl Clients {
 
     /// The number of workers for values.
     pub fn value_workers(&self) -> usize {
-        if self.config.workload.has_values() { values::WORKERS } else { 0 }
+        values::workers(&self.config)
     }
 
     /// The task of one of them.

@@ -5,4 +5,4 @@ mod call; // calls, their endings, and their events
 mod worker; // selects and executes calls
 
 pub use call::{Call, Condition, Content, Ending, REQUIRED_CALLS, Row, ValueCall, recorded_calls};
-pub use worker::{ValueWorker, WORKERS, member_of};
+pub use worker::{ValueWorker, member_of, workers};

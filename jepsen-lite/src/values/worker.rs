@@ -14,8 +14,8 @@ use std::time::Duration;
 
 /// The workers that write and read.
 const WRITERS: usize = 4;
-/// All workers. The two after the writers watch.
-pub const WORKERS: usize = WRITERS + 2;
+/// The two workers after the writers watch. Each of the following ones only reads, at a member of its own.
+const FIRST_READER: usize = WRITERS + 2;
 /// After this number of calls, the writers use other names, so that the search for each name stays short.
 const CALLS_PER_DIRECTORY: u64 = 400;
 /// How long a member may wait for a change.
@@ -23,9 +23,14 @@ const WAIT: Duration = Duration::from_secs(1);
 /// The number of a content that is no number. No put writes it.
 const GARBLED: u64 = 0;
 
+/// The number of workers.
+pub fn workers(config: &WorkloadConfig) -> usize {
+    if config.workload.has_values() { FIRST_READER + config.members } else { 0 }
+}
+
 /// The only member that a worker uses. The first writer and the first watcher use any.
 pub fn member_of(config: &WorkloadConfig, index: usize) -> Option<usize> {
-    (!index.is_multiple_of(WRITERS)).then(|| (index + config.seed as usize % config.members) % config.members)
+    (index != 0 && index != WRITERS).then(|| (index + config.seed as usize % config.members) % config.members)
 }
 
 /// Makes one call at a time.
@@ -57,8 +62,10 @@ impl<I: Io, R: Fn(Event)> ValueWorker<I, R> {
 
     /// Works while `is_running`. `calls` counts the calls of all writers, and gives each put its number.
     pub async fn run(mut self, calls: &AtomicU64, is_running: impl Fn() -> bool) {
-        if self.index >= WRITERS {
-            return self.watch(is_running).await;
+        match self.index {
+            FIRST_READER.. => return self.read(calls, is_running).await,
+            WRITERS.. => return self.watch(is_running).await,
+            _ => {}
         }
         let next_number = || calls.fetch_add(1, Ordering::Relaxed) + 1;
         while is_running() {
@@ -77,10 +84,15 @@ impl<I: Io, R: Fn(Event)> ValueWorker<I, R> {
         io.sleep(Duration::from_millis(millis)).await;
     }
 
-    fn next_call(&mut self, number: u64) -> Call {
+    /// One of the names that are in use at the call with this number, and its prefix.
+    fn next_name(&mut self, number: u64) -> (String, String) {
         let directory = number / CALLS_PER_DIRECTORY;
         let (top, last) = [("a", "x"), ("a", "y"), ("b", "x")][self.rng.below(3) as usize];
-        let (prefix, name) = (format!("{top}/{directory}/"), format!("{top}/{directory}/{last}"));
+        (format!("{top}/{directory}/{last}"), format!("{top}/{directory}/"))
+    }
+
+    fn next_call(&mut self, number: u64) -> Call {
+        let (name, prefix) = self.next_name(number);
         let seen = self.revisions.get(&name).map(|revision| Condition::Revision(*revision));
         let (content, condition) = match self.rng.below(20) {
             0..=2 => (Some(number), Condition::Always),
@@ -92,6 +104,19 @@ impl<I: Io, R: Fn(Event)> ValueWorker<I, R> {
             draw => return Call::List { prefix, local: draw > 18 },
         };
         Call::Write { name, content, condition }
+    }
+
+    /// A writer whose member is cut off soon waits for a write, and reads nothing while that member falls behind.
+    async fn read(mut self, calls: &AtomicU64, is_running: impl Fn() -> bool) {
+        while is_running() {
+            self.pause().await;
+            let (name, prefix) = self.next_name(calls.load(Ordering::Relaxed));
+            let call = match self.rng.below(3) {
+                0 => Call::List { prefix, local: false },
+                _ => Call::Get { name, local: false },
+            };
+            self.execute(call).await;
+        }
     }
 
     /// Watches from the revision of a listing, and lists again if that is refused. It ends when it has caught up.
