@@ -13,7 +13,7 @@ CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests
 	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py))
 
 .PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
-.PHONY: packages image test-packages test-outside test-tokens soak-upgrade deps-rest deps-long conformance
+.PHONY: packages image test-packages test-crates test-outside test-tokens soak-upgrade deps-rest deps-long conformance
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
@@ -108,8 +108,7 @@ test-long: deps-long doc
 	dev/test.sh long
 	cargo clippy --package keyraft --no-default-features -- -D warnings
 	cargo clippy --package keyraft --no-default-features --features hsm-member -- -D warnings
-# Without the embedded token, which would compile OpenSSL again.
-	cargo package --locked --allow-dirty --no-default-features $(addprefix --package ,$(PUBLISHED))
+	$(MAKE) test-crates
 	cargo build --package keyraft-node --bin keyraft
 	cargo build --package keyraft-pkcs11 --package keyraft-shim
 # Tests build both again with test hooks.
@@ -117,6 +116,15 @@ test-long: deps-long doc
 	$(TARGET)/debug/jepsen-lite run --rung outside --nemesis kill,pause --time 20 --out $(TARGET)/outside \
 		--keyraft $(SHIPPED)/keyraft --module $(SHIPPED)/libkeyraft_pkcs11.so
 	$(MAKE) test-packages
+
+# Packages the library's crates, and compiles them from the archives. The embedded token would compile OpenSSL again.
+test-crates: CRATES := --target-dir $(TARGET)/crates $(addprefix --package ,$(PUBLISHED))
+test-crates:
+	@dev/deps.sh build system-openssl
+# Cargo takes a version to be unchangeable, so it would use the sources and the builds of an earlier run.
+	rm -rf "$${CARGO_HOME:-$$HOME/.cargo}"/registry/src/-*/keyraft-*
+	cargo clean $(CRATES)
+	cargo package --locked --allow-dirty --no-default-features $(CRATES)
 
 lint: deps-test
 	cargo fmt --all --check
