@@ -163,6 +163,9 @@
 //! | [`ConditionFailed`](Error::ConditionFailed) | Nothing was changed. Read the value again. |
 //! | [`RevisionTooOld`](Error::RevisionTooOld), [`ForeignRevision`](Error::ForeignRevision) | The watch cannot continue. List the values, and watch from there. |
 //!
+//! A [`Key`] names its key by a number that is unique only within its group. If you delete a group and create a new one
+//! at the same Unix socket, restart the programs that use that socket, or they may use the wrong keys.
+//!
 //! # Timeouts and cancellation
 //!
 //! A call has one timeout, which includes its wait in a queue. Set it with [`ConnectOptions::timeout`] or
