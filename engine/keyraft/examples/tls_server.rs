@@ -1,6 +1,5 @@
 //! `tls_server LISTEN SOCKET...` is a TLS server whose private key stays in the tokens of a group.
 
-use keyraft::rustls::{ServerConfig, crypto::aws_lc_rs, sign::CertifiedKey, sign::SingleCertAndKey};
 use keyraft::{Group, KeySpec, SigningKey, offload_handshake, rcgen};
 use std::{sync::Arc, time::Duration};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,12 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let group = Group::connect(std::env::args().skip(2))?;
     let key = SigningKey::try_from(group.find_or_generate("tls_server", KeySpec::ec_p256()).await?)?;
     let certificate = rcgen::CertificateParams::new(["localhost".into()])?.self_signed(&key)?;
-    let identity = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.into()], Arc::new(key)));
-    // rustls has no default provider in a program that also uses ring.
-    let builder = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into());
-    let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
-    let config = builder.with_cert_resolver(Arc::new(identity));
-    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(key.server_config(vec![certificate.into()])?));
 
     let listener = tokio::net::TcpListener::bind(listen).await?;
     println!("listening on {}", listener.local_addr()?);

@@ -26,7 +26,6 @@ static THREADS: LazyLock<WorkerPool> = LazyLock::new(WorkerPool::default);
 ///
 /// ```
 /// # use keyraft::{KeySpec, SigningKey};
-/// # use rustls::sign::{CertifiedKey, SingleCertAndKey};
 /// # use std::sync::Arc;
 /// # doc_group::run(async |group| {
 /// # let key = SigningKey::try_from(group.generate(KeySpec::ec_p256()).await?)?;
@@ -37,9 +36,7 @@ static THREADS: LazyLock<WorkerPool> = LazyLock::new(WorkerPool::default);
 /// # let (near, socket) = tokio::io::duplex(4096);
 /// # let connector = tokio_rustls::TlsConnector::from(Arc::new(client));
 /// # let _client = tokio::spawn(connector.connect("localhost".try_into()?, near));
-/// # let builder = rustls::ServerConfig::builder().with_no_client_auth();
-/// let identity = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.into()], Arc::new(key)));
-/// let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(builder.with_cert_resolver(Arc::new(identity))));
+/// let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(key.server_config(vec![certificate.into()])?));
 ///
 /// let stream = keyraft::offload_handshake(acceptor.accept(socket)).await?;
 /// assert_eq!(stream.get_ref().1.server_name(), Some("localhost"));

@@ -189,7 +189,7 @@
 //! | `hsm-member` | members whose token is a PKCS#11 library, new credentials, and backups in files | the system's OpenSSL, pkg-config |
 //! | `embedded-token` or `member` (default) | the same, and the embedded token. It compiles OpenSSL and SQLite into the program | make, perl, libclang |
 //! | `post-quantum` (default) | ML-DSA, ML-KEM and SLH-DSA in the embedded token | |
-//! | `rustls` (default) | the crate [`rustls`] with TLS 1.2 and logging, and [`offload_handshake`] | |
+//! | `rustls` (default) | the crate [`rustls`] with TLS 1.2 and logging, [`SigningKey::server_config`] and [`offload_handshake`] | |
 //! | `rcgen` (default) | the crate [`rcgen`] with PEM and the parser of certificates | |
 //!
 //! The embedded token limits the versions of rusqlite and sqlx that a program can use. `docs/how-to/recipes/rust.md` in

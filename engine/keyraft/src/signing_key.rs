@@ -162,6 +162,53 @@ impl TryFrom<blocking::Key> for SigningKey {
     }
 }
 
+#[cfg(feature = "rustls")]
+impl SigningKey {
+    /// The configuration of a TLS server that signs with this key. `chain` begins with the key's own certificate.
+    ///
+    /// The server accepts TLS 1.2 and 1.3, and asks for no client certificate. It uses the default provider of the
+    /// process, or aws-lc-rs if none is installed. For other settings, give a `CertifiedKey` to rustls's own builder.
+    ///
+    /// ```
+    /// # use keyraft::{KeySpec, SigningKey};
+    /// # doc_group::blocking(|group| {
+    /// let key = SigningKey::try_from(group.generate(KeySpec::ec_p256())?)?;
+    /// let certificate = rcgen::CertificateParams::new(["localhost".into()])?.self_signed(&key)?;
+    /// let mut config = key.server_config(vec![certificate.into()])?;
+    /// config.alpn_protocols = vec![b"h2".to_vec()];
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// The chain is empty, or its first certificate is unreadable or belongs to another key.
+    pub fn server_config(
+        &self,
+        chain: Vec<rustls::pki_types::CertificateDer<'static>>,
+    ) -> Result<rustls::ServerConfig, Error> {
+        use rustls::crypto::{CryptoProvider, aws_lc_rs};
+        use rustls::sign::{CertifiedKey, SingleCertAndKey};
+        use std::sync::Arc;
+
+        let refused = |why| Error::Refused(format!("a TLS server cannot use '{}': {why}", self.key.label()));
+        let identity = CertifiedKey::new(chain, Arc::new(self.clone()));
+        identity.keys_match().map_err(|error| {
+            let fault = match error {
+                rustls::Error::NoCertificatesPresented => "the chain is empty".into(),
+                rustls::Error::InconsistentKeys(_) => "the first certificate belongs to another key".into(),
+                error => format!("the first certificate cannot be read ({error})"),
+            };
+            refused(format!("{fault}. Begin the chain with this key's certificate, in DER"))
+        })?;
+        // rustls's own choice panics in a program that also uses ring.
+        let installed = CryptoProvider::get_default().cloned();
+        let provider = installed.unwrap_or_else(|| aws_lc_rs::default_provider().into());
+        let builder = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| refused(format!("the installed provider of rustls is unusable: {error}")))?;
+        Ok(builder.with_no_client_auth().with_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
+    }
+}
+
 impl PublicKeyData for SigningKey {
     fn der_bytes(&self) -> &[u8] {
         &self.public

@@ -172,6 +172,27 @@ async fn x509_cert_builds_certificates_and_requests() -> Result<(), Box<dyn std:
 }
 
 #[tokio::test]
+async fn tls_server_needs_the_certificate_of_its_key_first() -> Result<(), Box<dyn std::error::Error>> {
+    let (_dir, member) = one_member().await;
+    let params = rcgen::CertificateParams::default();
+    let foreign = params.self_signed(&rcgen::KeyPair::generate()?)?.der().clone();
+    for spec in [KeySpec::ec_p256(), KeySpec::ed25519(), KeySpec::rsa(2048)] {
+        let key = SigningKey::try_from(member.group().generate(spec.label("web")).await?)?;
+        let own = params.self_signed(&key)?;
+        key.server_config(vec![own.der().clone(), foreign.clone()])?;
+        for (chain, fault) in [
+            (Vec::new(), "'web': the chain is empty"),
+            (vec![foreign.clone(), own.der().clone()], "belongs to another key"),
+            (vec![own.pem().into_bytes().into()], "cannot be read"),
+        ] {
+            let refused = key.server_config(chain);
+            assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains(fault)), "{refused:?}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn async_signer_leaves_the_thread_to_other_tasks() -> Result<(), Box<dyn std::error::Error>> {
     let (dir, member) = one_member().await;
     let group = keyraft::Group::connect([dir.path().join("a/keyraft.sock")])?;
