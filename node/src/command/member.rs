@@ -172,6 +172,12 @@ async fn remove_member(client: Requests<'_>, member: &MemberName, should_ask: bo
     let rest = client.status().await?;
     let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
     let mut warnings = warn_if_last(client, &rest, member).await;
+    // The group refuses to remove its primary or an unknown member, and says why.
+    let is_removable = name.is_some() && rest.primary != Some(member);
+    if is_removable && let Ok(Some(warning)) = members::quorum_lost_with(&client, &rest, member).await {
+        eprintln!("warning: {warning}");
+        warnings.push(warning);
+    }
     if should_ask && !warnings.is_empty() {
         eprintln!("If you continue, {member} is removed from group {}.", rest.group);
         confirm_group(&rest.group.to_string(), stdin().lock())?;
