@@ -127,6 +127,12 @@ impl Member {
         assert!(stderr.contains(message), "keyraft {line} should report '{message}':\n{stderr}");
     }
 
+    /// Executes a command that does its work, and then cannot print its result.
+    fn interrupt_at_output(&self, line: &str) {
+        let full = fs::File::create("/dev/full").expect("opens");
+        assert!(!self.command(line).stdout(full).output().expect("runs").status.success());
+    }
+
     /// Starts the member, and waits until a change is possible and `check` finds nothing.
     fn serve(&mut self) {
         self.serve_with(self.command("serve"));
@@ -309,10 +315,8 @@ fn repeated_init_is_refused_if_the_interrupted_one_had_other_settings() {
     let public: PublicKeyX509Der = key.public_key().as_der().expect("has a public key");
     private(&member.path("r.pem"), &to_pem("PUBLIC KEY", public.as_ref()));
     let line = "--json init --create-token --so-pin-file so-pin --label test";
-    // The group is created, and then the result cannot be printed.
-    let full = fs::File::create("/dev/full").expect("opens");
     let same = format!("{line} --group-pin-file so-pin");
-    assert!(!member.command(&same).stdout(full).output().expect("runs").status.success());
+    member.interrupt_at_output(&same);
     for (flags, setting) in [
         ("--group-pin-file so-pin --recovery-key r.pem", "in the recovery key"),
         ("--group-pin-file so-pin --replication cloning", "in the replication"),
@@ -322,6 +326,16 @@ fn repeated_init_is_refused_if_the_interrupted_one_had_other_settings() {
         member.expect_error(&format!("{line} {flags}"), 4, setting);
     }
     member.run_ok(&same, b"");
+}
+
+#[test]
+fn repeated_init_needs_the_token_of_the_interrupted_one() {
+    let (member, line) = (Member::new(), "init --create-token --so-pin-file so-pin");
+    member.interrupt_at_output(line);
+    fs::rename(member.path("data/token"), member.path("token")).expect("moves");
+    member.expect_error(line, i32::from(keyraft_node::exit::Exit::Token.code()), "token");
+    fs::rename(member.path("token"), member.path("data/token")).expect("moves back");
+    member.run_ok(line, b"");
 }
 
 /// `recover` continues from any step too, in a group that has lost its only token.

@@ -431,6 +431,10 @@ impl MemberOptions {
 
     /// Starts the member in the data directory.
     ///
+    /// Its group keeps the recovery key, the locking and the user PIN that it has, whatever these options say. A call of
+    /// [`MemberOptions::create_group`] that has failed may have created the group already. So if you change one of these
+    /// options after such a failure, call `create_group` again, which compares them.
+    ///
     /// ```
     /// # doc_group::with_options(async |_| {
     /// # let options = doc_group::options("a");

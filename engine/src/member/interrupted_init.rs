@@ -30,15 +30,15 @@ pub async fn confirm_init<L: LogStorage>(
     if let Some(setting) = differing_setting(&state, wanted, &config.name) {
         return Err(differs(setting));
     }
-    let has_pins = wanted.user_pin.is_some() || wanted.so_pin.is_some();
-    let keys = if has_pins { Some(unlock_stopped(config, &identity).await?.0) } else { None };
+    // Also without PINs to compare: the configuration may name another token by now.
+    let (keys, _) = unlock_stopped(config, &identity).await?;
     for (role, pin, setting) in [
         (Role::User, &wanted.user_pin, "the user PIN"),
         (Role::SecurityOfficer, &wanted.so_pin, "the security officer's PIN"),
     ] {
-        let is_same = match (pin.as_ref().zip(keys.as_ref()), &state.pins().pin(role).hash) {
-            (Some((pin, keys)), Some(hash)) => {
-                let verifier = PinVerifier::open(keys, (PartitionId::DEFAULT, role), hash)?;
+        let is_same = match (pin, &state.pins().pin(role).hash) {
+            (Some(pin), Some(hash)) => {
+                let verifier = PinVerifier::open(&keys, (PartitionId::DEFAULT, role), hash)?;
                 verifier.accepts(&verifier.derive_key(pin)?)
             }
             (pin, hash) => pin.is_none() && hash.is_none(),
