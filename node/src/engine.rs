@@ -5,7 +5,7 @@ mod new_member; // creates a member
 pub mod seal_pin; // `token seal-pin`
 
 use new_member::check_address_free;
-pub use new_member::{NewMember, already_created, clear_attempt, existing_member};
+pub use new_member::{NewMember, already_created, clear_attempt, confirm_join, existing_member};
 
 use crate::addresses::LinuxHost;
 use crate::config::Config;
@@ -520,6 +520,7 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::NoLockedSmk(_)
         | StartError::TokenNotAccepted { .. }
         | StartError::CreatedOtherwise { .. }
+        | StartError::JoinedOtherGroup { .. }
         | StartError::QuorumReachable(_) => Exit::Refused,
         StartError::NoMemberReachable(_) => Exit::Unreachable,
         StartError::Listen { .. } | StartError::OtherConfiguration { .. } => Exit::Config,

@@ -101,9 +101,9 @@ impl From<SetupError> for Error {
             SetupError::Start(error @ StartError::TokenNotAccepted { .. }) => {
                 Self::Member(format!("{error}, or in a program with MemberOptions::accept_token"))
             }
-            SetupError::Start(error @ StartError::CreatedOtherwise { .. }) => {
-                Self::Refused(error.to_string())
-            }
+            SetupError::Start(
+                error @ (StartError::CreatedOtherwise { .. } | StartError::JoinedOtherGroup { .. }),
+            ) => Self::Refused(error.to_string()),
             error => Self::Member(error.to_string()),
         }
     }

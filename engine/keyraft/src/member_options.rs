@@ -8,7 +8,7 @@ use crate::setup::{self, NewToken};
 use crate::{Error, KmipOptions, recovery_key};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation};
-use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, data_dir};
+use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, confirm_join, data_dir};
 use keyraft_engine::raft::{Timings, TimingsError, check_timings};
 use keyraft_engine::virtual_slot::pin;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenSettings};
@@ -415,13 +415,16 @@ impl MemberOptions {
     /// ```
     ///
     /// # Errors
-    /// Like [`MemberOptions::create_group`], or the group refuses the invitation.
+    /// Like [`MemberOptions::create_group`], or the group refuses the invitation, or an interrupted call has already
+    /// joined another group.
     pub async fn join(&self, invitation: &str) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
         let invitation = Invitation::parse(invitation).map_err(|error| Error::Refused(error.to_string()))?;
         let (timeout, expects_recovery_key) = (self.call_timeout(), self.recovery_key.is_some());
         spawn(async move {
-            if !setup::was_interrupted(&config.dir, true)? {
+            if setup::was_interrupted(&config.dir, true)? {
+                confirm_join(&config.dir, invitation.group).map_err(setup::SetupError::Start)?;
+            } else {
                 setup::join(&config, token.as_ref(), invitation).await?;
             }
             start(config, timeout, expects_recovery_key).await

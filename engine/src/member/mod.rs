@@ -10,7 +10,7 @@ mod engine; // a running member
 mod force_quorum; // a new cluster epoch after a majority is lost
 mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
-mod interrupted_init; // checks the group that an interrupted init has created
+mod interrupted; // checks the group of an interrupted init or join
 mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
@@ -35,7 +35,7 @@ pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};
 pub use init::{InitGroup, InitReport, init};
-pub use interrupted_init::confirm_init;
+pub use interrupted::{confirm_init, confirm_join};
 pub use join::{JoinReport, join, join_through, rejoin_through, rejoin_with_new_token};
 use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
 use keyraft_custody::admission::Domain;
@@ -296,6 +296,21 @@ pub enum StartError {
         dir: PathBuf,
         /// The first setting that differs.
         setting: &'static str,
+    },
+    /// The repetition of an interrupted `join` has the invitation of another group.
+    #[error(
+        "an interrupted attempt has made {} a member of group {joined}, but this invitation is from group {invited}: \
+         repeat it with the first invitation. To change the group, remove the member from {joined}, delete the \
+         directory, and begin again with an empty token",
+        .dir.display()
+    )]
+    JoinedOtherGroup {
+        /// The data directory.
+        dir: PathBuf,
+        /// The group of the first invitation.
+        joined: keyraft_core::domain::GroupId,
+        /// The group of the present one.
+        invited: keyraft_core::domain::GroupId,
     },
 }
 

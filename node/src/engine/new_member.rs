@@ -119,6 +119,11 @@ pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMem
     existing_member(config).map(Some)
 }
 
+/// An error if the interrupted run has joined another group than that of this invitation.
+pub fn confirm_join(config: &Config, invitation: &Invitation) -> Result<()> {
+    keyraft_engine::member::confirm_join(&config.data, invitation.group).map_err(start_error)
+}
+
 /// The member in the data directory.
 pub fn existing_member(config: &Config) -> Result<CreatedMember> {
     let identity = data_dir::load(&config.data).map_err(data_dir_error)?;

@@ -1,4 +1,4 @@
-//! What needs a second member: the exit codes of `status`, `--watch`, and names in place of ids.
+//! What needs a second member: the exit codes of `status`, `--watch`, names in place of ids, and a repeated `join`.
 
 use super::{Member, now};
 use std::fs;
@@ -116,4 +116,21 @@ fn check_names(a: &Member, b: &Member) {
     a.expect_error("step-down --to paris", 5, "member list");
     a.expect_error("member remove paris", 5, "member list");
     assert!(wait_for_exit(b, "member remove a", 0).starts_with("m1 is removed"));
+}
+
+#[test]
+fn repeated_join_refuses_the_invitation_of_another_group() {
+    let (mut first, mut other, b) = (Member::new(), Member::new(), Member::new());
+    let config = fs::read_to_string(b.path("keyraft.toml")).expect("reads");
+    fs::write(b.path("keyraft.toml"), config.replace("\"a\"", "\"b\"")).expect("writes");
+    for (member, file) in [(&mut first, "first"), (&mut other, "other")] {
+        member.run_ok("init --create-token --so-pin-file so-pin", b"");
+        member.serve();
+        fs::write(b.path(file), member.run_ok("invite", b"")).expect("writes");
+    }
+    let line = "join first --create-token --so-pin-file so-pin";
+    b.interrupt_at_output(line);
+    b.expect_error("join other --create-token --so-pin-file so-pin", 4, "this invitation is from group");
+    fs::remove_file(b.path("first")).expect("deletes");
+    assert_eq!(b.json(line)["group"], first.json("status")["group"]);
 }

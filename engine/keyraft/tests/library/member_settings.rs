@@ -75,6 +75,23 @@ async fn locked_group_needs_a_recovery_key_and_an_accepted_token() {
 }
 
 #[tokio::test]
+async fn interrupted_join_continues_only_in_its_group() {
+    let ((dir, first), (_other_dir, other)) = (one_member().await, one_member().await);
+    first.group().values().put("group", "first").await.expect("puts");
+    let (options, invitation) = (options(dir.path(), "b"), first.invite().await.expect("invites"));
+    // The member is admitted, and then it cannot start.
+    let taken = std::net::TcpListener::bind(free_address()).expect("binds");
+    let interrupted = options.clone().listen(taken.local_addr().expect("is bound"));
+    assert!(interrupted.join(&invitation).await.is_err() && options.exists());
+
+    let refused = options.join(&other.invite().await.expect("invites")).await;
+    assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("is from group")), "{refused:?}");
+    let second = options.join(&invitation).await.expect("continues");
+    second.ready().await.expect("serves");
+    assert!(second.group().values().get("group").await.expect("reads").is_some());
+}
+
+#[tokio::test]
 async fn interrupted_creation_continues_only_with_its_settings() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let [key, other] = [(); 2].map(|()| super::examples::recovery_key(dir.path()));

@@ -28,7 +28,13 @@ impl Action for Join {
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         let config = self.prepare_offline(global)?;
         let created = match engine::already_created(&config, true)? {
-            Some(created) => created,
+            Some(created) => {
+                // The invitation is used up, so its file may have been deleted.
+                if let Ok(invitation) = engine::read_invitation(&self.invitation) {
+                    engine::confirm_join(&config, &invitation)?;
+                }
+                created
+            }
             None => {
                 let mut inputs = Inputs::default();
                 let invitation = inputs.take(engine::read_invitation(&self.invitation));

@@ -1,13 +1,14 @@
-//! Compares the group of an interrupted `init` with what its repetition asks for.
+//! Compares the group of an interrupted `init` or `join` with what its repetition asks for.
 
 use super::{InitGroup, InitReport, MemberConfig, StartError, data_dir, unlock_stopped};
 use crate::raft;
 use crate::virtual_slot::pin::PinVerifier;
-use keyraft_core::domain::{ClusterEpoch, PartitionId, Role};
+use keyraft_core::domain::{ClusterEpoch, GroupId, PartitionId, Role};
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
 use keyraft_state::{Lock, State};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 /// The report of an `init` that has created its group, but was interrupted before it could say so. Changes nothing.
@@ -52,6 +53,18 @@ pub async fn confirm_init<L: LogStorage>(
         member: identity.member,
         recoverable: wanted.recovery_key.is_some(),
     })
+}
+
+/// Checks that an interrupted `join` has made this directory a member of the `invited` group.
+///
+/// # Errors
+/// It has joined another group.
+pub fn confirm_join(dir: &Path, invited: GroupId) -> Result<(), StartError> {
+    let joined = data_dir::load(dir)?.group;
+    if joined != invited {
+        return Err(StartError::JoinedOtherGroup { dir: dir.into(), joined, invited });
+    }
+    Ok(())
 }
 
 fn differing_setting(state: &State, wanted: &InitGroup, own_name: &str) -> Option<&'static str> {
