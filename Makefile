@@ -12,7 +12,7 @@ CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests
 	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
 	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py))
 
-.PHONY: help demo test test-all test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
+.PHONY: help demo test test-all test-ci test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-crates test-outside test-tokens soak-upgrade deps-rest deps-long conformance
 
 help:
@@ -100,7 +100,10 @@ test-outside: deps-test
 	dev/outside.sh
 
 # What CI runs after `make test`.
-test-rest: deps-rest
+test-ci: deps-rest
+	dev/test.sh ci
+
+test-rest: test-ci
 	dev/test.sh rest
 
 # The deliberate defects, the long network tests, the recipes, and all that needs the program and the module without test hooks.

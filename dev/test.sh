@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# Runs a part of the tests: `quick` those of `make test`, `rest` the others that CI runs, `tokens` those of
-# tokens that need no system of their own, and `long` the remaining ones.
+# Runs a part of the tests: `quick` those of `make test`, `ci` the others that CI runs, `rest` the other tests of groups and
+# clients and the simulated seeds, `tokens` those of tokens that need no system of their own, and `long` the remaining ones.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Of groups and clients, `quick` tests members that are killed, and the PKCS#11 clients that are used most.
 modules=(failover:: crash:: openssl:: pkcs11_tool::)
+# `ci` adds those that guard users' keys, and what releases have promised. All would exceed CI's limit on a slow machine.
+ci_modules=(access:: backups:: commands:: membership:: releases:: replication::)
 failed=0
 # Every run gives property tests the same inputs. `make soak` tries others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
@@ -64,6 +66,7 @@ mkdir -p "$(dirname "$results.tsv")"
 rm -f "$results.tsv"
 # Tests start programs of other packages, which `run` alone would not build.
 cargo test --workspace --no-run --quiet
+skipped=(--skip recipes:: --skip sites::)
 case "${1:-}" in
     quick)
         start_simulations --test scenarios --test runs -- --skip life:: --skip mutants:: --skip netns:: --skip sim::
@@ -72,11 +75,16 @@ case "${1:-}" in
         run_groups -- "${modules[@]}"
         finish_simulations
         ;;
+    ci)
+        start_simulations --test runs -- life:: --skip life::processes::
+        for module in "${modules[@]}"; do skipped+=(--skip "$module"); done
+        run_groups -- "${ci_modules[@]}" "${skipped[@]}"
+        finish_simulations
+        ;;
     rest)
-        start_simulations --test runs -- sim:: life:: --skip life::processes::
-        others=()
-        for module in "${modules[@]}" recipes:: sites::; do others+=(--skip "$module"); done
-        run_groups -- "${others[@]}"
+        start_simulations --test runs -- sim::
+        for module in "${modules[@]}" "${ci_modules[@]}"; do skipped+=(--skip "$module"); done
+        run_groups -- "${skipped[@]}"
         run --test tokens --test runs -- nss::token_ nss::goes_ nss::replicates_ softhsm_2_6::lives_ dialects:: three_vendors \
             life::processes::
         finish_simulations
@@ -98,7 +106,7 @@ case "${1:-}" in
         run --test runs --test clients --test group -- netns:: recipes:: sites::
         run_groups -- --ignored locked_kills::
         ;;
-    *) echo "usage: dev/test.sh quick|rest|tokens|long" >&2; exit 2 ;;
+    *) echo "usage: dev/test.sh quick|ci|rest|tokens|long" >&2; exit 2 ;;
 esac
 print_durations
 exit "$failed"
