@@ -2,10 +2,10 @@
 
 use crate::Credentials;
 use crate::trust::{KnownMembers, parse_fingerprint};
+use keyraft_core::atomic_file::is_open_to_others;
 use keyraft_core::domain::Fingerprint;
 use keyraft_core::limits::MEMBERS_MAX;
 use keyraft_protocol::{GroupSettings, Topology};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
@@ -74,7 +74,7 @@ impl OperatorFolder {
             )
         })?;
         let (members, keys) = lines.iter().cloned().unzip();
-        if fs::metadata(folder.join(KEY)).map_err(|e| unreadable(KEY, e))?.permissions().mode() & 0o077 != 0 {
+        if is_open_to_others(&fs::metadata(folder.join(KEY)).map_err(|e| unreadable(KEY, e))?) {
             return Err(format!("{shown}/{KEY} can be read by others: run chmod 600 on it"));
         }
         let key = Zeroizing::new(read(KEY)?);

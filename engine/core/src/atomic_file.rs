@@ -1,4 +1,4 @@
-//! Atomic replacement of small files: write a new file, sync it, rename it. Only their owner may read them.
+//! Atomic replacement of small files: write a new file, sync it, rename it. They are written for their owner only.
 
 use crate::codec;
 use crate::codec::CodecError;
@@ -6,7 +6,7 @@ use rustix::fs::{Mode, OFlags};
 use serde::{Serialize, de::DeserializeOwned};
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -39,6 +39,16 @@ pub enum AtomicFileError {
     },
 }
 
+/// True if a file with a secret is open to everybody, or to a Unix group that this process is not in. Kubernetes opens
+/// volumes and secrets to a group of the process, which cannot change their modes.
+pub fn is_open_to_others(file: &fs::Metadata) -> bool {
+    use rustix::process::{getegid, geteuid, getgroups};
+    let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
+    // Root also reads the files of the member's user, whose groups it is not in.
+    let is_own_group = geteuid().is_root() || groups.any(|group| group.as_raw() == file.gid());
+    file.mode() & if is_own_group { 0o007 } else { 0o077 } != 0
+}
+
 /// Reads a file of at most `limit` bytes. None if it does not exist.
 pub fn read<T: DeserializeOwned>(path: &Path, limit: usize) -> Result<Option<T>, AtomicFileError> {
     let io_error = |source| AtomicFileError::Io { path: path.to_path_buf(), source };
@@ -49,7 +59,7 @@ pub fn read<T: DeserializeOwned>(path: &Path, limit: usize) -> Result<Option<T>,
         Err(error) => return Err(io_error(error)),
     };
     let mode = meta.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if is_open_to_others(&meta) {
         return Err(AtomicFileError::Open { path: path.to_path_buf(), mode });
     }
     let len = usize::try_from(meta.len()).unwrap_or(usize::MAX);

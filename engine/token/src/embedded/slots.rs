@@ -44,7 +44,7 @@ pub(crate) fn slot(dir: &Path) -> Result<(&'static Module, u64)> {
     let dir = fs::canonicalize(dir).map_err(|e| dir_error(format!("{e}. 'keyraft init' creates it")))?;
     let mut registry = REGISTRY.lock();
     if registry.is_none() {
-        *registry = Some(Registry::new().map_err(dir_error)?);
+        *registry = Some(Registry::new(&dir).map_err(dir_error)?);
     }
     let registry = registry.as_mut().expect("created just now");
     let file = identity(&dir);
@@ -64,12 +64,16 @@ fn identity(dir: &Path) -> Option<(u64, u64)> {
 }
 
 impl Registry {
-    fn new() -> Result<Self, String> {
+    fn new(first_token: &Path) -> Result<Self, String> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| format!("no random bytes: {error}"))?;
         let name = format!("keyraft-{}", data_encoding::HEXLOWER.encode(&random));
         let module = Box::leak(Box::new(Module::embedded()?));
-        Ok(Self { module, links: std::env::temp_dir().join(name), slots: Vec::new() })
+        // A container with a read-only root may have no other writable directory than its volume.
+        let is_usable = |links: &PathBuf| fs::create_dir(links).and_then(|()| fs::remove_dir(links)).is_ok();
+        let links =
+            [std::env::temp_dir(), "/dev/shm".into()].into_iter().map(|dir| dir.join(&name)).find(is_usable);
+        Ok(Self { module, links: links.unwrap_or_else(|| first_token.join(name)), slots: Vec::new() })
     }
 
     fn add(&mut self, dir: &Path) -> Result<usize, String> {
