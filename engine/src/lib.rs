@@ -18,6 +18,7 @@ mod diagnostics; // status, checks and recent operations
 pub mod discovery; // which process runs each member, and where
 pub mod distribution; // which member serves which process
 pub mod envelope; // the envelope keys of a running member
+pub mod formation; // how peers form one group
 #[cfg(feature = "test-hooks")]
 pub mod fuzz_api; // decoders, for fuzz targets only
 mod key_copy; // copies between groups

@@ -59,6 +59,11 @@ impl Storage {
         recover::PARTS.iter().any(|part| dir.join(part).exists())
     }
 
+    /// Keeps other processes out of `dir` until the result is dropped. The storage may be damaged.
+    pub fn lock(dir: &Path) -> Result<impl Send + use<>, StorageError> {
+        data_dir::DataDir::open(dir)
+    }
+
     /// Deletes the storage in `dir`. Only for the remains of an interrupted `init`, on which no member has
     /// ever run.
     pub fn remove(dir: &Path) -> Result<(), StorageError> {

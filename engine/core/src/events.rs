@@ -157,6 +157,14 @@ events! {
     InvalidDataReceived = "1311";
     /// A caller sent a request that its kind of caller may not send.
     RequestRefused = "1312";
+    /// A machine without a member waits for its peers.
+    WaitingForPeers = "1313";
+    /// A caller has not proved the join secret.
+    JoinSecretRefused = "1314";
+    /// A dead member was removed for an empty one with its name.
+    NamesakeReplaced = "1315";
+    /// A removed member joins again.
+    JoiningAgain = "1316";
 
     // 14: logins
     /// A PIN is locked for a client.

@@ -93,6 +93,10 @@ mutants! {
     SkipWatchedChange = "skip-watched-change";
     /// A page of changes begins at its position instead of after it: a watch gets a change twice.
     RepeatWatchedChange = "repeat-watched-change";
+    /// A peer that does not answer counts as empty: a founder that has lost its disk creates a second group.
+    TakeSilenceForEmpty = "take-silence-for-empty";
+    /// A new group accepts changes before its peers have joined: they are lost with the founder's disk.
+    ServeWhileForming = "serve-while-forming";
 }
 
 /// True if this defect is enabled.

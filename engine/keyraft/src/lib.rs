@@ -251,6 +251,8 @@ pub mod operations; // what `Admin` and the commands share
 mod partition; // chooses the partition
 mod partitions; // the async interface to partitions and PINs
 #[cfg(feature = "hsm-member")]
+mod peers; // a group that forms itself
+#[cfg(feature = "hsm-member")]
 mod recovery_key; // the key for backups
 mod requests; // one timeout for the requests of a call
 #[cfg(feature = "hsm-member")]
@@ -306,6 +308,8 @@ pub use member_changes::{InviteOptions, Removal};
 pub use member_options::MemberOptions;
 #[cfg(feature = "hsm-member")]
 pub use new_client::NewClient;
+#[cfg(feature = "hsm-member")]
+pub use peers::Peers;
 #[cfg(feature = "rcgen")]
 pub use rcgen;
 #[cfg(feature = "hsm-member")]

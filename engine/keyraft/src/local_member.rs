@@ -84,6 +84,10 @@ impl LocalMember {
         matches!(&*self.state.read(), State::Running(_, monitor) if monitor.health().refuses.is_none())
     }
 
+    pub fn is_formed(&self) -> bool {
+        matches!(&*self.state.read(), State::Running(_, monitor) if monitor.is_formed())
+    }
+
     pub fn is_stopped(&self) -> bool {
         matches!(*self.state.read(), State::Stopped)
     }

@@ -10,6 +10,7 @@ use keyraft_client::domain::MemberId;
 use keyraft_client::events::Event;
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::protocol::{Answer, ClientRequest, FailureKind, MemberStatus, typed};
+use keyraft_engine::formation::Formation;
 use keyraft_engine::member::{MemberConfig, StartError, short_pin_note};
 use std::fmt;
 use std::sync::Arc;
@@ -29,18 +30,20 @@ const ANNOUNCEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// `timeout` is that of the calls of its groups.
 pub(crate) async fn start(
     config: MemberConfig,
+    formation: Option<Formation>,
     timeout: Duration,
     expects_recovery_key: bool,
 ) -> Result<Member, Error> {
     // A library may hang in C_Initialize.
     let limit = config.token.settings.timeouts.open;
-    let (engine, disk_full) = tokio::time::timeout(limit, start_engine(&config)).await.map_err(|_| {
-        Error::Member(format!(
-            "the member has not opened its token and its store within {} ms: check the token, or raise \
+    let (engine, disk_full) =
+        tokio::time::timeout(limit, start_engine(&config, &formation)).await.map_err(|_| {
+            Error::Member(format!(
+                "the member has not opened its token and its store within {} ms: check the token, or raise \
              TokenTimeouts::open",
-            limit.as_millis()
-        ))
-    })??;
+                limit.as_millis()
+            ))
+        })??;
     if let Some(note) = short_pin_note(&config.token) {
         tracing::info!(code = Event::CheckWarning.code(), "{note}");
     }
@@ -48,7 +51,7 @@ pub(crate) async fn start(
     let group = local_group(&local, timeout, None)?;
     let (id, address, mut supervisor) = (engine.member(), config.advertise.clone(), JoinSet::new());
     let ((failed, failure), (stop, stopped)) = (watch::channel(None), oneshot::channel());
-    supervisor.spawn(supervise((engine, disk_full), config, local.clone(), failed, stopped));
+    supervisor.spawn(supervise((engine, disk_full), config, formation, local.clone(), failed, stopped));
     if expects_recovery_key {
         // The start must not wait for a quorum.
         let local = local.clone();
@@ -224,6 +227,16 @@ impl Member {
         let _ =
             spawn_cancellable(async move { tokio::time::timeout(limit, serving).await.unwrap_or(Ok(())) })
                 .await;
+    }
+
+    /// Waits until all peers of a new group have joined.
+    pub(crate) async fn wait_until_formed(&self) -> Result<(), Error> {
+        while !self.0.local.is_formed() {
+            if let Ok(reason) = tokio::time::timeout(READY_POLL, self.failed()).await {
+                return Err(Error::Member(reason));
+            }
+        }
+        Ok(())
     }
 
     async fn wait_until_announced(&self) -> Result<(), Error> {

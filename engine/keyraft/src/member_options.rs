@@ -7,7 +7,7 @@ use crate::operations::new_group;
 use crate::setup::{self, NewToken};
 use crate::{Error, KmipOptions, recovery_key};
 use keyraft_client::protocol::SecretBytes;
-use keyraft_custody::admission::{Domain, Invitation};
+use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
 use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, confirm_join, data_dir};
 use keyraft_engine::raft::{Timings, TimingsError, check_timings};
 use keyraft_engine::virtual_slot::pin;
@@ -182,7 +182,7 @@ impl MemberOptions {
     /// Sets the public recovery key of a new group: RSA of 2048 to 4096 bits, as `openssl rsa -pubout` writes it, in PEM
     /// or DER. Its private key restores backups, and belongs on no member.
     ///
-    /// A group gets it only from [`MemberOptions::create_group`], and cannot get one later. A member that is given one
+    /// A group gets it only at its creation, and cannot get one later. A member that is given one
     /// logs the warning KR2306 if its group has none.
     ///
     /// ```
@@ -197,7 +197,7 @@ impl MemberOptions {
     }
 
     /// Sets the user PIN of a new group's partition `default`, with which clients [log in](crate::ConnectOptions::pin).
-    /// Without one, only operators can use the keys. Only [`MemberOptions::create_group`] uses this.
+    /// Without one, only operators can use the keys. Only the creation of a group uses this.
     ///
     /// ```
     /// # doc_group::with_options(async |options| {
@@ -214,7 +214,7 @@ impl MemberOptions {
     /// Makes a new group a locked one, whose locked keys cannot be taken from a suitable HSM. It needs a
     /// [recovery key](MemberOptions::recovery_key), with which an operator admits each new member or token in a ceremony.
     ///
-    /// The group cannot be unlocked later. Only [`MemberOptions::create_group`] uses this, so it locks no existing group.
+    /// The group cannot be unlocked later. Only the creation of a group uses this, so it locks no existing group.
     ///
     /// ```
     /// # doc_group::with_options(async |options| {
@@ -391,7 +391,7 @@ impl MemberOptions {
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
         let (member, created) = spawn(async move {
             let created = new_group::create(&config, token.as_ref(), group).await?;
-            let member = start(config, timeout, false).await?;
+            let member = start(config, None, timeout, false).await?;
             member.wait_for_new_group().await;
             Ok::<_, Error>((member, created))
         })
@@ -427,7 +427,7 @@ impl MemberOptions {
             } else {
                 setup::join(&config, token.as_ref(), invitation).await?;
             }
-            start(config, timeout, expects_recovery_key).await
+            start(config, None, timeout, expects_recovery_key).await
         })
         .await
     }
@@ -450,10 +450,19 @@ impl MemberOptions {
     /// There is none, another process runs it, or its token or disk does not work.
     pub async fn start(&self) -> Result<Member, Error> {
         let config = self.config()?;
-        spawn(start(config, self.call_timeout(), self.recovery_key.is_some())).await
+        spawn(start(config, None, self.call_timeout(), self.recovery_key.is_some())).await
     }
 
-    fn new_group(&self, label: String) -> Result<InitGroup, Error> {
+    pub(crate) fn or_domain_of(self, secret: &JoinSecret) -> Self {
+        let is_set = !self.domain.0.is_empty() || !self.domain.1.is_empty();
+        if is_set {
+            self
+        } else {
+            Self { domain: ("keyraft".into(), secret.default_domain_secret()), ..self }
+        }
+    }
+
+    pub(crate) fn new_group(&self, label: String) -> Result<InitGroup, Error> {
         let user_pin = self.user_pin.as_ref().map(|pin| SecretBytes(Zeroizing::new(pin.as_bytes().to_vec())));
         let checked = user_pin.as_ref().map_or(Ok(()), pin::check_new);
         checked.map_err(|error| Error::Refused(format!("MemberOptions::user_pin: {error}")))?;
@@ -470,7 +479,7 @@ impl MemberOptions {
         })
     }
 
-    fn call_timeout(&self) -> Duration {
+    pub(crate) fn call_timeout(&self) -> Duration {
         self.timeout.unwrap_or_else(|| self.settings.timeouts.change())
     }
 

@@ -171,7 +171,11 @@ pub fn was_interrupted(dir: &Path, joins: bool) -> Result<bool, SetupError> {
 
 /// Prepares the data directory and the token. Continues with what an earlier attempt created. Anything else is refused
 /// and not changed.
-fn prepare(member: &MemberConfig, new_token: Option<&NewToken>, joins: bool) -> Result<(), SetupError> {
+pub(crate) fn prepare(
+    member: &MemberConfig,
+    new_token: Option<&NewToken>,
+    joins: bool,
+) -> Result<(), SetupError> {
     let dir = &member.dir;
     data_dir::check_vacant(dir)?;
     data_dir::prepare(dir)?;

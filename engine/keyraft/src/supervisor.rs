@@ -2,10 +2,12 @@
 
 use crate::local_member::LocalMember;
 use crate::member_runtime::{BoxFuture, spawn_blocking};
+use crate::operations::formation::removed_before_start;
 use crate::setup::SetupError;
 use keyraft_client::clock::Clock;
 use keyraft_client::events::Event;
-use keyraft_engine::member::{Engine, MemberConfig, RestartBackoff, try_token};
+use keyraft_engine::formation::Formation;
+use keyraft_engine::member::{Engine, FatalError, MemberConfig, RestartBackoff, try_token};
 use keyraft_storage::{Storage, StorageError};
 use keyraft_token::{ModuleSource, Token, reconnect};
 use std::sync::Arc;
@@ -17,22 +19,31 @@ use tokio::sync::{oneshot, watch};
 type DiskFull = Arc<AtomicBool>;
 
 /// Starts the member. The token's library may have lost its connection since an earlier start.
-pub(crate) async fn start_engine(config: &MemberConfig) -> Result<(Engine, DiskFull), SetupError> {
-    match start_once(config.clone()).await {
+pub(crate) async fn start_engine(
+    config: &MemberConfig,
+    formation: &Option<Formation>,
+) -> Result<(Engine, DiskFull), SetupError> {
+    match start_once(config.clone(), formation.clone()).await {
         Err(SetupError::Start(error)) if error.is_token_unavailable() => {
             let source = config.token.source.clone();
             spawn_blocking(move || reconnect(&source)).await;
-            start_once(config.clone()).await
+            start_once(config.clone(), formation.clone()).await
         }
         result => result,
     }
 }
 
 /// Boxed, so that the member is compiled here, and not again in every program that awaits it.
-fn start_once(config: MemberConfig) -> BoxFuture<Result<(Engine, DiskFull), SetupError>> {
+fn start_once(
+    config: MemberConfig,
+    formation: Option<Formation>,
+) -> BoxFuture<Result<(Engine, DiskFull), SetupError>> {
     Box::pin(async move {
         let storage = Storage::open(&config.dir)?;
-        Ok((Engine::start(config, storage.log, storage.store).await?, storage.disk_full))
+        Ok((
+            Engine::start_after_check(config, formation, None, storage.log, storage.store).await?,
+            storage.disk_full,
+        ))
     })
 }
 
@@ -40,6 +51,7 @@ fn start_once(config: MemberConfig) -> BoxFuture<Result<(Engine, DiskFull), Setu
 pub(crate) async fn supervise(
     (mut engine, mut disk_full): (Engine, DiskFull),
     config: MemberConfig,
+    formation: Option<Formation>,
     local: LocalMember,
     failure: watch::Sender<Option<String>>,
     mut stop: oneshot::Receiver<()>,
@@ -50,6 +62,10 @@ pub(crate) async fn supervise(
         let probe = move || try_after_reconnect(token.clone(), probed.clone());
         let error = tokio::select! {
             error = Box::pin(engine.failed_with_probe(&probe)) => error,
+            () = removed_before_start(&config.dir, formation.as_ref()) => {
+                let reason = "the member was removed from its group: stop it, and call form_group again".into();
+                FatalError { reason, restart_helps: false }
+            }
             _ = &mut stop => break,
         };
         // A call that hangs keeps the token for as long as this process runs.
@@ -68,7 +84,7 @@ pub(crate) async fn supervise(
                 () = tokio::time::sleep(backoff.next(uptime)) => uptime = Duration::ZERO,
                 _ = &mut stop => return,
             }
-            match start_engine(&config).await {
+            match start_engine(&config, &formation).await {
                 Ok(started) => break started,
                 Err(SetupError::Start(error)) if error.is_token_unavailable() => {
                     tracing::info!("the member waits for its token: {error}");

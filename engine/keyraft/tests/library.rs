@@ -21,6 +21,8 @@ mod member_settings;
 mod mistakes;
 #[path = "library/own_process.rs"]
 mod own_process;
+#[path = "library/peers.rs"]
+mod peers;
 #[cfg(feature = "post-quantum")]
 #[path = "library/post_quantum.rs"]
 mod post_quantum;

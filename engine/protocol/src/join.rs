@@ -3,7 +3,7 @@
 //! and are opaque here.
 
 use super::secret_bytes::SecretBytes;
-use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, InviteId, MemberId, MemberInfo};
+use keyraft_core::domain::{ClusterEpoch, Envelope, Fingerprint, GroupId, InviteId, MemberId, MemberInfo};
 use serde::{Deserialize, Serialize};
 
 /// A request of a joining member. The order of the variants is the wire format. All steps of a join use the
@@ -31,6 +31,10 @@ pub enum JoinRequest {
         /// For a locked group: what the joining member has found in its token.
         token: Option<Box<keyraft_core::domain::TokenReport>>,
     },
+    /// Asks for the challenge of this connection.
+    Greet,
+    /// A [`PeerRequest`](super::PeerRequest), encrypted with the join secret for that challenge.
+    WithSecret(Envelope),
 }
 
 /// An answer to a joining member. The order of the variants is the wire format.
@@ -51,6 +55,10 @@ pub enum JoinAnswer {
         /// In a group with vacant places: whether it takes them, for the operator.
         notice: Option<String>,
     },
+    /// The challenge of this connection.
+    Greeted([u8; 24]),
+    /// A [`PeerAnswer`](super::PeerAnswer), encrypted with the join secret.
+    WithSecret(Envelope),
 }
 
 /// What an admitted member receives.

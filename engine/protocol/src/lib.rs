@@ -16,6 +16,7 @@ mod coverage; // which members have which objects
 mod create; // requests that create objects
 mod dependencies; // what depends on some of the members
 mod failure; // errors, and whether a retry can help
+mod formation; // requests between the holders of a join secret
 pub mod frames; // framing of requests on a connection
 mod join; // requests of joining members
 mod key_adoption; // `key adopt`
@@ -60,6 +61,7 @@ pub use coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
 pub use create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
 pub use dependencies::{Dependencies, Dependency, DependencyKind};
 pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
+pub use formation::{Applicant, ExpectedGroup, PeerAnswer, PeerRequest};
 pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
 pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use key_copy::{

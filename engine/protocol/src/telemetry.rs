@@ -35,6 +35,8 @@ pub struct MemberHealthReport {
     pub clock: UnixMillis,
     /// True if `refuses` is about keys that its token refuses, which keep it out of the in-sync set.
     pub cannot_hold_keys: bool,
+    /// The check value of the join secret that it accepts, if it accepts one.
+    pub join_secret: Option<[u8; 4]>,
 }
 
 /// A member in the answer to HealthReports.

@@ -48,6 +48,8 @@ enum Refused {
     Invite(Option<InviteId>),
     /// A failed handshake.
     Handshake,
+    /// A wrong join secret.
+    JoinSecret,
     /// A new token for a member that still runs with its old one.
     Token(MemberId),
 }
@@ -61,6 +63,10 @@ impl Joins {
         all.insert(connection, pending);
         Ok(())
     }
+}
+
+fn no_step_of_a_join() -> ApiError {
+    ApiError::new(FailureKind::BadRequest, "this request is no step of a join")
 }
 
 impl Admission {
@@ -85,6 +91,7 @@ impl Admission {
             JoinRequest::Prove { proof, token } => {
                 self.prove(connection, &proof, token.map(|token| *token)).await
             }
+            JoinRequest::Greet | JoinRequest::WithSecret(_) => Err(no_step_of_a_join()),
         }
     }
 
@@ -110,6 +117,7 @@ impl Admission {
             JoinRequest::Prove { proof, token } => {
                 self.prove(connection, &proof, token.map(|token| *token)).await
             }
+            JoinRequest::Greet | JoinRequest::WithSecret(_) => Err(no_step_of_a_join()),
         }
     }
 
@@ -224,6 +232,12 @@ impl Admission {
         let (expect, challenge) = step.map_err(|error| self.handshake_failure(&info.name, &error))?;
         self.joins.keep(connection, Pending { expect, join, signing_request })?;
         Ok(JoinAnswer::Challenge { challenge, is_locked })
+    }
+
+    pub fn log_wrong_join_secret(&self) {
+        if self.joins.refused.should_log(Refused::JoinSecret, self.cx.clock.now()) {
+            warn!(code = Event::JoinSecretRefused.code(), "a caller was refused: it has another join secret");
+        }
     }
 
     fn handshake_failure(&self, name: &str, error: &HandshakeError) -> ApiError {

@@ -346,7 +346,7 @@ impl AuditLog {
     }
 
     /// The error sends the caller to another member.
-    fn check_may_record(&self) -> ApiResult<()> {
+    pub fn check_may_record(&self) -> ApiResult<()> {
         if self.status.read().is_closed {
             return Err(ApiError::new(
                 FailureKind::Stopping,

@@ -6,6 +6,7 @@ mod conflicts; // what is refused while histories conflict
 mod domain_overlap; // which members have cloning domains in common
 pub(crate) mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
+mod forming; // what is refused until all peers have joined
 mod tasks; // background tasks
 #[cfg(test)]
 mod tests; // a context for the tests of a single feature
@@ -18,6 +19,7 @@ pub(crate) use failures::{
 };
 pub(crate) use tasks::Tasks;
 
+use crate::formation::Formation;
 use crate::raft::{AppliedState, Consensus};
 use crate::transport::{Peers, random_bytes};
 use keyraft_core::clock::MemberClock;
@@ -44,6 +46,8 @@ pub(crate) struct Context {
     pub links: Arc<dyn Peers>,
     /// What the tokens of other members are allowed.
     pub timeouts: TokenTimeouts,
+    /// Its peers, if it has a join secret.
+    pub formation: Option<Formation>,
 }
 
 impl Context {

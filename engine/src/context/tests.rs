@@ -53,6 +53,7 @@ impl Context {
             state,
             links,
             timeouts: Default::default(),
+            formation: None,
         })
     }
 }

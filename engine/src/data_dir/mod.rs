@@ -3,6 +3,7 @@
 //! token.
 
 pub mod old_data_dir; // recognizes data directories that need a migration
+pub mod removed; // sets the files of a removed member aside
 
 use keyraft_core::atomic_file;
 use keyraft_core::atomic_file::AtomicFileError;

@@ -43,7 +43,8 @@ impl Diagnostics {
         findings.extend(self.audit.audit_finding());
         findings.extend(self.addresses.address_findings());
         findings.extend(self.cx.domain_warnings());
-        findings.extend(self.wrong_clocks().await);
+        findings.extend(self.differences_between_members().await);
+        findings.extend(self.cx.check_formed().err().map(|failure| failure.message));
         findings.extend(self.shared_socket.as_deref().and_then(find_inaccessible_directory));
         let unconfirmed =
             self.cx.state.read(|s| s.fence().map(|f| f.unconfirmed.clone()).unwrap_or_default());

@@ -20,7 +20,10 @@ impl Diagnostics {
         // A standby member on standby is healthy.
         let failure =
             self.serving.check_may_use_keys().err().filter(|error| error.kind != FailureKind::Standby);
-        failure.or_else(|| self.audit.audit_refusal()).map(|error| error.message)
+        failure
+            .or_else(|| self.audit.audit_refusal())
+            .or_else(|| self.cx.check_formed().err())
+            .map(|error| error.message)
     }
 
     /// The current values for the metrics.
@@ -68,6 +71,7 @@ impl Diagnostics {
         let refused_keys = self.refused_keys_finding().filter(|_| refuses.is_some() && !in_sync);
         MemberHealthReport {
             cannot_hold_keys: refused_keys.is_some(),
+            join_secret: self.cx.formation.as_ref().map(|formation| formation.secret.check_value()),
             refuses: refused_keys.or(refuses),
             serves: self.serving.check_may_use_keys().is_ok(),
             token: self.progress.token(),
@@ -111,13 +115,20 @@ impl Diagnostics {
         ))
     }
 
-    /// One line for each member whose wall clock is wrong.
-    pub(super) async fn wrong_clocks(&self) -> Vec<String> {
+    /// One line for each member whose wall clock is wrong, or whose join secret is not that of this member.
+    pub(super) async fn differences_between_members(&self) -> Vec<String> {
         let Answer::HealthReports(rows) = self.health_reports().await else { return Vec::new() };
         let clocks: Vec<_> =
             rows.iter().filter_map(|row| Some((row.member, row.report.as_ref()?.clock))).collect();
         let wrong = wrong_clocks(&clocks).into_iter();
-        wrong.map(|(member, offset)| offset.finding(&self.cx.named(member))).collect()
+        let own = self.cx.formation.as_ref().map(|formation| formation.secret.check_value());
+        let others =
+            rows.iter().filter(|row| row.report.as_ref().is_some_and(|report| report.join_secret != own));
+        let secrets = others.map(|row| {
+            let named = self.cx.named(row.member);
+            format!("{named} and this member do not have the same join secret: start both with the same, or with none")
+        });
+        wrong.map(|(member, offset)| offset.finding(&self.cx.named(member))).chain(secrets).collect()
     }
 
     /// The status of all members, as reported by themselves.

@@ -52,6 +52,7 @@ pub(super) struct Parts {
     pub certificate: Arc<OwnCertificate>,
     pub kmip_port: Option<Arc<KmipCertificate>>,
     pub state_at_start: State,
+    pub responder: Option<crate::formation::Responder>,
 }
 
 /// Creates a shared feature from clones of what it uses.
@@ -247,6 +248,7 @@ pub(super) fn assemble(
         key_copies,
         key_restores,
         scrubber,
+        responder: parts.responder,
     };
     Service(Arc::new(dispatcher))
 }

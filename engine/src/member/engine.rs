@@ -12,6 +12,7 @@ use crate::context::{Context, Tasks, unexpected_answer};
 use crate::data_dir::{DataDirError, Identity};
 use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
 use crate::envelope::EnvelopeKeys;
+use crate::formation::{Formation, Responder};
 use crate::local_changes::LocalChanges;
 use crate::raft::{Consensus, LinkFailure, RaftTransport};
 use crate::reconciler::Progress;
@@ -150,12 +151,13 @@ impl Engine {
         log: L,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
-        Self::start_after_check(config, None, log, store).await
+        Self::start_after_check(config, None, None, log, store).await
     }
 
-    /// Like [`Engine::start`], with the token that [`examine`](super::examine) has left open.
+    /// Like [`Engine::start`], with peers, and with the token that [`examine`](super::examine) has left open.
     pub async fn start_after_check<L: RaftLogStorage<TypeConfig>>(
         config: MemberConfig,
+        formation: Option<Formation>,
         token: Option<Token>,
         log: L,
         store: Arc<dyn Store>,
@@ -165,7 +167,8 @@ impl Engine {
             Some(token) => token,
             None => open_token(&config).await?,
         };
-        let started = Self::start_with_token(config, identity, token.clone(), (log, store), None).await;
+        let started =
+            Self::start_with_token(config, formation, identity, token.clone(), (log, store), None).await;
         if started.is_err() {
             token.close().await;
         }
@@ -180,23 +183,27 @@ impl Engine {
     #[cfg(feature = "test-hooks")]
     pub async fn start_simulated<L: RaftLogStorage<TypeConfig>>(
         config: MemberConfig,
+        formation: Option<Formation>,
         environment: Environment,
         log: L,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let token = open_token(&config).await?;
-        Self::start_with_token(config, identity, token, (log, store), Some(environment)).await
+        Self::start_with_token(config, formation, identity, token, (log, store), Some(environment)).await
     }
 
     async fn start_with_token<L: RaftLogStorage<TypeConfig>>(
         config: MemberConfig,
+        formation: Option<Formation>,
         identity: Identity,
         token: Token,
         (log, store): (L, Arc<dyn Store>),
         environment: Option<Environment>,
     ) -> Result<Self, StartError> {
         token.set_group(identity.group);
+        let responder =
+            formation.as_ref().map(|formation| Responder::new(formation.secret.clone())).transpose()?;
         let keys = Arc::new(unlock(&token, &identity).await?);
         let local_changes = LocalChanges::open(&config.dir, identity.group, identity.member, keys.clone())?;
         let domains = DomainStore::open(&config.dir, config.domain.clone(), &token).await?;
@@ -227,7 +234,8 @@ impl Engine {
         let (mut tasks, progress) = (Tasks::default(), Arc::new(Progress::default()));
         let timeouts = token.timeouts().for_others();
         let parts = Parts {
-            cx: Arc::new(Context { me, group, epoch, clock, consensus, state, links, timeouts }),
+            cx: Arc::new(Context { me, group, epoch, clock, consensus, state, links, timeouts, formation }),
+            responder,
             token,
             keys,
             progress: progress.clone(),

@@ -78,7 +78,7 @@ pub async fn join_through(
 
 /// The TLS key of an earlier attempt in this data directory, or a new one, which is stored. If the earlier
 /// attempt was admitted without learning it, the group recognizes the member by this key.
-fn reuse_or_create_tls_key(config: &MemberConfig) -> Result<Zeroizing<Vec<u8>>, StartError> {
+pub(super) fn reuse_or_create_tls_key(config: &MemberConfig) -> Result<Zeroizing<Vec<u8>>, StartError> {
     let mut attempt = setup_attempt::load(&config.dir)?.unwrap_or_default();
     if let Some(key) = attempt.tls_key {
         return Ok(key);

@@ -7,6 +7,7 @@ mod check; // checks a member before it serves
 mod compat; // follows the group's feature level
 mod conflict_file; // records a conflict of histories
 mod engine; // a running member
+mod find_group; // gets a group from the peers
 mod force_quorum; // a new cluster epoch after a majority is lost
 mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
@@ -33,6 +34,7 @@ pub use check::{
 };
 pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
+pub use find_group::{Found, find_group, is_removed};
 pub use force_quorum::{RecoveryCheck, RecoveryPlan};
 pub use init::{InitGroup, InitReport, init};
 pub use interrupted::{confirm_init, confirm_join};

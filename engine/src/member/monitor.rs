@@ -52,6 +52,11 @@ impl Monitor {
         }
     }
 
+    /// False until all peers of a group that forms itself have joined.
+    pub fn is_formed(&self) -> bool {
+        self.0.upgrade().is_some_and(|member| member.cx.check_formed().is_ok())
+    }
+
     /// Like [`Monitor::health`], and the member also refuses unless a primary has just confirmed that it is in sync.
     pub async fn confirmed_health(&self) -> Health {
         let mut health = self.health();

@@ -14,6 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{debug, info, warn};
 
+/// How long a member must have been silent before an empty one may take its name.
+const NAMESAKE_SILENCE: Duration = Duration::from_secs(5);
+
 /// Whether a voter is removed although the others are no quorum. The group then needs `force-quorum`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Removal {
@@ -26,6 +29,19 @@ pub(super) enum Removal {
 impl Primary {
     pub async fn remove_member(&self, member: MemberId) -> Result<Answer, ApiError> {
         self.remove_member_if(member, Removal::Always).await
+    }
+
+    /// Removes a member without an operator's decision, so only if that costs the group nothing that it still has.
+    pub async fn remove_dead_member(&self, member: MemberId) -> Result<Answer, ApiError> {
+        self.cx.check_no_conflicts()?;
+        let is_silent =
+            self.cluster_view().silence.get(&member).is_some_and(|time| *time >= NAMESAKE_SILENCE);
+        if !is_silent || member == self.cx.me {
+            let (named, seconds) = (self.cx.named(member), NAMESAKE_SILENCE.as_secs());
+            let text = format!("{named} has this name, and has not been silent for {seconds} s");
+            return Err(ApiError::new(FailureKind::Busy, text));
+        }
+        self.remove_member_if(member, Removal::KeepingQuorum).await
     }
 
     pub(super) async fn remove_member_if(

@@ -7,6 +7,7 @@ mod members; // requests of other members
 mod operator_calls; // calls of operators to the virtual slot
 mod own_lists; // lists without a quorum
 mod partition_guard; // applies the rules of partitions to every request
+mod peers; // requests of the holders of the join secret
 
 use crate::access::Access;
 use crate::addresses::Addresses;
@@ -19,6 +20,7 @@ use crate::diagnostics::Diagnostics;
 use crate::diagnostics::operation_log::{OperationLog, slot_call_info};
 use crate::discovery::Processes;
 use crate::distribution::Distributor;
+use crate::formation::Responder;
 use crate::key_copy::KeyCopies;
 use crate::key_restore::KeyRestores;
 use crate::logins::Logins;
@@ -39,8 +41,8 @@ use keyraft_core::limits;
 use keyraft_policy::{Admitted, admit};
 use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, MemberAnswer, MemberRequest,
-    Request, Response,
+    Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, JoinRequest, MemberAnswer,
+    MemberRequest, Request, Response,
 };
 use keyraft_state::{State, SyncState};
 use keyraft_token::Token;
@@ -108,6 +110,9 @@ impl Service {
             }
             (Caller::Operator(name, tls), Request::Client(request)) => {
                 self.0.execute_for_operator(name, tls, request).await.map(Response::Client)
+            }
+            (_, Request::Join(step @ (JoinRequest::Greet | JoinRequest::WithSecret(_)))) => {
+                Box::pin(self.answer_peer(connection, step)).await.map(Response::Join)
             }
             (_, Request::Join(request)) => {
                 let step = |request| self.0.admission.join(connection, request);
@@ -254,7 +259,8 @@ impl Handler for Service {
         // A member that was admitted and has not started may have missed the answer, so it asks again.
         let has_unstarted_member =
             |state: &State| state.members().any(|(_, row)| row.sync_state == SyncState::OutOfSync(None));
-        self.0.cx.state.read(|state| state.has_open_invite(now) || has_unstarted_member(state))
+        self.0.responder.is_some()
+            || self.0.cx.state.read(|state| state.has_open_invite(now) || has_unstarted_member(state))
     }
 
     fn oldest_proof(&self, member: MemberId) -> Generation {
@@ -296,4 +302,5 @@ pub(crate) struct Dispatcher {
     pub(crate) key_copies: Arc<KeyCopies>,
     pub(crate) key_restores: Arc<KeyRestores>,
     pub(crate) scrubber: Arc<Scrubber>,
+    pub(crate) responder: Option<Responder>,
 }

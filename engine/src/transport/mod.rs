@@ -253,6 +253,19 @@ pub trait JoinConnector: Send + Sync {
     ) -> BoxFuture<'a, ApiResult<Box<dyn JoinTarget>>>;
 }
 
+/// The network of a machine that looks for its peers: [`Pinned`], or that of a simulation.
+pub trait PeerNetwork: JoinConnector {
+    /// Connects to whatever answers at `host:port`.
+    fn connect_unverified<'a>(&'a self, address: &'a str) -> BoxFuture<'a, ApiResult<Box<dyn JoinTarget>>>;
+
+    /// Serves callers without a certificate until the future is dropped. Resolves only if it cannot.
+    fn listen(
+        &self,
+        address: std::net::SocketAddr,
+        handler: Arc<dyn Handler>,
+    ) -> BoxFuture<'_, std::io::Error>;
+}
+
 /// The connection of a joining member to a member. All steps of a join use the same one.
 pub trait JoinTarget: Send + Sync {
     /// Sends a request, and waits at most `deadline` for the answer.

@@ -293,6 +293,13 @@ impl State {
         self.members.get(&id)
     }
 
+    /// True if the group has ever had an object, or has a client or an operator.
+    pub fn has_been_used(&self) -> bool {
+        self.next_object > 1
+            || self.applications().all().next().is_some()
+            || self.access().operators().next().is_some()
+    }
+
     /// True if this id may belong to a member that a later state admits: ids only increase.
     pub fn is_future_member(&self, id: MemberId) -> bool {
         id.0 >= self.next_member

@@ -244,6 +244,10 @@ impl FaultInjector<'_> {
                 let started = copies::start(self.simulation, member, self.rng.below(2) == 0)?;
                 self.copy_failure = self.copy_failure.take().or(started.err());
             }
+            Fault::Membership if machine.new_group.is_some() => {
+                machine.kill();
+                machine.reset(count)?;
+            }
             Fault::Membership => self.remove(member)?,
             Fault::NewToken => {
                 machine.replace_token(count)?;
@@ -287,6 +291,8 @@ impl FaultInjector<'_> {
         let stays_down = self.is_affected(member, Fault::Kill)
             || self.is_affected(member, Fault::Power)
             || self.is_affected(member, Fault::Move)
+            || self.is_affected(member, Fault::Membership)
+                && self.simulation.machines[member].new_group.is_some()
             || self.with_empty_token == Some(member)
             || self.removed.contains(&member);
         let now = self.simulation.now();
@@ -300,6 +306,7 @@ impl FaultInjector<'_> {
         let Some(machine) = self.simulation.machines.get_mut(member) else { return Ok(()) };
         match fault {
             Fault::Kill | Fault::Power | Fault::Move if !stays_down => machine.start(now)?,
+            Fault::Membership if machine.new_group.is_some() && !stays_down => machine.start(now)?,
             Fault::Pause => machine.pause(false),
             Fault::Clock => {
                 machine.skew.set_rate(1_000_000);

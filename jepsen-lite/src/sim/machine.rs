@@ -14,9 +14,11 @@ use keyraft_core::clock::{MemberClock, Skew};
 use keyraft_core::limits::{
     ELECTION_MAX, ELECTION_MIN, RAFT_HEARTBEAT, RESTART_MAX, RESTART_MIN, RESTART_PAUSE_RESET,
 };
-use keyraft_custody::admission::{Domain, Invitation};
+use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
+use keyraft_engine::formation::Formation;
 use keyraft_engine::member::{
-    Engine, Environment, InitGroup, MemberConfig, RecoveryPlan, data_dir, init, join_through, rejoin_through,
+    Engine, Environment, Found, InitGroup, MemberConfig, RecoveryPlan, data_dir, find_group, init,
+    join_through, rejoin_through,
 };
 use keyraft_engine::raft::Timings;
 use keyraft_engine::raft::model_disk::ModelDisk;
@@ -33,6 +35,8 @@ pub const PANICKED: &str = "it panicked";
 const SHUT_DOWN: &str = "it was shut down";
 /// Duration of a sync on a healthy disk.
 pub const SYNC: Duration = Duration::from_millis(1);
+/// The file that shows that the disk may have the remains of a creation, which the next attempt deletes.
+const CREATING: &str = "creating";
 const SO_PIN: &str = "so-pin-5678";
 const SECRET: &[u8] = b"a secret of the simulation, long enough";
 
@@ -59,6 +63,10 @@ pub struct Machine {
     pub host: Host,
     /// The configuration of its next process.
     pub config: MemberConfig,
+    /// The peers of its next process.
+    pub formation: Option<Formation>,
+    /// With this, a process that finds no member gets one from its peers, like `setup --serve`.
+    pub new_group: Option<InitGroup>,
     /// True while a life has cut its links.
     pub(super) is_isolated: bool,
     network: Network,
@@ -157,6 +165,8 @@ impl Machine {
             disk: disk(index, search),
             skew: Box::leak(Box::default()),
             host: Host::default(),
+            formation: None,
+            new_group: None,
             is_isolated: false,
             network: network.clone(),
             segment: segment.clone(),
@@ -275,6 +285,34 @@ impl Machine {
         }
     }
 
+    /// Makes the first `count` machines its peers, with the join secret of this number.
+    pub fn set_peers(&mut self, count: usize, secret: Option<u32>) {
+        self.formation = secret.map(|number| Formation {
+            peers: (0..count).map(address).collect(),
+            secret: JoinSecret::new(format!("{number:032}").as_bytes()).expect("is long enough"),
+            rejoin: true,
+            operators: Vec::new(),
+        });
+    }
+
+    /// A task that joins the group of its peers, or creates [`Machine::new_group`].
+    pub fn form_task(&self) -> impl Future<Output = Result<(), String>> + Send + 'static {
+        let (config, formation, group) =
+            (self.config.clone(), self.formation.clone(), self.new_group.clone());
+        let network = SimJoinConnector { network: self.network.clone(), machine: self.index };
+        let create = self.init_task(group.clone().unwrap_or_default());
+        async move {
+            let found = find_group(&config, &formation.ok_or("it has no peers")?, group, &network).await;
+            match found.map_err(|error| error.to_string())? {
+                Found::Joined => Ok(()),
+                Found::MustCreate(_) => {
+                    std::fs::write(config.dir.join(CREATING), "").map_err(|error| error.to_string())?;
+                    create.await
+                }
+            }
+        }
+    }
+
     /// A task that gives a new token the group's keys.
     pub fn recover_task(&self) -> impl Future<Output = Result<(), String>> + Send + 'static {
         let (config, disk) = (self.config.clone(), self.disk.clone());
@@ -322,7 +360,17 @@ impl Machine {
         self.start_process(now)
     }
 
+    /// Like [`Machine::start`], at a later time.
+    pub fn start_at(&mut self, time: Duration) {
+        (self.should_run, self.restart_at) = (true, Some(time));
+    }
+
     fn start_process(&mut self, now: Duration) -> Result<(), String> {
+        let must_form = self.new_group.is_some() && data_dir::check_vacant(&self.config.dir).is_ok();
+        if must_form && std::fs::remove_file(self.config.dir.join(CREATING)).is_ok() {
+            self.disk = disk(self.index, &self.search);
+        }
+        let (forming, formation) = (must_form.then(|| self.form_task()), self.formation.clone());
         self.restart_at = None;
         self.started = now;
         self.token.reboot();
@@ -333,7 +381,14 @@ impl Machine {
         let (network, index, exit_reason) = (self.network.clone(), self.index, Arc::default());
         self.exit_reason = Arc::clone(&exit_reason);
         self.host.start(async move {
-            let result = tokio::spawn(run_member(config, disk, skew, network, index, commands)).await;
+            let process = tokio::spawn(async move {
+                if let Some(forming) = forming {
+                    // The program forms its group in one process, and serves in the next.
+                    return forming.await.err().unwrap_or(SHUT_DOWN.into());
+                }
+                run_member(config, formation, disk, skew, network, index, commands).await
+            });
+            let result = process.await;
             *lock(&exit_reason) = Some(result.unwrap_or_else(|error| format!("{PANICKED}: {error}")));
         })
     }
@@ -431,6 +486,7 @@ pub(super) fn subject(config: &MemberConfig) -> Result<pki::MemberSubject, Strin
 /// Runs one process of the member.
 async fn run_member(
     config: MemberConfig,
+    formation: Option<Formation>,
     disk: ModelDisk,
     skew: &'static Skew,
     network: Network,
@@ -451,7 +507,7 @@ async fn run_member(
         Ok(log) => log,
         Err(error) => return format!("it cannot read its log: {error}"),
     };
-    let engine = match Engine::start_simulated(config, environment, log, disk.store()).await {
+    let engine = match Engine::start_simulated(config, formation, environment, log, disk.store()).await {
         Ok(engine) => engine,
         Err(error) => return format!("it cannot start: {error}"),
     };

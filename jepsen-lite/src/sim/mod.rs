@@ -11,6 +11,7 @@ mod counts; // numbers that are added for many seeds
 pub mod entropy; // replaces random numbers and the time
 mod fault_schedule; // the schedule of faults
 mod faults; // starts and ends faults
+mod formation; // faults while peers form their group
 mod handshake; // what a listener checks
 mod host; // the clock and the tasks of a machine
 mod host_configs; // a host configuration that changes
@@ -41,6 +42,7 @@ pub use year::{Availability, Incident, YearOptions, simulate_year};
 pub mod parts {
     pub use super::access::ClientConfig;
     pub use super::application::PIN;
+    pub use super::formation::{faults_of_peers, run_fault_round};
     pub use super::host::TICK;
     pub use super::leaks::PlaintextSearch;
     pub use super::machine::{Machine, MemberCommand, SYNC, SavedMachine};

@@ -12,7 +12,8 @@ use keyraft_core::limits::{CONNECT, FRAME_MAX_BYTES, OVERALL};
 use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::transport::pki::MemberSubject;
 use keyraft_engine::transport::{
-    Caller, ConnectionId, Directory, Handler, JoinConnector, JoinTarget, LinkError, NoContact, Peers,
+    Caller, ConnectionId, Directory, Handler, JoinConnector, JoinTarget, LinkError, NoContact, PeerNetwork,
+    Peers,
 };
 use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{ApiError, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response};
@@ -229,6 +230,24 @@ impl JoinConnector for SimJoinConnector {
             Ok(Box::new(SimJoinTarget { network: self.network.clone(), route }) as Box<dyn JoinTarget>)
         }
         .boxed()
+    }
+}
+
+impl PeerNetwork for SimJoinConnector {
+    fn connect_unverified<'a>(
+        &'a self,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn JoinTarget>, ApiError>> {
+        self.connect(address, Fingerprint([0; 32]))
+    }
+
+    fn listen(&self, _: std::net::SocketAddr, handler: Arc<dyn Handler>) -> BoxFuture<'_, std::io::Error> {
+        Box::pin(async move {
+            // No member has this id, so the members find none of them here.
+            let requests = self.network.listen(self.machine, MemberId(0));
+            serve(self.network.clone(), handler, Listener::new(Arc::default()), requests).await;
+            std::future::pending().await
+        })
     }
 }
 

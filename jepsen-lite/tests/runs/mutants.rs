@@ -94,7 +94,9 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 6] = [
+const IN_SCENARIOS: [Mutant; 8] = [
+    Mutant::TakeSilenceForEmpty,
+    Mutant::ServeWhileForming,
     Mutant::VoteTwice,
     Mutant::TrustLastRefusal,
     Mutant::SkipWarmUp,

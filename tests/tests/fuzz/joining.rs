@@ -3,7 +3,10 @@
 use crate::run::fuzz;
 use crate::samples::bytes;
 use data_encoding::BASE32_NOPAD;
-use keyraft_core::domain::{ClusterEpoch, Fingerprint, Generation, GroupId, InviteId, MemberId};
+use keyraft_core::domain::{
+    ClusterEpoch, Envelope, Fingerprint, Generation, GroupId, InviteId, MemberId, ServingRole,
+};
+use keyraft_core::{codec, limits};
 use keyraft_custody::admission::{
     Domain, DomainKey, ExpectChallenge, ExpectDelivery, ExpectHello, ExpectProof, GenerationSecrets,
     Invitation, JoinerHello, JoinerIdentity, MemberIdentity, Nonce, Secrets, invite_proof,
@@ -14,7 +17,10 @@ use keyraft_engine::member::data_dir::LockedGeneration;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::transport::pki;
 use keyraft_node::setup::SetupInvitation;
-use keyraft_protocol::{Roster, RosterRow};
+use keyraft_protocol::{
+    Applicant, ExpectedGroup, JoinAnswer, JoinRequest, PeerAnswer, PeerRequest, Request, Response, Roster,
+    RosterRow, SecretBytes,
+};
 use std::os::unix::fs::PermissionsExt;
 use zeroize::Zeroizing;
 
@@ -188,5 +194,44 @@ fn member_identity_file() {
     fuzz(vec![bytes(&identity)], |body| {
         // Unmodified, and with a valid checksum, because random changes never produce one.
         load(body) | load(&[&crc32fast::hash(body).to_be_bytes()[..], body].concat())
+    });
+}
+
+fn with_join_secret() -> Envelope {
+    Envelope { nonce: [1; 12], sealed: vec![2; 40] }
+}
+
+pub fn requests() -> [Request; 2] {
+    [JoinRequest::Greet, JoinRequest::WithSecret(with_join_secret())].map(Request::Join)
+}
+
+pub fn responses() -> [Response; 2] {
+    [JoinAnswer::Greeted([3; 24]), JoinAnswer::WithSecret(with_join_secret())].map(Response::Join)
+}
+
+#[test]
+fn messages_of_peers() {
+    let expects = Some(ExpectedGroup { label: "l".into(), recovery_key: Some(vec![9]), is_locked: true });
+    let (tls, serving_role) = (Fingerprint([5; 32]), ServingRole::Standby);
+    let applicant =
+        Applicant { name: "a".into(), tls, replaces_namesake: true, serving_role, expects: expects.clone() };
+    let requests = vec![
+        PeerRequest::Invite(applicant),
+        PeerRequest::IsRemoved(GROUP, ClusterEpoch(2), JOINER),
+        PeerRequest::Enroll("job".parse().expect("is a name"), vec![6]),
+    ];
+    let answers = vec![
+        PeerAnswer::Empty { address: "a".into(), peers: ["b".into()].into(), expects },
+        PeerAnswer::Invited(SecretBytes(vec![8].into()), serving_role),
+        PeerAnswer::IsRemoved(true),
+        PeerAnswer::AskPrimary("c".into()),
+        PeerAnswer::Later("d".into()),
+        PeerAnswer::Refused("e".into()),
+    ];
+    let encoded = bytes(&(requests, answers));
+    // They travel encrypted, so the recordings of releases do not have them.
+    assert_eq!(data_encoding::HEXLOWER.encode(&encoded), "PEERBYTES");
+    fuzz(vec![encoded], |input| {
+        codec::decode::<(Vec<PeerRequest>, Vec<PeerAnswer>)>(input, limits::FRAME_UNPROVEN_MAX_BYTES).is_ok()
     });
 }

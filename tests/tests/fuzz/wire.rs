@@ -376,6 +376,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(rotation_requests());
     requests.extend(crate::processes::requests());
     requests.extend(crate::standing::requests());
+    requests.extend(crate::joining::requests());
     requests.extend(crate::partitions::requests().into_iter().map(Request::Client));
     requests.extend(crate::certificates::requests().map(Request::Client));
     requests.extend(crate::ceremonies::requests(info()));
@@ -415,6 +416,7 @@ fn health_report() -> MemberHealthReport {
         last_contacts: vec![(MEMBER, 300)],
         clock: UnixMillis(6),
         cannot_hold_keys: true,
+        join_secret: None,
     }
 }
 
@@ -506,6 +508,7 @@ pub fn responses() -> Vec<Response> {
     ]);
     responses.extend(crate::processes::responses());
     responses.extend(crate::standing::responses());
+    responses.extend(crate::joining::responses());
     responses.extend(crate::ceremonies::responses());
     responses.extend(crate::scrubs::responses());
     responses.extend(crate::numbered::responses());

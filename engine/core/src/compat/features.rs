@@ -63,6 +63,8 @@ pub enum Feature {
     NumberedFields,
     /// Values by name, with revisions and watches.
     Values,
+    /// Requests with a join secret.
+    Formation,
 }
 
 impl Feature {
@@ -83,7 +85,8 @@ impl Feature {
             | Self::MemberReports
             | Self::ProtectedMoves
             | Self::NumberedFields
-            | Self::Values => 8,
+            | Self::Values
+            | Self::Formation => 8,
         })
     }
 }

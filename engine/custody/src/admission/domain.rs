@@ -76,7 +76,7 @@ impl Domain {
         last.insert(key).clone()
     }
 
-    fn stretch(&self, context: &[u8]) -> Zeroizing<[u8; 32]> {
+    pub(super) fn stretch(&self, context: &[u8]) -> Zeroizing<[u8; 32]> {
         let params = Params::new(STRETCH_MEMORY_KIB, STRETCH_PASSES, 1, Some(32))
             .expect("the stretching parameters are constants within argon2's bounds");
         let salt = Sha256::new().chain_update(context).chain_update(self.name.as_bytes()).finalize();

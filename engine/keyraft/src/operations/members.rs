@@ -89,6 +89,9 @@ pub async fn remove(
     let mut places = gather::places(client, &group).await?;
     let kmip_warning = kmip_warning(client, &group, member).await?;
     let has_locked_smk = gather::lock_status(client, &group).await?.is_some_and(|lock| lock.smk.is_some());
+    let reports = request(client, typed::health_reports()).await?;
+    let has_join_secret =
+        reports.iter().flat_map(|row| &row.report).any(|report| report.join_secret.is_some());
     group.members.retain(|row| row.member != member);
     let mut addresses = request(client, typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
@@ -96,6 +99,9 @@ pub async fn remove(
 
     let mut warnings = domain_warnings(&group);
     warnings.extend(kmip_warning);
+    warnings.extend(has_join_secret.then(|| {
+        format!("{member} can join again with the join secret. If it may be in the wrong hands, replace that secret")
+    }));
     warnings.extend(has_locked_smk.then(|| {
         format!("the token of {member} keeps the locked SMK that it has, so a ceremony is due: run '{ROTATE_COMMAND}'")
     }));

@@ -12,6 +12,8 @@ pub mod client_folder; // the files of a client
 pub mod clients; // clients, grants and quotas
 #[cfg(feature = "hsm-member")]
 pub mod files; // writes credentials and backups
+#[cfg(feature = "hsm-member")]
+pub mod formation; // gets a group from the peers
 pub mod members; // invites and removes members, and changes their roles
 #[cfg(feature = "hsm-member")]
 pub mod new_group; // creates a group, also after an interruption

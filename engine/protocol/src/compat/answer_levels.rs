@@ -87,5 +87,6 @@ fn of_join(answer: &JoinAnswer) -> Feature {
         JoinAnswer::Challenge { is_locked: false, .. } | JoinAnswer::Admitted { notice: None, .. } => Base,
         JoinAnswer::Admitted { notice: Some(_), .. } => Places,
         JoinAnswer::Challenge { is_locked: true, .. } => LockedGroups,
+        JoinAnswer::Greeted(_) | JoinAnswer::WithSecret(_) => Formation,
     }
 }

@@ -103,7 +103,7 @@ growable! {
         1 => refuses, 2 => serves, 3 => token, 4 => reached, 5 => reconcile_failures, 6 => rate, 7 => pending,
         8 => audit_problem, 9 => addresses, 10 => started, 11 => last_contacts, 12 => clock
     }
-    optional { 13 => cannot_hold_keys }
+    optional { 13 => cannot_hold_keys, 14 => join_secret }
     tag Some(String::new())
 }
 

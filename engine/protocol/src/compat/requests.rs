@@ -109,6 +109,9 @@ impl Codec {
                     ProcessRequest::Identify | ProcessRequest::Introduce(_) => MemberRequest::ServiceState,
                 })
             }
+            Request::Join(JoinRequest::Greet | JoinRequest::WithSecret(_)) => {
+                return self.check(Feature::Formation).map(|()| request);
+            }
             other => other,
         };
         if let Request::Member(request) | Request::Process(ProcessRequest::Call(_, request)) = &mut request {

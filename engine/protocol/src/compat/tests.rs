@@ -172,6 +172,7 @@ fn sealed_pin_and_refused_keys_are_read_from_the_texts_of_an_older_peer() {
         last_contacts: Vec::new(),
         clock: UnixMillis(2),
         cannot_hold_keys,
+        join_secret: None,
     };
     let response = || Response::Member(MemberAnswer::HealthReport(report(true).into()));
     assert_sent_as(OLD, response, &(0u32, 10u32, report(false)));

@@ -27,7 +27,7 @@ keyraft_core::released_variants! {
     FailureKind: BadRequest | Forbidden | NotFound | Refused | Pkcs11 | Expired | NotPrimary | NoQuorum | Deadline
         | TokenFailed | NotInSync | Busy | Stopping | Internal | Standby | MemberLost | Suspect | Unsupported;
     JoinKind: NewMember | NewToken;
-    JoinRequest: Open | Prove;
+    JoinRequest: Open | Prove | Greet | WithSecret;
     KeyAdoptionAnswer: Listed | Adopted;
     KeyRef: Object | Session;
     LastLease: Unused | Valid | Expired | Released | WithoutQuorum;
@@ -36,6 +36,8 @@ keyraft_core::released_variants! {
     ObjectStatus: Held | Dropped | Refused | Failing;
     OwnList: Objects | Fenced | Clients;
     OwnListRequest: Objects | Clients;
+    PeerAnswer: Empty | Invited | IsRemoved | Enrolled | AskPrimary | Later | Refused;
+    PeerRequest: Invite | IsRemoved | Enroll;
     Persistence: Replicated | Session | Protected;
     ProcessRequest: Call | Identify | Introduce;
     ProcessVerdict: Accepted | Pending | Copy;

@@ -32,7 +32,9 @@ impl Group {
         parts::start_logging(&path(""))?;
         let search = Arc::new(PlaintextSearch::new(mark(seed)));
         let mut simulation = Simulation::new(members, dir, &mut Rng::new(seed), &search)?;
-        parts::form_with(&mut simulation, init)?;
+        if members > 0 {
+            parts::form_with(&mut simulation, init)?;
+        }
         Ok(Self { simulation, cut_links: BTreeSet::new(), dir: dir.into(), search })
     }
 

@@ -17,7 +17,8 @@ thread_local! {
     static BEGUN: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Runs a script with a group whose members are all in sync. Member 0 is the primary.
+/// Runs a script with a group whose members are all in sync. Member 0 is the primary. With 0 members, the script
+/// adds the machines.
 pub fn scenario(members: usize, script: impl FnOnce(&mut Group) + Send) {
     scenario_with(members, default_group(), script);
 }

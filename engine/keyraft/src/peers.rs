@@ -1,0 +1,108 @@
+//! A group that forms itself.
+
+use crate::member::{Member, start};
+use crate::member_runtime::{spawn, spawn_blocking, spawn_cancellable};
+use crate::operations::formation;
+use crate::{Error, MemberOptions, recovery_key, setup};
+use keyraft_custody::admission::JoinSecret;
+use keyraft_engine::formation::{Formation, check_peers};
+use std::fmt;
+use zeroize::Zeroizing;
+
+/// The members of a group that [forms itself](MemberOptions::form_group), and the secret that admits them.
+#[derive(Clone)]
+pub struct Peers {
+    addresses: Vec<String>,
+    secret: Zeroizing<String>,
+    rejoin: bool,
+}
+
+/// Without the secret.
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peers").field("addresses", &self.addresses).finish_non_exhaustive()
+    }
+}
+
+impl Peers {
+    /// The addresses of all members, as each gives its own to [`MemberOptions::new`], and a random secret of at least 32
+    /// characters. The secret does not expire. To replace it, start each member with the new one.
+    ///
+    /// ```
+    /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
+    /// assert!(!format!("{peers:?}").contains("secret"));
+    /// ```
+    pub fn new(
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+        join_secret: impl Into<String>,
+    ) -> Self {
+        let addresses = addresses.into_iter().map(Into::into).collect();
+        Self { addresses, secret: Zeroizing::new(join_secret.into()), rejoin: false }
+    }
+
+    /// Lets a member with an empty data directory take the place of a dead member with its name. A removed member joins
+    /// again at its next start, and keeps its old files in a subdirectory.
+    ///
+    /// ```
+    /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
+    /// assert!(format!("{:?}", peers.rejoin()).contains("b:7400"));
+    /// ```
+    #[must_use]
+    pub fn rejoin(self) -> Self {
+        Self { rejoin: true, ..self }
+    }
+}
+
+impl MemberOptions {
+    /// Starts this member in the group of its peers. All peers make the same call at every start, in any order.
+    ///
+    /// If the data directory is empty, the member joins the group. A new group is created only if **all** peers run and
+    /// none has one, so the first call waits for them without a limit, and logs why as the warning KR1313. Drop the
+    /// future to stop waiting. A member that exists starts as with [`MemberOptions::start`].
+    ///
+    /// Without a [`MemberOptions::domain`], the domain's secret is derived from the join secret, which then gives all
+    /// keys by itself.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let [a, b] = [doc_group::address(), doc_group::address()];
+    /// use keyraft::{MemberOptions, Peers};
+    ///
+    /// let peers = Peers::new([&a, &b], "a long random secret that all peers share");
+    /// let [one, two] = [("one", a), ("two", b)].map(|(dir, own)| MemberOptions::new(dir, own).token_pin("1234-token"));
+    /// let (one, two) = tokio::try_join!(one.form_group("shop", &peers), two.form_group("shop", &peers))?;
+    /// one.group().generate(keyraft::KeySpec::aes(256).label("orders")).await?;
+    /// assert!(two.group().find("orders").await.is_ok());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// An option is missing or wrong, the group refuses this member's domain or token, or it has another label,
+    /// recovery key or locking than a new member expects.
+    pub async fn form_group(&self, label: impl Into<String>, peers: &Peers) -> Result<Member, Error> {
+        let Peers { addresses, secret, rejoin } = peers.clone();
+        let secret = spawn_blocking(move || JoinSecret::new(secret.as_bytes())).await;
+        let secret = secret.map_err(|error| Error::Refused(format!("Peers::new: {error}")))?;
+        let (config, token) = (self.clone().or_domain_of(&secret).config()?, self.new_token()?);
+        let peers = check_peers(&addresses, &config.advertise);
+        let peers = peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?;
+        let formation = Formation { peers, secret, rejoin, operators: Vec::new() };
+        let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
+        let expects_recovery_key = group.recovery_key.is_some();
+        spawn_cancellable(async move {
+            let new_group = formation::find(&config, token.as_ref(), &formation, Some(group)).await?;
+            // These steps start tasks of their own, so they are not cancelled.
+            let member = spawn(async move {
+                if let Some(group) = new_group
+                    && !setup::create_group(&config, token.as_ref(), group).await?.recoverable
+                {
+                    recovery_key::warn_of_absence();
+                }
+                start(config, Some(formation), timeout, expects_recovery_key).await
+            })
+            .await?;
+            member.wait_until_formed().await.map(|()| member)
+        })
+        .await
+    }
+}

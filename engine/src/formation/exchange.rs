@@ -1,0 +1,68 @@
+//! Both sides of a request between the holders of a join secret.
+
+use crate::transport::{ConnectionId, PeerNetwork, random_bytes};
+use keyraft_core::limits;
+use keyraft_custody::admission::{Binding, JoinSecret};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, JoinAnswer, JoinRequest, PeerAnswer, PeerRequest};
+
+/// Sends a request to a peer. Only an answer is known to come from a holder of the secret, and no error is.
+pub async fn ask(
+    network: &dyn PeerNetwork,
+    secret: &JoinSecret,
+    address: &str,
+    request: &PeerRequest,
+) -> ApiResult<PeerAnswer> {
+    let peer = network.connect_unverified(address).await?;
+    let JoinAnswer::Greeted(challenge) = peer.call(JoinRequest::Greet, limits::CONNECT).await? else {
+        return Err(ApiError::unexpected_answer());
+    };
+    let nonce = random_bytes().map_err(internal)?;
+    let sealed = secret.seal(Binding::Request(&challenge), request, nonce).map_err(internal)?;
+    match peer.call(JoinRequest::WithSecret(sealed.clone()), limits::OVERALL).await? {
+        JoinAnswer::WithSecret(answer) => {
+            secret.open(Binding::Answer(&sealed), &answer).map_err(|_| other_secret())
+        }
+        _ => Err(ApiError::unexpected_answer()),
+    }
+}
+
+fn internal(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(FailureKind::Internal, error)
+}
+
+fn other_secret() -> ApiError {
+    ApiError::new(FailureKind::Forbidden, "it has another join secret")
+}
+
+/// The answering side.
+#[derive(Clone)]
+pub struct Responder {
+    secret: JoinSecret,
+    /// With the number of a connection, this gives a challenge that never recurs and need not be stored.
+    process: [u8; 16],
+}
+
+impl Responder {
+    pub fn new(secret: JoinSecret) -> ApiResult<Self> {
+        Ok(Self { secret, process: random_bytes().map_err(internal)? })
+    }
+
+    /// Answers a step. `execute` gets only the requests that prove the secret.
+    pub async fn respond<F: Future<Output = PeerAnswer>>(
+        &self,
+        connection: ConnectionId,
+        step: JoinRequest,
+        execute: impl FnOnce(PeerRequest) -> F,
+    ) -> ApiResult<JoinAnswer> {
+        let mut challenge = [0; 24];
+        challenge[..16].copy_from_slice(&self.process);
+        challenge[16..].copy_from_slice(&connection.0.to_be_bytes());
+        let JoinRequest::WithSecret(sealed) = step else { return Ok(JoinAnswer::Greeted(challenge)) };
+        let request = self.secret.open(Binding::Request(&challenge), &sealed).map_err(|_| other_secret())?;
+        let (answer, nonce) = (execute(request).await, random_bytes().map_err(internal)?);
+        self.secret
+            .seal(Binding::Answer(&sealed), &answer, nonce)
+            .map(JoinAnswer::WithSecret)
+            .map_err(internal)
+    }
+}

@@ -1,0 +1,88 @@
+//! How members with the same configuration form one group.
+//!
+//! Only the peer with the lowest address creates a group, and only if every other peer has just said that it is empty.
+//! A silent peer may have a group, so it is waited for without a limit. The new group accepts no key, client or
+//! operator until all peers are its members. So a group that anybody has used is on all disks, and each of them prevents
+//! a second one. Everything else is an ordinary join, whose invitation the primary gives to a holder of the join secret.
+
+mod decision; // what follows from the answers of the peers (pure)
+mod empty_peer; // answers for a machine without a member
+mod exchange; // one request and its answer
+
+pub(crate) use decision::{Decision, decide, differing_setting};
+pub(crate) use empty_peer::EmptyPeer;
+pub(crate) use exchange::Responder;
+pub use exchange::ask;
+
+use keyraft_core::domain::Name;
+use keyraft_core::limits;
+use keyraft_custody::admission::JoinSecret;
+use std::collections::BTreeSet;
+
+/// The settings that all peers share.
+#[derive(Clone, Debug)]
+pub struct Formation {
+    /// The advertised addresses of all members, as [`check_peers`] returns them.
+    pub peers: BTreeSet<String>,
+    /// The secret that admits them.
+    pub secret: JoinSecret,
+    /// True if an empty member replaces its dead namesake, and a removed one joins again.
+    pub rejoin: bool,
+    /// The operators whose certificates a holder of the secret may get.
+    pub operators: Vec<Name>,
+}
+
+/// Why a list of peers cannot be used. In a message it follows the name of the list.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+pub enum InvalidPeers {
+    /// A single peer could not tell its first start from the loss of its disk.
+    #[error("needs 2 to {} addresses", limits::MEMBERS_MAX)]
+    Count,
+    /// An entry is no address.
+    #[error("has '{0}', which is not host:port")]
+    Address(String),
+    /// An entry is repeated, probably in the place of another peer.
+    #[error("has '{0}' twice")]
+    Repeated(String),
+    /// The founder would not ask this member.
+    #[error("lacks '{0}', which this member advertises")]
+    LacksOwn(String),
+}
+
+/// Checks the list of a member that advertises `own`. The order of the list does not count.
+pub fn check_peers(list: &[String], own: &str) -> Result<BTreeSet<String>, InvalidPeers> {
+    if !(2..=limits::MEMBERS_MAX).contains(&list.len()) {
+        return Err(InvalidPeers::Count);
+    }
+    let mut peers = BTreeSet::new();
+    for peer in list {
+        let is_address = peer.rsplit_once(':').is_some_and(|(host, port)| {
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:[]%".contains(c);
+            !host.is_empty() && host.chars().all(is_allowed) && port.parse::<std::num::NonZeroU16>().is_ok()
+        });
+        if !is_address || peer.len() > limits::TEXT_MAX_BYTES {
+            return Err(InvalidPeers::Address(peer.clone()));
+        }
+        if !peers.insert(peer.clone()) {
+            return Err(InvalidPeers::Repeated(peer.clone()));
+        }
+    }
+    if peers.contains(own) { Ok(peers) } else { Err(InvalidPeers::LacksOwn(own.into())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faulty_list_is_refused() {
+        let check = |list: &str| check_peers(&list.split(',').map(String::from).collect::<Vec<_>>(), "a:1");
+        assert_eq!(check("a:1,[fd00::1]:2").map(|peers| peers.len()), Ok(2));
+        assert_eq!(check("a:1"), Err(InvalidPeers::Count));
+        assert_eq!(check("a:1,b:1,b:1"), Err(InvalidPeers::Repeated("b:1".into())));
+        assert_eq!(check("b:1,c:1"), Err(InvalidPeers::LacksOwn("a:1".into())));
+        for faulty in ["b", ":1", "b:0", "b c:1", "https://b:1"] {
+            assert_eq!(check(&format!("a:1,{faulty}")), Err(InvalidPeers::Address(faulty.into())));
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! How a machine gets its group from its peers. [`crate::formation`] has the rules.
+
+use super::join::{join_through, reuse_or_create_tls_key};
+use super::{InitGroup, MemberConfig, StartError, data_dir};
+use crate::context::internal;
+use crate::formation::{Decision, EmptyPeer, Formation, Responder, ask, decide};
+use crate::transport::{PeerNetwork, pki};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use keyraft_core::domain::ServingRole;
+use keyraft_core::events::Event;
+use keyraft_custody::admission::Invitation;
+use keyraft_protocol::{ApiError, Applicant, ExpectedGroup, FailureKind, PeerAnswer, PeerRequest};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two rounds of questions.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// The longest pause after a failed join. Each leaves an invitation open.
+const JOIN_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A single refusal is not final, because the replacement of another member revokes all invitations.
+const REFUSALS_MAX: u32 = 4;
+/// How soon a changed reason for waiting is logged, and how soon the same one.
+const LOG_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+/// How the search has ended.
+#[derive(Debug)]
+pub enum Found {
+    /// The data directory has a member now.
+    Joined,
+    /// No peer has a group, and the caller must create this one.
+    MustCreate(InitGroup),
+}
+
+/// Asks the peers until this machine has joined their group, or has to create it. Without `group`, it takes no part in
+/// the creation of one.
+pub async fn find_group(
+    config: &MemberConfig,
+    formation: &Formation,
+    group: Option<InitGroup>,
+    network: &dyn PeerNetwork,
+) -> Result<Found, StartError> {
+    data_dir::check_vacant(&config.dir)?;
+    data_dir::prepare(&config.dir)?;
+    let mut applicant = Applicant {
+        name: config.name.clone(),
+        tls: pki::key_fingerprint(&reuse_or_create_tls_key(config)?)?,
+        replaces_namesake: formation.rejoin,
+        serving_role: ServingRole::Active,
+        expects: group.as_ref().map(|group| ExpectedGroup {
+            label: group.label.clone(),
+            recovery_key: group.recovery_key.clone(),
+            is_locked: group.locked,
+        }),
+    };
+    let is_new = group.is_some() && !data_dir::removed::exists(&config.dir)?;
+    let (address, peers) = (config.advertise.clone(), formation.peers.clone());
+    let answer = PeerAnswer::Empty { address, peers, expects: applicant.expects.clone() };
+    let empty = Arc::new(EmptyPeer(Responder::new(formation.secret.clone())?, answer));
+    let (mut pause, mut refusals) = (ROUND_PAUSE, 0);
+    loop {
+        // The port closes before the join begins, so this machine never says that it is empty while it joins.
+        let invited = tokio::select! {
+            invited = wait_for_invitation(&config.advertise, formation, &applicant, is_new, network) => invited?,
+            source = network.listen(config.listen, empty.clone()), if is_new => {
+                return Err(StartError::Listen { address: config.listen.to_string(), source });
+            }
+        };
+        let Some((invitation, role)) = invited else {
+            return Ok(Found::MustCreate(group.expect("only a new machine creates a group")));
+        };
+        applicant.serving_role = role;
+        match join_through(config, invitation, network).await {
+            Ok(_) => return Ok(Found::Joined),
+            Err(error @ StartError::NoMemberReachable(_)) => log_wait(&error),
+            Err(error @ (StartError::Group(_) | StartError::Handshake(_))) if refusals < REFUSALS_MAX => {
+                refusals += 1;
+                log_wait(&error);
+            }
+            Err(error) => return Err(error),
+        }
+        sleep(pause).await;
+        pause = JOIN_PAUSE_MAX.min(2 * pause);
+    }
+}
+
+/// None if this machine has to create the group.
+async fn wait_for_invitation(
+    own: &str,
+    formation: &Formation,
+    applicant: &Applicant,
+    is_new: bool,
+    network: &dyn PeerNetwork,
+) -> Result<Option<(Invitation, ServingRole)>, StartError> {
+    let request = &PeerRequest::Invite(applicant.clone());
+    let (mut primary, mut logged) = (None, (Instant::now(), String::new()));
+    loop {
+        // The primary may be a member that this list does not have yet.
+        let mut others = formation.peers.clone();
+        others.extend(primary.take());
+        others.remove(own);
+        let ask = |peer: String| async move { (ask(network, &formation.secret, &peer, request).await, peer) };
+        let (mut pending, mut answers) =
+            (others.into_iter().map(ask).collect::<FuturesUnordered<_>>(), BTreeMap::new());
+        while let Some((answer, peer)) = pending.next().await {
+            match &answer {
+                Ok(PeerAnswer::AskPrimary(address)) => primary = Some(address.clone()),
+                Ok(PeerAnswer::Invited(..)) => pending.clear(),
+                _ => {}
+            }
+            answers.insert(peer, answer);
+        }
+        match decide(own, &formation.peers, applicant.expects.as_ref().filter(|_| is_new), &answers) {
+            Decision::Create => return Ok(None),
+            Decision::Join(text, role) => {
+                return Ok(Some((
+                    Invitation::parse(&String::from_utf8_lossy(&text.0)).map_err(internal)?,
+                    role,
+                )));
+            }
+            Decision::Refused(why) => return Err(ApiError::new(FailureKind::Forbidden, why).into()),
+            Decision::Wait(why) => {
+                if logged.0.elapsed() >= if why == logged.1 { LOG_PAUSES.1 } else { LOG_PAUSES.0 } {
+                    log_wait(&why);
+                    logged = (Instant::now(), why);
+                }
+            }
+        }
+        sleep(ROUND_PAUSE).await;
+    }
+}
+
+fn log_wait(why: &dyn std::fmt::Display) {
+    tracing::warn!(code = Event::WaitingForPeers.code(), "this machine waits for its peers: {why}");
+}
+
+/// Asks each peer once whether this member was removed. None if no peer with a quorum answers.
+pub async fn is_removed(
+    identity: &data_dir::Identity,
+    formation: &Formation,
+    network: &dyn PeerNetwork,
+) -> Option<bool> {
+    let request = PeerRequest::IsRemoved(identity.group, identity.epoch, identity.member);
+    let mut pending: FuturesUnordered<_> =
+        formation.peers.iter().map(|peer| ask(network, &formation.secret, peer, &request)).collect();
+    loop {
+        if let Ok(PeerAnswer::IsRemoved(is_removed)) = pending.next().await? {
+            return Some(is_removed);
+        }
+    }
+}
