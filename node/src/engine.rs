@@ -5,7 +5,7 @@ mod new_member; // creates a member
 pub mod seal_pin; // `token seal-pin`
 
 use new_member::check_address_free;
-pub use new_member::{NewMember, already_created, clear_attempt, confirm_join, existing_member};
+pub use new_member::{NewMember, already_created, clear_attempt, confirm_join, existing_member, must_rejoin};
 
 use crate::addresses::LinuxHost;
 use crate::config::Config;
@@ -259,6 +259,7 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
             .extend(conflicts.map(|problem| format!("{}. Solution: {}", problem.message, problem.help)));
     }
     drop(open_store);
+    findings.errors.extend(config.read_formation().err().map(|problem| problem.message));
     findings.errors.splice(0..0, store_error);
     Ok(findings)
 }
@@ -284,11 +285,12 @@ impl RunningMember {
     pub async fn start(
         config: &Config,
         storage: Storage,
+        formation: Option<keyraft_engine::formation::Formation>,
         token: Option<token::Token>,
         again: bool,
     ) -> Result<Self> {
         let member = member_config(config)?;
-        let started = Engine::start_after_check(member, token, storage.log, storage.store).await;
+        let started = Engine::start_after_check(member, formation, token, storage.log, storage.store).await;
         started.map(Self).map_err(|error| match error {
             // The library has worked before.
             StartError::Token(TokenError::Module { .. }) if again => wait_for_token(&error.to_string()),

@@ -4,6 +4,7 @@
 use crate::exit::{CommandError, Exit};
 use crate::pin_key::PinKey;
 use keyraft_core::text;
+use keyraft_custody::admission::JoinSecret;
 use keyraft_token::Pin;
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex};
 use std::ffi::OsString;
@@ -48,6 +49,8 @@ pub enum SecretPurpose {
     SetupTokenPin,
     /// The secret of the cloning domain, for `setup` and `token seal-pin`.
     SetupDomainSecret,
+    /// The secret of a group that forms itself.
+    JoinSecret,
 }
 
 impl SecretPurpose {
@@ -72,6 +75,7 @@ impl SecretPurpose {
             Self::SetupTokenPin => format!("--token-pin-{kind}"),
             Self::SetupDomainSecret => format!("--domain-secret-{kind}"),
             Self::RecoveryKeyPin => "the PIN of --recovery-key".into(),
+            Self::JoinSecret => "the join secret".into(),
             Self::RecoveryKey => "--recovery-key".into(),
         }
     }
@@ -84,10 +88,12 @@ impl SecretPurpose {
     fn creation_advice(self, path: &Path) -> String {
         let path = shell_quote(path);
         match self {
-            Self::DomainSecret | Self::AddedDomainSecret | Self::SetupDomainSecret => format!(
-                "for the first member: (umask 077; openssl rand -hex 32 > {path}); for all others, copy the \
+            Self::DomainSecret | Self::AddedDomainSecret | Self::SetupDomainSecret | Self::JoinSecret => {
+                format!(
+                    "for the first member: (umask 077; openssl rand -hex 32 > {path}); for all others, copy the \
                  first member's file"
-            ),
+                )
+            }
             Self::TokenPin | Self::SetupTokenPin => format!(
                 "for a new token: (umask 077; openssl rand -hex 16 > {path}); for an existing one, write its \
                  user PIN to the file"
@@ -110,7 +116,7 @@ pub fn shell_quote(path: &Path) -> String {
 /// The source of a secret. Contains no secret itself.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum SecretSource {
-    /// A file that only its owner can read, or a pipe.
+    /// A file that others cannot read, or a pipe.
     #[display("file {}", _0.display())]
     File(PathBuf),
     /// An environment variable.
@@ -160,6 +166,14 @@ impl SecretSource {
         self.read_from(purpose, |name| std::env::var_os(name))
     }
 
+    /// Reads a join secret, and returns its text and its key.
+    pub fn read_join_secret(&self) -> Result<(Zeroizing<String>, JoinSecret), CommandError> {
+        let text = self.read(SecretPurpose::JoinSecret)?;
+        let key =
+            JoinSecret::new(text.as_bytes()).map_err(|error| secret_error(format!("{self}: {error}"), ""))?;
+        Ok((text, key))
+    }
+
     fn read_from(
         &self,
         purpose: SecretPurpose,
@@ -206,6 +220,10 @@ impl SecretSource {
                 secret_text(&read_limited(&path, &option, SECRET_FILE_MAX_BYTES, missing)?, self, purpose)?
             }
         };
+        // Its key does not depend on what an editor adds.
+        if purpose == SecretPurpose::JoinSecret {
+            return Ok(text);
+        }
         let secret = text.strip_suffix('\n').map_or(text.as_str(), |t| t.strip_suffix('\r').unwrap_or(t));
         // Nobody can type an editor's byte order mark. Existing tokens and domains may have it in their secret.
         let secret = secret.strip_prefix('\u{feff}').filter(|_| purpose.is_new_pin()).unwrap_or(secret);
@@ -251,7 +269,7 @@ fn secret_text(
     })
 }
 
-/// Reads a file that only its owner can read.
+/// Reads a file that only its owner and a group of this process can read.
 pub(crate) fn read_private(
     path: &Path,
     purpose: SecretPurpose,
@@ -272,7 +290,9 @@ pub(crate) fn read_private(
     if metadata.is_dir() {
         return Err(secret_error(format!("{option}: {shown} is a directory"), "use a file"));
     }
-    if metadata.mode() & 0o077 != 0 {
+    // The private recovery key is never mounted for a member.
+    let is_shared_key = purpose == SecretPurpose::RecoveryKey && metadata.mode() & 0o077 != 0;
+    if is_shared_key || keyraft_core::atomic_file::is_open_to_others(&metadata) {
         return Err(secret_error(
             format!("{option}: file {shown} can be read by others (mode {:03o})", metadata.mode() & 0o777),
             format!("chmod 600 {}", shell_quote(path)),
@@ -410,7 +430,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("creates a directory");
         let none = |_: &str| None;
         let cases = [
-            (SecretSource::File(file(dir.path(), "open", b"1", 0o640)), "chmod 600"),
+            (SecretSource::File(file(dir.path(), "open", b"1", 0o644)), "chmod 600"),
             (SecretSource::File(file(dir.path(), "empty", b"\n", 0o600)), "write the secret"),
             (SecretSource::File(file(dir.path(), "long", &[b'x'; 5000], 0o600)), "only the secret"),
             (SecretSource::File(file(dir.path(), "binary", &[0xff, 0xfe], 0o600)), "text file"),

@@ -62,13 +62,16 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
     // The lock of the store prevents two processes from using the same token, so it comes first.
     let storage = engine::open_storage_to_serve(config, again).await?;
     engine::unseal_to_serve(config)?;
+    let formation = config.read_formation()?;
     let disk_full = storage.disk_full.clone();
     let token = if again { None } else { with_open_timeout(config, check_before_start(config)).await? };
     let port = match config.metrics {
         Some(address) => Some(MonitoringPort::bind(address).await?),
         None => None,
     };
-    let result = with_open_timeout(config, RunningMember::start(config, storage, token, again)).await;
+    let result =
+        with_open_timeout(config, RunningMember::start(config, storage, formation.clone(), token, again))
+            .await;
     let running = result.map_err(|problem| retry_if_full(problem, &disk_full))?;
     // Ends with this function, before the member stops.
     let mut monitors = tokio::task::JoinSet::new();
@@ -85,6 +88,10 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
             None
         }
         error = running.failed(probe) => Some(error),
+        () = keyraft::operations::formation::removed_before_start(&config.data, formation.as_ref()) => {
+            let what = format!("{} was removed from its group", running.member());
+            return Err(CommandError::refused(what, "run 'keyraft setup', which lets it join again"));
+        }
         never = client_folder::keep_updated(config) => match never {},
     };
     // Only the supervisor knows whether the service stops. It starts this process again after a signal that only this

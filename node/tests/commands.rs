@@ -17,6 +17,8 @@ mod key_safety;
 mod locked;
 #[path = "commands/openssl.rs"]
 mod openssl;
+#[path = "commands/peers.rs"]
+mod peers;
 #[path = "../../tests/launcher/src/ports.rs"]
 mod ports;
 #[cfg(feature = "post-quantum")]

@@ -1,5 +1,7 @@
 //! `member`: the roles of members, and their removal, which leaves vacant places.
 
+mod leave; // removes members with their clients
+
 use super::dependencies::warn_if_last;
 use super::install::invite::{InviteLife, invitation};
 use super::member_lookup::{find_member, vacant_places};
@@ -33,6 +35,9 @@ pub enum Member {
         /// Name or id of the member
         member: MemberName,
     },
+    /// Remove members together with the clients that setup has added for their machines. Transfers the role of the
+    /// primary if necessary, and refuses if the others would have no quorum
+    Leave(leave::Leave),
     /// Drop a removed member's places in host configurations and virtual addresses. A later member with the same name
     /// then does not inherit them
     Forget {
@@ -85,11 +90,12 @@ impl Action for Member {
         "member set-priority berlin 1",
         "member set-weight berlin 40",
         "member remove berlin",
+        "member leave berlin --if-present",
         "member forget berlin",
     ];
     const VERB_TASKS: &[(&str, &str)] = &[
         ("Commands", "list can-stop standby activate readmit set-address set-priority set-weight"),
-        ("Dangerous commands", "remove forget"),
+        ("Dangerous commands", "remove leave forget"),
     ];
 
     fn question(&self) -> Option<String> {
@@ -108,6 +114,7 @@ impl Action for Member {
             }
             Self::CanStop(one) => can_stop(client, &one.member, global.json).await,
             Self::Remove { member } => remove_member(client, member, global.should_ask()).await,
+            Self::Leave(leave) => leave.run(client, global).await,
             Self::Forget { member } => forget_member(client, member).await,
             Self::SetPriority { member, priority } => {
                 let member = find_member(client, member).await?;

@@ -1,5 +1,7 @@
 //! `operator`: certificates for operators on other machines.
 
+mod enroll; // with the join secret
+
 use super::credentials::NewCredentials;
 use super::prelude::*;
 use crate::text_file::{Access, replace_file};
@@ -24,6 +26,9 @@ pub enum OperatorCommand {
         #[arg(long, conflicts_with = "read_only")]
         replace: bool,
     },
+    /// Create an operator's folder with the join secret of a group that forms itself. An earlier folder of this
+    /// operator stops working
+    Enroll(enroll::Enroll),
     /// Update the members' addresses in the folder of --operator. Run this after the address of a member has changed
     Refresh,
     /// List operators with a certificate
@@ -39,6 +44,7 @@ impl Action for OperatorCommand {
     const TASK: Task = Task::ManageGroup(3);
     const EXAMPLES: &[&str] = &[
         "operator add ann --out ann/",
+        "operator enroll backup --out backup/ --peers a.internal --join-secret-file join-secret",
         "operator list",
         "operator refresh --operator ann/",
         "operator remove ann",
@@ -47,6 +53,16 @@ impl Action for OperatorCommand {
     fn question(&self) -> Option<String> {
         let (Self::Remove { name } | Self::Add { name, replace: true, .. }) = self else { return None };
         Some(format!("revokes the present folder of the operator {name}, and open invitations"))
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let Self::Enroll(enroll) = self else { return self.at_member(global) };
+        crate::process::harden_process()?;
+        runtime(false)?.block_on(enroll.write_folder(global.deadline()))?;
+        let (operator, folder) = (enroll.name.clone(), enroll.out.display().to_string());
+        let text =
+            format!("the operator {operator} is enrolled. Use {folder} with --operator or KEYRAFT_OPERATOR");
+        Ok(CommandOutput::new(text, Folder { operator, folder, read_only: None }))
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
@@ -67,6 +83,7 @@ impl Action for OperatorCommand {
                     Folder { operator: name.clone(), folder, read_only: Some(*read_only) },
                 ))
             }
+            Self::Enroll(_) => Err(needs_no_member()),
             Self::Refresh => {
                 let folder = global
                     .operator

@@ -13,6 +13,8 @@ pub(super) struct File {
     pub token: TokenFile,
     pub domain: DomainFile,
     #[serde(default)]
+    pub formation: FormationFile,
+    #[serde(default)]
     pub log: LogFile,
     #[serde(default)]
     pub timings: TimingsFile,
@@ -110,4 +112,15 @@ pub(super) struct TimingsFile {
     pub election_min_ms: Option<u64>,
     #[serde(default, deserialize_with = "millis")]
     pub election_max_ms: Option<u64>,
+}
+
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct FormationFile {
+    pub peers: Vec<String>,
+    pub secret_file: Option<PathBuf>,
+    pub secret_env: Option<String>,
+    pub secret_credential: Option<String>,
+    pub rejoin: bool,
+    pub operators: Vec<String>,
 }

@@ -62,6 +62,11 @@ pub(super) const SECTIONS: &[(&str, &str)] = &[
         "The cloning domain: a secret shared with other members of the group. Use exactly one of \
          secret_file, secret_env and secret_credential, or none if token.pin_key is set.",
     ),
+    (
+        "formation",
+        "Only for a group that forms itself. Give all members the same section, with peers and exactly one of \
+         secret_file, secret_env and secret_credential.",
+    ),
     ("log", "Logging, on standard error."),
     (
         "timings",
@@ -418,6 +423,54 @@ pub(super) const KEYS: &[ConfigKey] = &[
         OPTIONAL,
         r#""domain""#,
         "systemd credential with the secret, instead of a file.",
+    ),
+    key(
+        "formation",
+        "peers",
+        ValueKind::Texts,
+        OPTIONAL,
+        r#"["a.internal:7400", "b.internal:7400", "c.internal:7400"]"#,
+        "The advertised addresses of all members, including this one.",
+    ),
+    key(
+        "formation",
+        "secret_file",
+        ValueKind::Path,
+        OPTIONAL,
+        r#""join-secret""#,
+        "File (mode 600) with the join secret, at least 32 characters.",
+    ),
+    key(
+        "formation",
+        "secret_env",
+        ValueKind::Text,
+        OPTIONAL,
+        r#""KEYRAFT_JOIN_SECRET""#,
+        "Environment variable with the join secret, instead of a file.",
+    ),
+    key(
+        "formation",
+        "secret_credential",
+        ValueKind::Text,
+        OPTIONAL,
+        r#""join""#,
+        "systemd credential with the join secret, instead of a file.",
+    ),
+    key(
+        "formation",
+        "rejoin",
+        ValueKind::Flag,
+        OPTIONAL,
+        "true",
+        "Lets an empty member replace the dead member with its name, and a removed member join again.",
+    ),
+    key(
+        "formation",
+        "operators",
+        ValueKind::Texts,
+        OPTIONAL,
+        r#"["backup"]"#,
+        "The operators that a holder of the join secret may create with 'keyraft operator enroll'.",
     ),
     key(
         "log",

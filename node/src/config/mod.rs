@@ -2,12 +2,14 @@
 //! changes nothing. The file contains only the sources of secrets, which are read when a command needs them.
 
 mod file; // the file as it is written
+mod formation; // the peers
 mod keys; // all keys of the file
 mod kmip; // the KMIP port
 #[cfg(test)]
 mod tests;
 mod value_kind; // the types of values
 
+pub use formation::FormationSection;
 pub use keys::{example, reference};
 
 use crate::exit::{CommandError, Exit, Result};
@@ -57,6 +59,8 @@ pub struct Config {
     pub domain: String,
     /// The secret of the cloning domain.
     pub domain_secret: SecretSource,
+    /// The peers of a group that forms itself.
+    pub formation: Option<FormationSection>,
     /// Logging.
     pub log: LogSection,
     /// Raft's timing.
@@ -135,6 +139,16 @@ impl Config {
         Self::from_file(path, file)
     }
 
+    /// The peers with their secret.
+    pub(crate) fn read_formation(&self) -> Result<Option<keyraft_engine::formation::Formation>> {
+        self.formation.as_ref().map(FormationSection::read).transpose()
+    }
+
+    /// True if the member replaces its dead namesake, and joins again after its removal.
+    pub(crate) fn rejoins(&self) -> bool {
+        self.formation.as_ref().is_some_and(|formation| formation.rejoin)
+    }
+
     fn from_file(path: &Path, mut file: File) -> Result<Self> {
         let dir = path.parent().unwrap_or(Path::new("/"));
         let member = file.member;
@@ -191,6 +205,7 @@ impl Config {
             }
         }
         Ok(Self {
+            formation: FormationSection::check(path, dir, file.formation, &advertise)?,
             name: member.name,
             data,
             listen,

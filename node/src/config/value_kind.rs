@@ -18,6 +18,8 @@ pub(super) enum ValueKind {
     Millis(i64, i64),
     /// A number between a minimum and a maximum.
     Count(i64, i64),
+    /// A list of texts.
+    Texts,
     /// A table of texts.
     TextTable,
     /// A list of user ids.
@@ -44,6 +46,7 @@ impl ValueKind {
                 format!("a number of milliseconds from {from} to {to}, or a duration like \"2s\"")
             }
             Self::Count(from, to) => format!("a number from {from} to {to}"),
+            Self::Texts => "a list of texts in quotes".into(),
             Self::Flag => "true or false".into(),
             Self::Number => "a number that is not negative".into(),
             Self::Adaptations => {
@@ -79,6 +82,7 @@ impl ValueKind {
             (Self::HostNames, Value::Array(list)) => {
                 list.len() <= KMIP_NAMES_MAX && list.iter().all(|v| v.as_str().is_some_and(is_host_name))
             }
+            (Self::Texts, Value::Array(list)) => list.iter().all(Value::is_str),
             (Self::TextTable, Value::Table(table)) => table.values().all(Value::is_str),
             (Self::Flag, Value::Boolean(_)) | (Self::Number, Value::Integer(0..)) => true,
             (Self::Adaptations, Value::Array(list)) => {

@@ -7,9 +7,10 @@ use super::{
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
-use keyraft::operations::new_group;
+use keyraft::operations::{formation, new_group};
 use keyraft::setup::{self, NewToken, SetupError};
 use keyraft_custody::admission::Invitation;
+use keyraft_engine::formation::Formation;
 use keyraft_engine::member::{
     InitGroup, MemberConfig, RestoreReport, StartError, VerifiedBackup, data_dir, setup_attempt,
 };
@@ -46,6 +47,15 @@ impl NewMember {
             needs_ceremony: false,
             dependencies: None,
         })
+    }
+
+    /// Joins the group of the peers, or creates `group` if none of them has one.
+    pub async fn form(self, peers: &Formation, group: Option<InitGroup>) -> Result<()> {
+        let found = formation::find(&self.member, self.new_token.as_ref(), peers, group).await;
+        match found.map_err(|error| self.map_error(error))? {
+            Some(group) => self.init(group).await.map(drop),
+            None => Ok(()),
+        }
     }
 
     /// Creates a group from a backup with this member.
@@ -122,6 +132,12 @@ pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMem
 /// An error if the interrupted run has joined another group than that of this invitation.
 pub fn confirm_join(config: &Config, invitation: &Invitation) -> Result<()> {
     keyraft_engine::member::confirm_join(&config.data, invitation.group).map_err(start_error)
+}
+
+/// True if the member was removed, and its configuration lets it join again.
+pub async fn must_rejoin(config: &Config) -> Result<bool> {
+    let Some(peers) = config.read_formation()? else { return Ok(false) };
+    formation::must_rejoin(&config.data, &peers).await.map_err(setup_error)
 }
 
 /// The member in the data directory.

@@ -11,11 +11,7 @@ const BEHIND_DEFAULT_ROUTE: [&str; 2] = ["198.51.100.1:7400", "[2001:db8::1]:740
 pub(super) fn advertised(given: Option<&str>, listen: Option<SocketAddr>, peers: &[&str]) -> Result<String> {
     let port = listen.map_or(DEFAULT_PORT, |address| address.port());
     if let Some(given) = given {
-        return Ok(match given.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
-            Ok(ip) => SocketAddr::new(ip, port).to_string(),
-            Err(_) if given.contains(':') => given.into(),
-            Err(_) => format!("{given}:{port}"),
-        });
+        return Ok(with_port(given, listen));
     }
     let ip = listen.map(|address| address.ip()).filter(|ip| !ip.is_unspecified());
     let ip = ip.or_else(|| peers.iter().chain(&BEHIND_DEFAULT_ROUTE).find_map(|peer| source_for(peer)));
@@ -24,6 +20,37 @@ pub(super) fn advertised(given: Option<&str>, listen: Option<SocketAddr>, peers:
         CommandError::usage(what, "name it with --advertise HOST")
     })?;
     Ok(SocketAddr::new(ip, port).to_string())
+}
+
+/// Completes `HOST[:PORT]`.
+pub(super) fn with_port(given: &str, listen: Option<SocketAddr>) -> String {
+    let port = listen.map_or(DEFAULT_PORT, |address| address.port());
+    match given.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) if given.contains(':') => given.into(),
+        Err(_) => format!("{given}:{port}"),
+    }
+}
+
+/// Completes the entries of `--peers`. Templates often leave spaces, or a comma at the end.
+pub(crate) fn of_peers(given: &[String], listen: Option<SocketAddr>) -> Vec<String> {
+    given.iter().flat_map(|peer| peer.split_whitespace()).map(|peer| with_port(peer, listen)).collect()
+}
+
+/// The only peer with this member's name, or with an IP address of this machine. Names may not resolve yet.
+pub(super) fn own_peer(peers: &[String], name: &str) -> Result<String> {
+    let own: Vec<_> =
+        pnet_datalink::interfaces().into_iter().flat_map(|one| one.ips).map(|net| net.ip()).collect();
+    let mut found = peers.iter().filter(|peer| match peer.parse::<SocketAddr>() {
+        Ok(address) => own.contains(&address.ip()),
+        Err(_) => peer.split(['.', ':']).next().is_some_and(|host| host.eq_ignore_ascii_case(name)),
+    });
+    found.next().filter(|_| found.next().is_none()).cloned().ok_or_else(|| {
+        CommandError::usage(
+            format!("it is not clear which of the peers '{name}' is"),
+            "name it with --advertise",
+        )
+    })
 }
 
 /// Where a member with this advertised address listens. An invalid one is reported with the configuration.
@@ -55,6 +82,14 @@ fn only_address() -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn machine_finds_itself_among_the_peers() {
+        let own = |peers: &str| own_peer(&of_peers(&[peers.into(), String::new()], None), "k-1").ok();
+        assert_eq!(own("k-0.k k-1.k k-10.k").as_deref(), Some("k-1.k:7400"));
+        assert_eq!(own("k-0.k 127.0.0.1:9").as_deref(), Some("127.0.0.1:9"));
+        assert_eq!([own("k-0 k-2"), own("k-1.paris k-1.rome")], [None, None]);
+    }
 
     #[test]
     fn missing_parts_of_addresses_are_completed() {

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// Make this machine a member of a new, an existing or a restored group. Writes the member's configuration and
-/// secrets, starts the member, and configures the machine's applications. If none of --new-group, --join and
-/// --restore is given, asks questions on the terminal
+/// secrets, starts the member, and configures the machine's applications. If none of --new-group, --join, --peers and
+/// --restore is given, asks questions on the terminal. If the member exists, applies the options that have changed
 #[derive(Clone, Debug, Args)]
 pub struct Setup {
     /// Create a group with this machine as its first member
@@ -22,11 +22,30 @@ pub struct Setup {
     /// members first
     #[arg(long, env = "KEYRAFT_RESTORE", value_name = "FILE")]
     pub restore: Option<PathBuf>,
+    /// Form a group with these machines, or join the group that they have. Give all of them the same list, separated by
+    /// commas and including this machine. A new group waits until all of them run
+    #[arg(
+        long,
+        env = "KEYRAFT_PEERS",
+        value_name = "HOST[:PORT]",
+        value_delimiter = ',',
+        requires = "join_secret_file"
+    )]
+    pub peers: Vec<String>,
+    /// File (mode 600) with the lasting secret that admits the peers, at least 32 characters
+    #[arg(long, env = "KEYRAFT_JOIN_SECRET_FILE", value_name = "FILE")]
+    pub join_secret_file: Option<PathBuf>,
+    /// With --peers: replace the dead member with this name after the loss of a disk, and join again after a removal
+    #[arg(long, env = "KEYRAFT_REJOIN", value_parser = BoolishValueParser::new())]
+    pub rejoin: bool,
+    /// With --peers: the operators that 'keyraft operator enroll' may create, separated by commas
+    #[arg(long, env = "KEYRAFT_ENROLL_OPERATORS", value_name = "NAME", value_delimiter = ',')]
+    pub enroll_operators: Vec<String>,
     /// Name of this member. By default the host name
     #[arg(long, env = "KEYRAFT_NAME")]
     pub name: Option<String>,
     /// Address at which other members and applications reach this member. By default an IP address of this
-    /// machine, and port 7400
+    /// machine, and port 7400. With --peers, the peer with this machine's host name or IP address
     #[arg(long, env = "KEYRAFT_ADVERTISE", value_name = "HOST[:PORT]")]
     pub advertise: Option<String>,
     /// Address to listen on. By default all addresses, and the advertised port
@@ -45,7 +64,7 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_KMIP_TLS12", value_parser = BoolishValueParser::new())]
     pub kmip_tls12: bool,
     /// Data directory
-    #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = "/var/lib/keyraft")]
+    #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = super::files::DEFAULT_DATA)]
     pub data: PathBuf,
     /// Label of a new group's virtual token. By default keyraft
     #[arg(long, env = "KEYRAFT_LABEL", value_parser = values::label)]
@@ -59,7 +78,7 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_LOCKED", value_parser = BoolishValueParser::new())]
     pub locked: bool,
     /// With --locked or --restore: accept this member's token even if keys can be taken from it. NAME is the member's
-    /// name
+    /// name. With --peers, separate their names by commas
     #[arg(long, env = "KEYRAFT_ACCEPT_TOKEN", value_name = "NAME")]
     pub accept_token: Option<String>,
     /// Create a group without a recovery key. It cannot be backed up, and its keys are lost with its tokens
@@ -106,8 +125,25 @@ pub struct Setup {
     /// new group
     #[arg(long, env = "KEYRAFT_GROUP_PIN_FILE", value_name = "FILE")]
     pub group_pin_file: Option<PathBuf>,
-    /// Run the member in the foreground instead of starting keyraft.service. If the member is already set up, skip
-    /// the setup
+    /// File (mode 600) with the security officer's PIN of a new group. By default a random one
+    #[arg(long, env = "KEYRAFT_GROUP_SO_PIN_FILE", value_name = "FILE")]
+    pub group_so_pin_file: Option<PathBuf>,
+    /// Format of the member's log. By default text
+    #[arg(long, env = "KEYRAFT_LOG_FORMAT", value_name = "text|json")]
+    pub log_format: Option<String>,
+    /// What the member logs, as in log.filter
+    #[arg(long, env = "KEYRAFT_LOG_FILTER", value_name = "FILTER")]
+    pub log_filter: Option<String>,
+    /// Raft's heartbeat interval in milliseconds
+    #[arg(long, env = "KEYRAFT_HEARTBEAT_MS", value_name = "NUMBER")]
+    pub heartbeat_ms: Option<u32>,
+    /// Raft's shortest election timeout in milliseconds
+    #[arg(long, env = "KEYRAFT_ELECTION_MIN_MS", value_name = "NUMBER")]
+    pub election_min_ms: Option<u32>,
+    /// Raft's longest election timeout in milliseconds
+    #[arg(long, env = "KEYRAFT_ELECTION_MAX_MS", value_name = "NUMBER")]
+    pub election_max_ms: Option<u32>,
+    /// Run the member in the foreground instead of starting keyraft.service
     #[arg(long)]
     pub serve: bool,
 }

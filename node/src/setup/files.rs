@@ -13,13 +13,15 @@ use crate::recovery_key::{self, PrivateKeySource, first_private_key};
 use crate::secret;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_core::domain::Fingerprint;
 use keyraft_engine::member::data_dir;
+use keyraft_engine::transport::pki;
 use keyraft_key_file as key_file;
 use keyraft_protocol::Topology;
 use rustix::fs::OFlags;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io;
-use std::os::unix::fs::{PermissionsExt, fchown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -28,11 +30,16 @@ pub(super) const MEMBER_USER: &str = "keyraft";
 /// The Unix group whose users may use the keys.
 pub(super) const APPLICATIONS_GROUP: &str = "keyraft-pkcs11";
 
+pub(super) const DEFAULT_DATA: &str = "/var/lib/keyraft";
+
+pub(super) const JOIN_SECRET: &str = "join-secret";
 pub(super) const TOKEN_PIN: &str = "token-pin";
 pub(super) const TOKEN_SO_PIN: &str = "token-so-pin";
 pub(super) const DOMAIN_SECRET: &str = "domain-secret";
 pub(super) const USER_PIN: &str = "user-pin";
-const SO_PIN: &str = "so-pin";
+pub(super) const SO_PIN: &str = "so-pin";
+/// The keys of the configuration that options have set, with the values of the last run.
+const OPTIONS: &str = "setup-options";
 pub(super) const RECOVERY_KEY: &str = recovery_key::files::PRIVATE;
 pub(super) const RECOVERY_PUBLIC_KEY: &str = recovery_key::files::PUBLIC;
 pub(super) const CLIENT_FOLDER: &str = "client";
@@ -52,8 +59,10 @@ pub(super) enum Progress {
     Vacant,
     /// The member exists, but the later steps may be missing.
     Created(Mode),
-    /// There is a member, and setup has nothing to do with it.
+    /// There is a member, and no step is missing.
     Finished,
+    /// The configured member has no data, and has to join again.
+    Lost,
 }
 
 /// The ids of the member's user and of the applications' group.
@@ -112,11 +121,11 @@ impl Installation {
     }
 
     /// What earlier runs have left. An error if there are files that a new member would replace or take over.
-    pub fn progress(&self) -> Result<Progress> {
+    pub fn progress(&self, options: &Setup) -> Result<Progress> {
         let mode = match fs::read_to_string(self.path(MODE)) {
-            Ok(flag) => {
-                [Mode::NewGroup, Mode::Join, Mode::Restore].into_iter().find(|mode| mode.flag() == flag)
-            }
+            Ok(flag) => [Mode::NewGroup, Mode::Join, Mode::Restore, Mode::Peers, Mode::Rejoin]
+                .into_iter()
+                .find(|mode| mode.flag() == flag),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(file_error("reading", &self.path(MODE), &error)),
         };
@@ -130,6 +139,13 @@ impl Installation {
             let help = "restore its configuration, or move the directory away";
             return Err(CommandError::refused(what, help));
         }
+        let has_had_member = self.config.exists() && mode.is_none_or(|mode| mode == Mode::Rejoin);
+        let wants_same_group = Mode::requested(options)?.is_none_or(Mode::has_peers);
+        let rejoins =
+            || Config::load(&self.config).is_ok_and(|config| config.rejoins() && options.peers.is_empty());
+        if has_had_member && wants_same_group && (options.rejoin || rejoins()) {
+            return Ok(Progress::Lost);
+        }
         let names = OF_GROUP.into_iter().chain([
             TOKEN_PIN,
             TOKEN_SO_PIN,
@@ -138,7 +154,7 @@ impl Installation {
             client_folder::CONFIG,
         ]);
         let mut paths = [self.config.clone()].into_iter().chain(names.map(|name| self.path(name)));
-        match paths.find(|path| mode.is_none() && path.symlink_metadata().is_ok()) {
+        match paths.find(|path| (mode.is_none() || has_had_member) && path.symlink_metadata().is_ok()) {
             Some(path) => Err(CommandError::refused(
                 format!("{} exists, but no member's data was found. Nothing was changed", path.display()),
                 format!("mount the data directory. For a new member, move {} away", self.dir.display()),
@@ -149,14 +165,10 @@ impl Installation {
 
     /// Writes everything that `init` or `join` needs, in the place of what a failed attempt has written.
     pub fn write(&self, plan: &Plan) -> Result<()> {
-        let private = Access { user: None, group: None, mode: 0o600 };
-        let member = Access {
-            user: self.accounts.map(|ids| ids.user),
-            group: self.accounts.map(|ids| ids.group),
-            mode: 0o600,
-        };
-        create_dir(&self.path(UNFINISHED), Access { mode: 0o700, ..private })?;
-        self.write_file(MODE, plan.mode().flag(), private)?;
+        let (private, member) = (Access::PRIVATE, self.for_member());
+        self.begin(plan.mode())?;
+        self.record_options(&plan.options)?;
+        plan.join_secret.iter().try_for_each(|secret| self.write_secret(JOIN_SECRET, secret))?;
         self.set_unused_recovery_key_aside(plan)?;
         let replaced = OF_GROUP.into_iter().filter(|name| *name != RECOVERY_KEY).map(|name| self.path(name));
         for path in &replaced.filter(|path| path.exists()).collect::<Vec<_>>() {
@@ -190,18 +202,59 @@ impl Installation {
         // The member replaces files in it. They get the folder's group, to which the member does not belong.
         let folder = Access { user: member.user, mode: 0o2750, ..self.for_applications() };
         create_dir(&self.path(CLIENT_FOLDER), folder)?;
-        // A directory with other content keeps its owner.
-        if fs::read_dir(&self.data).map_or(true, |mut entries| entries.next().is_none()) {
-            create_dir(&self.data, Access { mode: 0o700, ..member })?;
+        self.prepare_data(&self.data)?;
+        self.write_config(&plan.config)
+    }
+
+    /// Marks the setup as unfinished.
+    pub fn begin(&self, mode: Mode) -> Result<()> {
+        create_dir(&self.path(UNFINISHED), Access { mode: 0o700, ..Access::PRIVATE })?;
+        self.write_file(MODE, mode.flag(), Access::PRIVATE)
+    }
+
+    /// Creates the data directory. One with other content keeps its owner, and so does a volume that is mounted for
+    /// the group of this process.
+    pub fn prepare_data(&self, data: &Path) -> Result<()> {
+        let is_foreign = fs::metadata(data).is_ok_and(|dir| dir.uid() != rustix::process::geteuid().as_raw());
+        let is_empty = fs::read_dir(data).map_or(true, |mut entries| entries.next().is_none());
+        if is_empty && (self.has_own_user() || !is_foreign) {
+            create_dir(data, Access { mode: 0o700, ..self.for_member() })?;
         }
-        let token = Config::parse(&self.config, &plan.config)?.token;
+        Ok(())
+    }
+
+    /// Replaces the copy of a secret.
+    pub fn write_secret(&self, name: &str, secret: &str) -> Result<()> {
+        self.write_file(
+            name,
+            secret,
+            if name == USER_PIN { self.for_applications() } else { self.for_member() },
+        )
+    }
+
+    /// The options of the earlier runs. None if they were not recorded.
+    pub fn earlier_options(&self) -> Option<toml::Table> {
+        self.read(OPTIONS).ok()?.parse().ok()
+    }
+
+    /// Records the options, if they differ from the earlier ones.
+    pub fn record_options(&self, options: &toml::Table) -> Result<()> {
+        if self.earlier_options().as_ref() == Some(options) {
+            return Ok(());
+        }
+        self.write_file(OPTIONS, &options.to_string(), Access::PRIVATE)
+    }
+
+    /// Replaces the configuration.
+    pub fn write_config(&self, text: &str) -> Result<()> {
+        let token = Config::parse(&self.config, text)?.token;
         let may_hold_secret = token.settings.initialize_args.is_some() || !token.environment.is_empty();
-        let access = match (may_hold_secret, member.group) {
+        let access = match (may_hold_secret, self.for_member().group) {
             (false, _) => Access::PUBLIC,
-            (true, None) => private,
+            (true, None) => Access::PRIVATE,
             (true, group) => Access { user: None, group, mode: 0o640 },
         };
-        replace_file(&self.config, &plan.config, access)
+        replace_file(&self.config, text, access)
     }
 
     /// Renames a private recovery key unless the group gets its public half. It is never deleted, because it may
@@ -270,6 +323,20 @@ impl Installation {
             fs::remove_file(self.path(MODE)).and_then(|()| fs::remove_dir_all(self.path(UNFINISHED)));
         let synced = removed.and_then(|()| File::open(&self.dir)?.sync_all());
         synced.map_err(|e| file_error("deleting", &self.path(UNFINISHED), &e))
+    }
+
+    /// The key of the applications' client, if they have one.
+    pub fn client_key(&self) -> Option<Fingerprint> {
+        let pem = fs::read(self.path(CLIENT_FOLDER).join(CERTIFICATE)).ok()?;
+        pki::fingerprint(&keyraft_core::text::pem_content(&pem, "CERTIFICATE").ok()?).ok()
+    }
+
+    fn for_member(&self) -> Access {
+        Access {
+            user: self.accounts.map(|ids| ids.user),
+            group: self.accounts.map(|ids| ids.group),
+            mode: 0o600,
+        }
     }
 
     fn for_applications(&self) -> Access {

@@ -7,7 +7,7 @@ use super::plan::{
     DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, RecoveryKey, host_name, invitation_variable,
     random_hex, random_pin,
 };
-use super::{address, questions, restore};
+use super::{address, questions, restore, settings};
 use crate::command::install::init::InitLock;
 use crate::config::Config;
 use crate::encoding::to_pem;
@@ -15,10 +15,9 @@ use crate::exit::{CommandError, Result};
 use crate::recovery_key::files::{check_absent, generate};
 use crate::recovery_key::{PrivateKeySource, read_public};
 use crate::secret::{SecretPurpose, SecretSource};
-use keyraft_token::TokenSettings;
-use std::fs::File;
-use std::io::{IsTerminal, Read};
-use std::path::{Path, PathBuf};
+use keyraft_custody::admission::JoinSecret;
+use std::io::IsTerminal;
+use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 const DOMAIN_SECRET_BYTES: usize = 32;
@@ -33,16 +32,17 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
         (None, ..) if std::io::stdin().is_terminal() => questions::ask_all(&mut options)?,
         (None, ..) => {
             let help = format!(
-                "use --new-group, --join FILE or --restore FILE, or set KEYRAFT_NEW_GROUP=true or {INVITATION_VARIABLE}"
+                "use --new-group, --join FILE, --peers LIST or --restore FILE, or set KEYRAFT_NEW_GROUP=true or {INVITATION_VARIABLE}"
             );
             return Err(CommandError::usage("setup has to create a group or join one", help));
         }
     };
-    let config = config_text(&options, invitation.as_ref(), installation)?;
-    let parsed = Config::parse(&installation.config, &config).map_err(|problem| {
-        let what = format!("the options give an invalid configuration: {}", problem.message);
-        CommandError::usage(what, problem.help)
-    })?;
+    let has_peers = Mode::requested(&options)? == Some(Mode::Peers);
+    if has_peers {
+        check_peer_options(&options, installation)?;
+    }
+    let (config, recorded) = config_text(&options, invitation.as_ref(), installation)?;
+    let parsed = check_config(installation, &config)?;
     let lock = lock(&options, invitation.is_some(), &parsed)?;
     let read = |path: &Option<PathBuf>, purpose| {
         path.clone().map(|path| SecretSource::File(path).read(purpose)).transpose()
@@ -50,13 +50,21 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
     let token_pin = read(&options.token_pin_file, SecretPurpose::SetupTokenPin)?;
     let domain_secret = read(&options.domain_secret_file, SecretPurpose::SetupDomainSecret)?;
     let user_pin = read(&options.group_pin_file, SecretPurpose::GroupPin)?;
+    let join_secret =
+        options.join_secret_file.clone().map(|path| SecretSource::File(path).read_join_secret());
+    let (join_secret, join_key) = join_secret.transpose()?.unzip();
     let Some(invitation) = invitation else {
+        let domain_secret =
+            domain_secret.or_else(|| join_key.as_ref().map(JoinSecret::default_domain_secret));
+        let user_pin =
+            user_pin.or_else(|| join_key.as_ref().filter(|_| has_peers).map(JoinSecret::default_user_pin));
         let (group, user_pin) = if let Some(backup) = &options.restore {
             (restore::verify(&options, backup)?, user_pin)
         } else {
             let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
-            let group =
-                Group::New { label, so_pin: random_pin()?, recovery_key: recovery_key(&options)?, lock };
+            let so_pin =
+                read(&options.group_so_pin_file, SecretPurpose::GroupSoPin)?.map_or_else(random_pin, Ok)?;
+            let group = Group::New { label, so_pin, recovery_key: recovery_key(&options)?, lock };
             (group, Some(user_pin.map_or_else(random_pin, Ok)?))
         };
         let generate =
@@ -66,6 +74,8 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             token_pin,
             is_secret_generated: domain_secret.is_none(),
             domain_secret: domain_secret.map_or_else(generate, Ok)?,
+            join_secret,
+            options: recorded,
             user_pin,
             group,
         });
@@ -80,83 +90,78 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
     })?;
     let user_pin = user_pin.or(invitation.user_pin);
     let group = Group::Existing(invitation.invitation);
-    Ok(Plan { config, token_pin, domain_secret, is_secret_generated: false, user_pin, group })
+    Ok(Plan {
+        config,
+        token_pin,
+        domain_secret,
+        is_secret_generated: false,
+        join_secret,
+        options: recorded,
+        user_pin,
+        group,
+    })
 }
 
+/// An error if the options have led to an invalid configuration.
+pub(super) fn check_config(installation: &Installation, text: &str) -> Result<Config> {
+    Config::parse(&installation.config, text).map_err(|problem| {
+        let what = format!("the options give an invalid configuration: {}", problem.message);
+        CommandError::usage(what, problem.help)
+    })
+}
+
+/// The configuration, and those of its keys that options have set.
 fn config_text(
     options: &Setup,
     invitation: Option<&SetupInvitation>,
     installation: &Installation,
-) -> Result<String> {
-    let advertise = address::advertised(options.advertise.as_deref(), options.listen, &peers(invitation))?;
-    let listen = options.listen.unwrap_or_else(|| address::listening(&advertise));
-    let module = match &options.module {
-        Some(path) => files::absolute(path)?.display().to_string(),
-        None => "embedded".into(),
+) -> Result<(String, toml::Table)> {
+    let name = options.name.clone().unwrap_or_else(host_name);
+    let advertise = match (options.advertise.as_deref(), &options.peers[..]) {
+        (None, all @ [_, ..]) => address::own_peer(&address::of_peers(all, options.listen), &name)?,
+        (given, _) => address::advertised(given, options.listen, &peers(invitation))?,
     };
-    let domain = options.domain.clone().or_else(|| invitation?.domain.clone());
-    let member = [
-        ("name", Some(options.name.clone().unwrap_or_else(host_name))),
-        ("data", Some(installation.data.display().to_string())),
-        ("listen", Some(listen.to_string())),
-        ("advertise", Some(advertise)),
+    let domain = invitation.and_then(|invitation| invitation.domain.as_deref());
+    let mut all: settings::Settings = vec![
+        ("member.name", Some(name.into())),
+        ("member.data", Some(installation.data.display().to_string().into())),
+        ("member.listen", Some(address::listening(&advertise).to_string().into())),
+        ("member.advertise", Some(advertise.into())),
         // Unlike the data directory, the unit's runtime directory can be entered by member.socket_users.
-        ("socket", installation.uses_systemd.then(|| "/run/keyraft/keyraft.sock".into())),
-        ("metrics", options.metrics.map(|address| address.to_string())),
-        ("kmip", options.kmip.map(|address| address.to_string())),
-        ("client_folder", Some(files::CLIENT_FOLDER.into())),
+        ("member.socket", installation.uses_systemd.then(|| "/run/keyraft/keyraft.sock".into())),
+        ("member.client_folder", Some(files::CLIENT_FOLDER.into())),
+        ("token.module", Some("embedded".into())),
+        ("token.pin_file", Some(files::TOKEN_PIN.into())),
+        ("domain.name", Some(domain.unwrap_or(DEFAULT_NAME).into())),
+        ("domain.secret_file", Some(files::DOMAIN_SECRET.into())),
     ];
-    let token = [
-        ("module", Some(module)),
-        ("label", options.token_label.clone()),
-        ("initialize_args", options.token_initialize_args_file.as_deref().map(initialize_args).transpose()?),
-        ("pin_file", Some(files::TOKEN_PIN.into())),
-    ];
-    let domain = [
-        ("name", Some(domain.unwrap_or_else(|| DEFAULT_NAME.into()))),
-        ("secret_file", Some(files::DOMAIN_SECRET.into())),
-    ];
-    let mut text =
-        String::from("# Written by 'keyraft setup'. 'keyraft config example' explains all keys.\n");
-    for (section, keys) in [("member", &member[..]), ("token", &token[..]), ("domain", &domain[..])] {
-        text.push_str(&format!("\n[{section}]\n"));
-        for (key, value) in keys.iter().filter_map(|(key, value)| Some((key, value.as_deref()?))) {
-            text.push_str(&format!("{key} = {}\n", toml::Value::from(value)));
-        }
-        if section == "member" {
-            let names = toml::Value::from(options.kmip_name.clone());
-            text.extend((!options.kmip_name.is_empty()).then(|| format!("kmip_names = {names}\n")));
-            text.extend(options.kmip_tls12.then_some("kmip_tls12 = true\n"));
-        }
-        if section == "token" {
-            text.extend(options.token_slot.map(|slot| format!("slot = {slot}\n")));
-            text.push_str(&environment_line(&options.token_env)?);
-        }
-    }
-    Ok(text)
+    let mut recorded = toml::Table::new();
+    all.extend(settings::changes(settings::given(options)?, &mut recorded, false, false));
+    let heading = "# Written by 'keyraft setup'. 'keyraft config example' explains all keys.\n\n[member]\n";
+    Ok((settings::edit(heading, all)?.0, recorded))
 }
 
-fn environment_line(variables: &[String]) -> Result<String> {
-    let pairs =
-        variables.iter().map(|text| text.split_once('=').map(|(name, value)| (name.into(), value.into())));
-    let table: toml::Table = pairs
-        .collect::<Option<_>>()
-        .ok_or_else(|| CommandError::usage("a --token-env has no value", "write it as NAME=VALUE"))?;
-    Ok(if table.is_empty() {
-        String::new()
+/// Refuses what would differ between the peers, or would let them wait for ever.
+fn check_peer_options(options: &Setup, installation: &Installation) -> Result<()> {
+    let (what, help) = if options.recovery_key.is_empty() && !options.no_recovery_key {
+        (
+            "--peers needs the public --recovery-key, so that no member ever has the private one",
+            "run 'keyraft recovery-key create --out DIR' on another machine, and bring recovery.pem here",
+        )
+    } else if options.domain_secret_file.is_some() && options.group_pin_file.is_none() {
+        (
+            "with --peers, --domain-secret-file needs --group-pin-file",
+            "give both, or neither to derive them from the join secret",
+        )
+    } else if !installation.uses_systemd && !options.serve {
+        (
+            "without systemd, --peers needs --serve, because the member must keep running for its peers",
+            "add --serve",
+        )
     } else {
-        format!("environment = {}\n", toml::Value::Table(table))
-    })
-}
-
-fn initialize_args(path: &Path) -> Result<String> {
-    // The configuration refuses a text that is too long, so it is enough to read more than that.
-    let (mut text, limit) = (String::new(), 2 * TokenSettings::INITIALIZE_ARGS_MAX_BYTES as u64);
-    File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text)).map_err(|e| {
-        let help = "give --token-initialize-args-file a file with text in UTF-8";
-        CommandError::usage(format!("cannot read {}: {e}", path.display()), help)
-    })?;
-    Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).into())
+        return Ok(());
+    };
+    Err(CommandError::usage(what, help))
 }
 
 fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>> {
@@ -199,24 +204,7 @@ fn lock(options: &Setup, joins: bool, config: &Config) -> Result<InitLock> {
         )
     } else {
         check_absent(&config.path)?;
-        return lock.check_name(&config.name).map(|()| lock);
+        return lock.accepted_names(config).map(|_| lock);
     };
     Err(CommandError::usage(what, help))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::exit::Exit;
-
-    #[test]
-    fn token_options_reach_the_configuration_as_they_are() {
-        let line = environment_line(&["A.B=x=\"1\"\n[log]".into()]).expect("is valid");
-        let table: toml::Table = line.parse().expect("is TOML");
-        assert_eq!(table["environment"]["A.B"].as_str(), Some("x=\"1\"\n[log]"));
-        assert_eq!(environment_line(&["A".into()]).expect_err("has no value").exit, Exit::Usage);
-        let file = tempfile::NamedTempFile::new().expect("is created");
-        std::fs::write(&file, "\u{feff}configdir='sql:/a' \r\n").expect("writes");
-        assert_eq!(initialize_args(file.path()).expect("reads"), "configdir='sql:/a' ");
-    }
 }

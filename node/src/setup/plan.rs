@@ -26,6 +26,10 @@ pub(super) enum Mode {
     NewGroup,
     Join,
     Restore,
+    /// From its peers, with which it may create one.
+    Peers,
+    /// From its peers, after its removal or the loss of its data.
+    Rejoin,
 }
 
 impl Mode {
@@ -37,7 +41,11 @@ impl Mode {
             options.join.is_some(),
             invitation_variable().is_some(),
         ) {
-            (false, false, false, false) => Ok(None),
+            (false, false, false, false) => Ok((!options.peers.is_empty()).then_some(Self::Peers)),
+            (true, ..) if !options.peers.is_empty() => Err(CommandError::usage(
+                "--new-group and --peers exclude each other",
+                "omit --new-group: the peers create a group if none of them has one",
+            )),
             (true, false, false, false) => Ok(Some(Self::NewGroup)),
             (false, true, false, false) => Ok(Some(Self::Restore)),
             (false, false, true, false) | (false, false, false, true) => Ok(Some(Self::Join)),
@@ -48,12 +56,19 @@ impl Mode {
         }
     }
 
+    /// True if the member waits for its peers, and they may wait for it.
+    pub fn has_peers(self) -> bool {
+        matches!(self, Self::Peers | Self::Rejoin)
+    }
+
     /// Its option.
     pub fn flag(self) -> &'static str {
         match self {
             Self::NewGroup => "--new-group",
             Self::Join => "--join",
             Self::Restore => "--restore",
+            Self::Peers => "--peers",
+            Self::Rejoin => "--rejoin",
         }
     }
 }
@@ -66,6 +81,9 @@ pub(super) struct Plan {
     pub token_pin: Option<Zeroizing<String>>,
     pub domain_secret: Zeroizing<String>,
     pub is_secret_generated: bool,
+    pub join_secret: Option<Zeroizing<String>>,
+    /// The keys of the configuration that options have set.
+    pub options: toml::Table,
     /// None if a joining or restored machine was not told the group's user PIN.
     pub user_pin: Option<Zeroizing<String>>,
     pub group: Group,
@@ -89,6 +107,7 @@ impl Plan {
     /// Its mode.
     pub fn mode(&self) -> Mode {
         match self.group {
+            Group::New { .. } if self.join_secret.is_some() => Mode::Peers,
             Group::New { .. } => Mode::NewGroup,
             Group::Existing(_) => Mode::Join,
             Group::Restored { .. } => Mode::Restore,

@@ -2,8 +2,9 @@
 //! Secrets reach them in the environment or on standard input.
 
 use super::files::{self, Installation};
-use super::plan::{Group, INVITATION_VARIABLE, Plan, TOKEN_SO_PIN_VARIABLE};
+use super::plan::{Group, INVITATION_VARIABLE, Mode, Plan, TOKEN_SO_PIN_VARIABLE, random_pin};
 use super::signals::{self, Watch};
+use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::restart_note::RestartNote;
 use keyraft_core::limits;
@@ -12,7 +13,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 pub(super) const UNIT: &str = "keyraft.service";
 const JOURNAL: &str = "'journalctl -u keyraft'";
@@ -45,7 +46,10 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
     command.stdin(Stdio::null());
     match &plan.group {
         Group::New { label, so_pin, recovery_key, lock } => {
-            eprintln!("creating the group");
+            eprintln!(
+                "{}",
+                if plan.mode().has_peers() { "looking for the peers" } else { "creating the group" }
+            );
             command.arg("init").arg(format!("--label={label}"));
             command.args(["--group-so-pin-env", "GROUP_SO_PIN"]).env("GROUP_SO_PIN", so_pin.as_str());
             if let Some(pin) = &plan.user_pin {
@@ -80,6 +84,9 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
         }
         command.env(TOKEN_SO_PIN_VARIABLE, installation.read(files::TOKEN_SO_PIN)?.as_str());
     }
+    if plan.mode().has_peers() {
+        return wait_for_peers(command);
+    }
     let output = signals::output(&mut command).map_err(|e| start_error(&command, &e))?;
     let messages = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
@@ -88,14 +95,47 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
         result.lines().filter(|line| line.starts_with("note: ")).for_each(|note| eprintln!("{note}"));
         return Ok(());
     }
-    let exit = Exit::ALL.iter().find(|exit| output.status.code() == Some(exit.code().into()));
     let reason = messages.trim().trim_start_matches("error: ");
     let reason = if reason.is_empty() { output.status.to_string() } else { reason.to_string() };
-    Err(CommandError::new(
+    Err(not_created(output.status, &reason))
+}
+
+fn not_created(status: ExitStatus, reason: &str) -> CommandError {
+    let exit = Exit::ALL.iter().find(|exit| status.code() == Some(exit.code().into()));
+    CommandError::new(
         exit.copied().unwrap_or(Exit::Unexpected),
         format!("the member was not created: {reason}"),
         "after you have corrected this, run 'keyraft setup' again",
-    ))
+    )
+}
+
+/// Lets a configured member join again, after its removal or the loss of its data.
+pub(super) fn rejoin(installation: &Installation, config: &Config) -> Result<()> {
+    eprintln!("joining the group again");
+    if installation.uses_systemd {
+        systemctl("stop", &config.socket)?;
+    }
+    installation.begin(Mode::Rejoin)?;
+    // An unfinished setup may have staged a client, which has left with the member. There is usually none.
+    let _ = std::fs::remove_dir_all(installation.staged_client());
+    installation.prepare_data(&config.data)?;
+    let mut command = keyraft(installation)?;
+    command.args(["init", "--only-join"]).stdin(Stdio::null());
+    // Only the embedded token is a part of the data directory.
+    if config.token.module.is_none() {
+        let so_pin = installation.read(files::TOKEN_SO_PIN).or_else(|_| random_pin())?;
+        command.args(["--create-token", "--token-so-pin-env", TOKEN_SO_PIN_VARIABLE]);
+        command.env(TOKEN_SO_PIN_VARIABLE, so_pin.as_str());
+    }
+    wait_for_peers(command)
+}
+
+/// The wait has no limit, so its reasons are shown at once, and it must not outlast a setup that was killed.
+fn wait_for_peers(mut command: Command) -> Result<()> {
+    command.args(["--end-with-parent", &std::process::id().to_string()]).stdout(Stdio::null());
+    let status = signals::spawn(&mut command).and_then(|(mut child, _watch)| child.wait());
+    let status = status.map_err(|e| start_error(&command, &e))?;
+    if status.success() { Ok(()) } else { Err(not_created(status, "see the message above")) }
 }
 
 /// Replaces this process with `serve`. Returns only if that fails.
@@ -115,7 +155,10 @@ pub(super) fn serve_as_child(installation: Installation) -> Result<u8> {
     let mut command = keyraft(&installation)?;
     drop(installation);
     command.args(["serve", "--end-with-parent", &std::process::id().to_string()]);
-    let status = signals::run_supervisor(&mut command).map_err(|e| start_error(&command, &e))?;
+    exit_code(signals::run_supervisor(&mut command).map_err(|e| start_error(&command, &e))?)
+}
+
+fn exit_code(status: ExitStatus) -> Result<u8> {
     // The signal may have come before the supervisor handled signals.
     if [Signal::TERM, Signal::INT].iter().any(|signal| status.signal() == Some(signal.as_raw())) {
         return Ok(Exit::Done.code());
@@ -157,21 +200,23 @@ fn systemctl(verb: &str, socket: &Path) -> Result<()> {
 pub(super) enum StartedMember {
     /// It runs as a service from now on.
     Unit,
-    /// It runs until setup has added the client.
+    /// It runs until setup has added the client, unless its peers need it.
     Temporary { child: Child, _watch: Watch },
 }
 
 impl StartedMember {
     /// Enables and starts the unit, or else starts a process that ends with this one.
-    pub fn start(installation: &Installation, socket: &Path) -> Result<Self> {
+    pub fn start(installation: &Installation, socket: &Path, keeps_running: bool) -> Result<Self> {
         if !installation.uses_systemd {
-            eprintln!("starting the member to add a client");
+            eprintln!("starting the member");
             let mut command = keyraft(installation)?;
             command
                 .args(["serve", "--end-with-parent", &std::process::id().to_string()])
-                // If `setup --serve` runs as a service, the start and the end of this process are not those of the service.
-                .env_remove("NOTIFY_SOCKET")
                 .stdin(Stdio::null());
+            if !keeps_running {
+                // If `setup --serve` runs as a service, the start and the end of this process are not those of the service.
+                command.env_remove("NOTIFY_SOCKET");
+            }
             let (child, _watch) = signals::spawn(&mut command).map_err(|e| start_error(&command, &e))?;
             return Ok(Self::Temporary { child, _watch });
         }
@@ -194,6 +239,12 @@ impl StartedMember {
             )),
             None => check_not_restarted(socket, "its log above"),
         }
+    }
+
+    /// Waits for the end of the process, and returns its exit code.
+    pub fn wait(self) -> Result<u8> {
+        let Self::Temporary { mut child, _watch } = self else { return Ok(Exit::Done.code()) };
+        exit_code(child.wait().map_err(|e| CommandError::io("waiting for the member", &e))?)
     }
 
     /// Stops the temporary process, and waits for its end.

@@ -110,8 +110,11 @@ pub(super) fn run_supervisor(command: &mut Command) -> io::Result<ExitStatus> {
     child.wait()
 }
 
-/// Executes the last step, which cannot be resumed. A signal takes effect before or after it.
+/// Executes the last step, which cannot be resumed. A signal takes effect before or after it. A child that still runs
+/// is the supervisor.
 pub(super) fn finish(step: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut target = TARGET.lock();
-    step().inspect(|()| *target = Target::Finished)
+    let next =
+        if let Target::Setup(Some(child)) = *target { Target::Supervisor(child) } else { Target::Finished };
+    step().inspect(|()| *target = next)
 }

@@ -59,7 +59,7 @@ impl Member {
     }
 
     /// Signs as the client in a folder.
-    fn sign_as(&self, folder: &str, pin: &str) -> Result<(), keyraft::Error> {
+    pub(super) fn sign_as(&self, folder: &str, pin: &str) -> Result<(), keyraft::Error> {
         let options = keyraft::ConnectOptions::from_file(self.path(folder).join("client.toml"))?;
         tokio::runtime::Runtime::new().expect("starts").block_on(async {
             let group = keyraft::Group::connect_with(options.pin(pin))?;

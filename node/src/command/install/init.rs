@@ -9,7 +9,8 @@ use crate::secret::{self, SecretPurpose, SecretSource};
 use keyraft_core::domain::Replication;
 use keyraft_protocol::SecretBytes;
 
-/// Create a group with this machine's token as its first member
+/// Create a group with this machine's token as its first member. If the configuration has peers, wait for them, and
+/// join their group if they have one
 #[derive(Debug, Args)]
 pub struct Init {
     /// Label of the group's virtual token
@@ -32,6 +33,12 @@ pub struct Init {
     /// The group's PINs.
     #[command(flatten)]
     pub pins: GroupPins,
+    /// Internal: this machine has had a group, so it only joins that of its peers
+    #[arg(long, hide = true)]
+    pub only_join: bool,
+    /// Internal: exit when the parent process, which has this id, exits
+    #[arg(long, hide = true, value_name = "PID")]
+    pub end_with_parent: Option<u32>,
 }
 
 /// The options of `init` for a locked group.
@@ -42,12 +49,21 @@ pub struct InitLock {
     #[arg(long, requires = "recovery_key")]
     pub locked: bool,
     /// Accept this member's token even if keys can be taken from it, as from the embedded token. NAME is the member's
-    /// name
+    /// name. With peers, separate their names by commas
     #[arg(long, value_name = "NAME", requires = "locked")]
     pub accept_token: Option<String>,
 }
 
 impl InitLock {
+    /// The members whose tokens are accepted. Peers share their options, so they name several.
+    pub fn accepted_names(&self, config: &Config) -> Result<Vec<String>> {
+        let given = self.accept_token.iter();
+        if config.formation.is_some() {
+            return Ok(given.flat_map(|names| names.split(',')).map(|name| name.trim().into()).collect());
+        }
+        self.check_name(&config.name).map(|()| given.cloned().collect())
+    }
+
     /// An error if another token is accepted than that of the member with this name.
     pub fn check_name(&self, member: &str) -> Result<()> {
         match &self.accept_token {
@@ -97,12 +113,16 @@ impl Action for Init {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         let config = self.prepare_offline(global)?;
+        self.end_with_parent.map_or(Ok(()), crate::process::exit_with_parent)?;
         // Another member in the data directory is reported before its port, which is in use.
-        engine::already_created(&config, false)?;
+        if config.formation.is_none() {
+            engine::already_created(&config, false)?;
+        }
         let mut inputs = Inputs::default();
+        let peers = inputs.take(config.read_formation()).flatten();
         let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
         let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
-        inputs.take(self.lock.check_name(&config.name));
+        let accepted_tokens = inputs.take(self.lock.accepted_names(&config)).unwrap_or_default();
         let recovery_key = inputs.take(initial_recovery_key(self)).flatten();
         let (user_pin, so_pin) = group_pins(&self.pins, &mut inputs);
         inputs.check()?;
@@ -113,10 +133,17 @@ impl Action for Init {
             user_pin,
             so_pin,
             locked: self.lock.locked,
-            accepted_tokens: self.lock.accept_token.iter().cloned().collect(),
+            accepted_tokens,
             ..InitGroup::default()
         };
-        let created = runtime(true)?.block_on(member.ok_or_else(secrets_not_read)?.init(group))?;
+        let member = member.ok_or_else(secrets_not_read)?;
+        if let Some(peers) = peers {
+            return form(&config, member.form(&peers, Some(group).filter(|_| !self.only_join)));
+        }
+        if self.only_join {
+            return Err(CommandError::usage("the configuration has no peers to join", "add formation.peers"));
+        }
+        let created = runtime(true)?.block_on(member.init(group))?;
         let pins = &self.pins;
         if pins.group_pin_file.is_none()
             && pins.group_pin_env.is_none()
@@ -144,6 +171,23 @@ impl Action for Init {
         print(&created_member_output(text, &created), global.json)?;
         engine::clear_attempt(&config).map(|()| CommandOutput::default())
     }
+}
+
+fn form(config: &Config, forming: impl Future<Output = Result<()>>) -> Result<CommandOutput> {
+    let before = engine::existing_member(config).ok().map(|existing| existing.member);
+    runtime(true)?.block_on(forming)?;
+    let engine::CreatedMember { group, member, .. } = engine::existing_member(config)?;
+    if before == Some(member) {
+        eprintln!("note: the member exists, so its group keeps its label, PINs, recovery key and locking");
+    }
+    let text = format!(
+        "this is {member} of group {group}: start it with 'keyraft serve'. Its peers may wait for that"
+    );
+    Ok(CommandOutput::new(text, Formed { group: group.to_string(), member: member.to_string() }))
+}
+
+fields! {
+    struct Formed { group: String, member: String }
 }
 
 fn initial_recovery_key(options: &Init) -> Result<Option<Vec<u8>>> {

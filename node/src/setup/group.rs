@@ -1,0 +1,158 @@
+//! The steps of setup that need a running member.
+
+use super::arguments::Setup;
+use super::files::{self, Installation};
+use super::machine_client::{client_name, remove_clients};
+use super::plan::Mode;
+use super::processes::StartedMember;
+use super::{repetition, restore};
+use crate::client_folder;
+use crate::command::client::add::add_client;
+use crate::command::prelude::*;
+use crate::engine::SocketClient;
+use keyraft_core::domain::{PartitionChange, PartitionId, PartitionSettings};
+use keyraft_engine::member::FIRST_MEMBER;
+use keyraft_protocol::LockStatus;
+
+/// How long a new member may take to get in sync. One with peers waits for them without a limit.
+const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(180);
+/// How often setup says why it waits.
+const NOTE_INTERVAL: Duration = Duration::from_secs(15);
+/// How long the deleted keys of a new group can be restored.
+pub(super) const KEEP_DELETED_DAYS: u64 = 7;
+pub(super) const KEEP_DELETED_SECONDS: u64 = KEEP_DELETED_DAYS * 86_400;
+
+/// The group as the running member knows it.
+pub(super) async fn describe(config: &Config) -> Result<(GroupStatus, Option<LockStatus>)> {
+    let client = SocketClient::new(config.socket.clone());
+    let client = Requests::new(&client, limits::ATTEMPT);
+    let status = client.status().await?;
+    // After a start, the state may still be from before the member's admission.
+    if status.members.iter().all(|row| row.member != status.answered_by) {
+        return Err(not_ready("its group does not list it"));
+    }
+    let lock = client.lock_status(&status).await?;
+    Ok((status, lock))
+}
+
+fn not_ready(why: &str) -> CommandError {
+    CommandError::new(Exit::TryAgain, why, "")
+}
+
+/// True if this member has created its group.
+pub(super) fn is_founder(mode: Mode, member: MemberId) -> bool {
+    mode == Mode::NewGroup || mode == Mode::Peers && member == FIRST_MEMBER
+}
+
+/// What the steps depend on.
+pub(super) struct Steps<'a> {
+    pub installation: &'a Installation,
+    pub config: &'a Config,
+    pub options: &'a Setup,
+    /// None if an earlier setup has finished.
+    pub mode: Option<Mode>,
+    /// The timeout of a request.
+    pub limit: Duration,
+}
+
+impl Steps<'_> {
+    /// Waits until the member is in sync, and gives the applications of this machine a certificate and a configuration.
+    pub async fn run(&self, member: &mut StartedMember) -> Result<(GroupStatus, Option<LockStatus>)> {
+        let client = SocketClient::new(self.config.socket.clone());
+        let client = Requests::new(&client, self.limit);
+        let (status, lock) = self.wait(member, async || describe(self.config).await).await?;
+        if self.mode != Some(Mode::Rejoin) {
+            repetition::check_group(self.installation, self.options, &status, lock.as_ref())?;
+        }
+        // Before the peers have joined, so that the first key is kept too.
+        if self.mode.is_some_and(|mode| is_founder(mode, status.answered_by)) {
+            self.wait(member, async || keep_deleted_keys(client).await).await?;
+        } else if self.mode == Some(Mode::Peers) && self.options.group_so_pin_file.is_none() {
+            // The group has the random PIN of its founder. The file is gone if this step is repeated.
+            let _ = std::fs::remove_file(self.installation.path(files::SO_PIN));
+        }
+        let (status, lock) = self.wait(member, async || self.check_in_sync(client).await).await?;
+        match self.mode {
+            Some(Mode::Peers | Mode::Rejoin) => {
+                self.wait(member, async || self.add_client(client, &status).await).await?
+            }
+            Some(_) => self.add_client(client, &status).await.map_err(|problem| CommandError {
+                help: "check 'keyraft status', then run 'keyraft setup' again".into(),
+                ..problem
+            })?,
+            None => {}
+        }
+        Ok((status, lock))
+    }
+
+    /// A member of a locked group passes if it cannot get in sync without a ceremony.
+    async fn check_in_sync(&self, client: Requests<'_>) -> Result<(GroupStatus, Option<LockStatus>)> {
+        let standing = client.request_if_allowed(&client.status().await?, typed::standing()).await?;
+        if let Some(why) = standing.and_then(|standing| standing.unconfirmed) {
+            return Err(not_ready(&why));
+        }
+        let (status, lock) = describe(self.config).await?;
+        let me = status.answered_by;
+        let awaits_ceremony =
+            status.primary.is_some() && lock.as_ref().is_some_and(|lock| lock.waiting.contains(&me));
+        if !awaits_ceremony && !status.members.iter().any(|row| row.member == me && row.in_sync) {
+            return Err(not_ready("it is not in sync"));
+        }
+        Ok((status, lock))
+    }
+
+    async fn add_client(&self, client: Requests<'_>, status: &GroupStatus) -> Result<()> {
+        let (installation, name) = (self.installation, client_name(&self.config.name, status.answered_by)?);
+        if self.mode == Some(Mode::Restore) {
+            restore::write_folders(client, installation, &name).await?;
+        }
+        let (staged, listed) = (installation.staged_client(), client.request(typed::clients()).await?);
+        let installed = installation.client_key();
+        // The applications of a machine that joins again keep their client, with its grants.
+        if listed.iter().any(|row| Some(row.tls) == installed && row.name != name) {
+            return Ok(());
+        }
+        if !staged.join(keyraft_client::operator_folder::KEY).exists() {
+            add_client(client, &name, &staged, None).await?;
+        }
+        if self.config.rejoins() && self.mode.is_some_and(Mode::has_peers) {
+            let members: Vec<_> = status.members.iter().map(|row| row.member).collect();
+            remove_clients(client, &self.config.name, &members).await?;
+        }
+        let topology = client_folder::committed_topology(client).await?;
+        installation.install_client(&topology, &client_folder::kmip_authorities(&client).await?)
+    }
+
+    /// Repeats a step while the member runs, and the step may still succeed.
+    async fn wait<T>(&self, member: &mut StartedMember, step: impl AsyncFn() -> Result<T>) -> Result<T> {
+        let limit = if self.mode.is_some() { IN_SYNC_TIMEOUT } else { self.limit };
+        let (end, mut next_note) = (Clock.now() + limit, Clock.now() + NOTE_INTERVAL);
+        loop {
+            member.check_running(&self.config.socket)?;
+            let reason = match step().await {
+                Err(problem) if matches!(problem.exit, Exit::TryAgain | Exit::Unreachable) => problem.message,
+                result => return result,
+            };
+            if Clock.now() >= end && !self.mode.is_some_and(Mode::has_peers) {
+                let what = format!("the member is not ready after {} s: {reason}", limit.as_secs());
+                let help = "check that the other members can connect to its member.advertise, and read its log. \
+                            Then run 'keyraft setup' again";
+                return Err(CommandError::new(Exit::TryAgain, what, help));
+            }
+            if Clock.now() >= next_note {
+                eprintln!("waiting for the member: {reason}");
+                next_note = Clock.now() + NOTE_INTERVAL;
+            }
+            tokio::time::sleep(limits::RECONNECT_MIN).await;
+        }
+    }
+}
+
+async fn keep_deleted_keys(client: Requests<'_>) -> Result<()> {
+    let default = PartitionId::DEFAULT_NAME.parse().map_err(CommandError::unexpected)?;
+    let settings = PartitionSettings {
+        keep_deleted_seconds: Some(KEEP_DELETED_SECONDS),
+        ..PartitionSettings::default()
+    };
+    Ok(client.objects()?.change_partition(&default, PartitionChange::Set(settings)).await?)
+}

@@ -1,0 +1,46 @@
+//! The client that setup adds for the applications on a member's machine.
+
+use crate::command::prelude::*;
+use keyraft_core::domain::ApplicationName;
+
+/// The name of the client for a member's machine. The id makes it unique, also if the machine joins again.
+pub(crate) fn client_name(member_name: &str, member: MemberId) -> Result<ApplicationName> {
+    let suffix = format!("-{member}");
+    let allowed = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    let name: String =
+        member_name.chars().map(allowed).take(limits::APPLICATION_NAME_MAX_BYTES - suffix.len()).collect();
+    let name = format!("{name}{suffix}");
+    name.trim_start_matches('-').parse().map_err(CommandError::unexpected)
+}
+
+/// Removes the clients of all members that have had this name, except for those of `kept`, and returns their names.
+pub(crate) async fn remove_clients(
+    client: Requests<'_>,
+    member_name: &str,
+    kept: &[MemberId],
+) -> Result<Vec<Name>> {
+    let mut removed = Vec::new();
+    for row in client.request(typed::clients()).await? {
+        let id = row.name.to_string().rsplit_once('m').and_then(|(_, id)| id.parse().ok()).map(MemberId);
+        if id.is_some_and(|id| {
+            !kept.contains(&id) && client_name(member_name, id).is_ok_and(|name| name == row.name)
+        }) {
+            keyraft::operations::clients::remove(&client, &row.name).await?;
+            removed.push(row.name);
+        }
+    }
+    Ok(removed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_member_name_gives_a_client_name() {
+        let name = |text: &str| client_name(text, MemberId(12)).expect("is valid").to_string();
+        assert_eq!(name("HSM.paris_1"), "hsm-paris-1-m12");
+        assert_eq!(name("ü"), "m12");
+        assert_eq!(name(&"x".repeat(200)).len(), limits::APPLICATION_NAME_MAX_BYTES);
+    }
+}

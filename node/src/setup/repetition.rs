@@ -1,0 +1,154 @@
+//! A run of setup that finds a member: what it refuses, and what it changes.
+
+use super::arguments::Setup;
+use super::files::{self, Installation};
+use super::invitation::{SetupInvitation, read_invitation};
+use super::plan::{Mode, invitation_variable};
+use super::settings;
+use crate::command::prelude::*;
+use crate::recovery_key::read_public;
+use crate::secret::{SecretPurpose, SecretSource};
+use keyraft_engine::member::FIRST_MEMBER;
+use keyraft_protocol::LockStatus;
+use std::fs;
+
+fn refusal(installation: &Installation, why: impl std::fmt::Display) -> CommandError {
+    let what = format!("{} already configures a member, and {why}", installation.config.display());
+    CommandError::refused(
+        what,
+        "'keyraft status' shows it. To start again, see 'Remove a member' in docs/how-to/install.md",
+    )
+}
+
+/// Refuses options that describe another member than the one in the files.
+pub(super) fn check_files(installation: &Installation, options: &Setup) -> Result<()> {
+    let config = Config::load(&installation.config)?;
+    let existing = crate::engine::existing_member(&config)?;
+    let invitation = match &options.join {
+        // The invitation is used up, so its file may have been deleted.
+        Some(path) => (path.as_os_str() == "-" || path.exists()).then(|| read_invitation(path)),
+        None => invitation_variable().map(|text| SetupInvitation::parse(&text)),
+    };
+    let stored_key = installation.path(files::RECOVERY_PUBLIC_KEY);
+    let wanted_key = options.recovery_key.first().filter(|_| options.restore.is_none());
+    let wanted_key = wanted_key.map(|key| read_public(key)).transpose()?;
+    let why = if invitation.transpose()?.is_some_and(|it| it.invitation.group != existing.group) {
+        "the invitation is from another group"
+    } else if options.new_group && existing.member != FIRST_MEMBER {
+        "it has joined its group, and not created it"
+    } else if options.data != Path::new(files::DEFAULT_DATA) && installation.data != config.data {
+        "it has another data directory"
+    } else if options.module.is_some() && config.token.module.is_none() {
+        "it has the embedded token"
+    } else if wanted_key.is_some_and(|key| read_public(&stored_key).ok() != Some(key)) {
+        "it was not set up with this recovery key"
+    } else {
+        return Ok(());
+    };
+    Err(refusal(installation, format!("{why}. Nothing was changed")))
+}
+
+/// Refuses the options of another machine, with which a member that works would not start again.
+pub(super) fn check_same_member(installation: &Installation, options: &Setup) -> Result<()> {
+    let config = Config::load(&installation.config)?;
+    let why = if Mode::requested(options)? == Some(Mode::Restore) {
+        "a restore does not replace it".into()
+    } else if options.name.as_ref().is_some_and(|name| *name != config.name) {
+        format!("its name is '{}'", config.name)
+    } else if options.module.is_some()
+        && (&options.token_label, options.token_slot) != (&config.token.label, config.token.slot)
+    {
+        "it has another token".into()
+    } else {
+        return check_files(installation, options);
+    };
+    Err(refusal(installation, format!("{why}. Nothing was changed")))
+}
+
+/// Refuses options that describe another group than that of the running member.
+pub(super) fn check_group(
+    installation: &Installation,
+    options: &Setup,
+    group: &GroupStatus,
+    lock: Option<&LockStatus>,
+) -> Result<()> {
+    if options.label.as_ref().is_some_and(|label| *label != group.label) {
+        return Err(refusal(installation, format!("its group has the label '{}'", group.label)));
+    }
+    if options.locked && lock.is_none_or(|lock| lock.smk.is_none()) {
+        return Err(refusal(installation, "its group is not locked"));
+    }
+    Ok(())
+}
+
+/// Brings the configuration and the copies of secrets up to date. Everything is checked before the first file is
+/// written. Returns true if one has changed.
+pub(super) fn update_files(
+    installation: &Installation,
+    options: &Setup,
+    respects_edits: bool,
+) -> Result<bool> {
+    // Release 0.2.0 ignored the variables of a member that is set up, so the files that they name may be gone.
+    let mut options = options.clone();
+    let is_gone = |path: &mut PathBuf| respects_edits && !path.is_file();
+    options.token_initialize_args_file.take_if(is_gone);
+    let (given, (_, config)) = (settings::given(&options)?, Config::read(&installation.config)?);
+    let mut earlier = match installation.earlier_options() {
+        Some(earlier) => earlier,
+        None if respects_edits && options.peers.is_empty() => assume_unchanged(&config, &given)?,
+        None => toml::Table::new(),
+    };
+    let is_complete = matches!(Mode::requested(&options), Ok(Some(_)));
+    let (config, mut changed) =
+        settings::edit(&config, settings::changes(given, &mut earlier, is_complete, respects_edits))?;
+    super::options::check_config(installation, &config)?;
+    let has_new_config = !changed.is_empty();
+
+    let mut secrets = Vec::new();
+    if let Some(path) = options.join_secret_file {
+        secrets.push((files::JOIN_SECRET, SecretSource::File(path).read_join_secret()?.0));
+    }
+    for (name, mut source, purpose) in [
+        (files::TOKEN_PIN, options.token_pin_file, SecretPurpose::SetupTokenPin),
+        (files::DOMAIN_SECRET, options.domain_secret_file, SecretPurpose::SetupDomainSecret),
+        (files::USER_PIN, options.group_pin_file, SecretPurpose::GroupPin),
+    ] {
+        let (copy, modified) =
+            (installation.path(name), |path: &Path| fs::metadata(path).ok()?.modified().ok());
+        source.take_if(|path| is_gone(path) || respects_edits && modified(path) < modified(&copy));
+        // `token seal-pin` replaces the first two files, which must not come back.
+        if let Some(path) = source.filter(|_| copy.exists() || name == files::USER_PIN) {
+            secrets.push((name, SecretSource::File(path).read(purpose)?));
+        }
+    }
+    for (name, secret) in secrets {
+        if installation.read(name).ok().as_ref() != Some(&secret) {
+            installation.write_secret(name, &secret)?;
+            changed.push(name);
+        }
+    }
+    if has_new_config {
+        installation.write_config(&config)?;
+    }
+    // A member whose files need no change also starts if they are read-only.
+    let recorded = installation.record_options(&earlier);
+    if !changed.is_empty() {
+        recorded?;
+        eprintln!("changed: {}", changed.join(", "));
+    }
+    if changed.contains(&files::USER_PIN) {
+        eprintln!(
+            "note: that is only this machine's copy of the user PIN. 'keyraft pin set' changes the group's"
+        );
+    }
+    Ok(!changed.is_empty())
+}
+
+/// Release 0.2.0 has not recorded its options, and its users had to edit the file. So a difference counts as an edit.
+fn assume_unchanged(config: &str, given: &settings::Settings) -> Result<toml::Table> {
+    let mut earlier = toml::Table::new();
+    for key in settings::edit(config, settings::changes(given.clone(), &mut earlier, false, false))?.1 {
+        eprintln!("note: {key} differs from its variable. The file counts until the variable changes again");
+    }
+    Ok(earlier)
+}
