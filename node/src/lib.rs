@@ -25,6 +25,7 @@ pub mod exit; // exit codes and errors
 mod exit_pipe; // tells the supervisor which exit code the member has chosen
 pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once
+pub mod kms_plugin; // `keyraft kms-plugin`
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them
 pub mod operator_client; // sends requests with an operator's certificate

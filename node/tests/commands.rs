@@ -13,6 +13,8 @@ mod demo;
 mod docs;
 #[path = "commands/key_safety.rs"]
 mod key_safety;
+#[path = "commands/kms_plugin.rs"]
+mod kms_plugin;
 #[path = "commands/locked.rs"]
 mod locked;
 #[path = "commands/openssl.rs"]

@@ -61,7 +61,13 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["address list", "domain list", "audit verify", "audit export"]),
     (READS, &["value get", "value list", "value watch"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
-    (USES, &["key csr"]),
+    (USES, &["key csr", "kms-plugin"]),
+    (READS, &["key-ring show"]),
+    (NO_GROUP, &["copy-module"]),
+    (
+        Missing("it calls the functions of the library that the step 'ring' calls"),
+        &["key-ring create", "key-ring rotate"],
+    ),
     (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),
     (
         ROUTES,

@@ -17,6 +17,7 @@ pub(crate) mod client;
 mod domain;
 pub(crate) mod host_config;
 pub(crate) mod key;
+pub(crate) mod key_ring;
 mod kmip_ca;
 mod member;
 pub(crate) mod operator;
@@ -42,6 +43,7 @@ pub mod diagnose {
 /// The commands that make a machine a member.
 pub(crate) mod install {
     pub mod config;
+    pub mod copy_module;
     pub mod init;
     pub mod invite;
     pub mod join;
@@ -73,6 +75,7 @@ commands! {
         Status(diagnose::status::Status),
         Check(diagnose::check::Check),
         Key(key::KeyCommand),
+        #[command(subcommand)] KeyRing(key_ring::KeyRingCommand),
         Value(value::ValueCommand),
         #[command(subcommand)] Smk(smk::SmkCommand),
         Lock(ceremony::lock::Lock),
@@ -104,6 +107,8 @@ commands! {
         Migrate(repair::migrate::Migrate),
         #[command(subcommand)] Token(install::token::TokenCommand),
         #[command(subcommand)] Config(install::config::ConfigCommand),
+        KmsPlugin(crate::kms_plugin::KmsPlugin),
+        CopyModule(install::copy_module::CopyModule),
         Demo(crate::demo::Demo),
         Manuals(install::manuals::Manuals),
     }

@@ -19,7 +19,8 @@ const UPDATE: &str = "KEYRAFT_UPDATE_SCRIPTS";
 const SCRIPTS: [&str; 3] = ["addresses", "groups", "machine"];
 
 /// The commands that print no JSON when they succeed, and why.
-const WITHOUT_JSON: [(&str, &str); 4] = [
+const WITHOUT_JSON: [(&str, &str); 5] = [
+    ("kms-plugin", "it only writes its log"),
     ("manuals", "it only writes files"),
     ("serve", "it only writes its log"),
     ("setup-restore", "it is a step of `setup`, which prints the result"),

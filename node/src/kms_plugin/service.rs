@@ -1,0 +1,155 @@
+//! `Status`, `Encrypt` and `Decrypt`. None of them creates a key: a new one would hide the loss of the old one.
+
+use super::KmsPlugin;
+use super::key_id::KeyId;
+use super::messages::{Data, Encrypted, Health};
+use crate::member_client::on_thread;
+use crate::output::printable;
+use keyraft::operations::request;
+use keyraft::{ConnectOptions, Error, Group, KeyRing, KeyVersion};
+use keyraft_client::failover::GroupClient;
+use keyraft_client::{Sockets, config, run_blocking};
+use keyraft_protocol::typed;
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tonic::{Code, Status};
+use zeroize::Zeroizing;
+
+/// The ciphertexts in etcd depend on it, so it never changes. It keeps the socket from decrypting other programs' data.
+const ASSOCIATED_DATA: &str = "kubernetes-kms-v2";
+/// The API server refuses a ciphertext of more than 1,024 bytes, and a key ring adds 44.
+const PLAINTEXT_MAX_BYTES: usize = 1024 - 44;
+const PROBE: &[u8] = b"health check";
+
+pub(super) struct Service {
+    group: Group,
+    /// Asks for the epoch, which the library tells only operators.
+    members: Arc<GroupClient<Sockets>>,
+    name: String,
+    ring: OnceLock<KeyRing>,
+    /// The newest id that the API server may know.
+    newest: Mutex<Option<KeyId>>,
+    /// The result of the last check, so that only changes are logged.
+    logged: Mutex<String>,
+}
+
+impl Service {
+    /// Reads the client's files, and sends nothing yet.
+    pub fn connect(plugin: &KmsPlugin, pin: &str, timeout: Option<Duration>) -> Result<Self, Error> {
+        let path = &plugin.client_config;
+        let file = config::load(path).map_err(Error::Refused)?;
+        let [only] = &file.groups[..] else {
+            return Err(Error::Refused(format!(
+                "{} has several groups: use a file with one",
+                path.display()
+            )));
+        };
+        let (mut options, mut of_members) =
+            (ConnectOptions::from_file(path)?.pin(pin), only.client_options());
+        if let Some(partition) = &plugin.partition {
+            options = options.partition(partition.to_string());
+        }
+        if let Some(timeout) = timeout {
+            (options, of_members.timeout) = (options.timeout(timeout), timeout);
+        }
+        Ok(Self {
+            group: Group::connect_with(options)?,
+            members: Arc::new(GroupClient::new(Sockets::new(only.addresses(), |_| ()), of_members)),
+            name: plugin.key.to_string(),
+            ring: OnceLock::new(),
+            newest: Mutex::default(),
+            logged: Mutex::default(),
+        })
+    }
+
+    pub async fn status(self: Arc<Self>, (): ()) -> Result<Health, Status> {
+        // An answer with an id would extend the life of the API server's data key, whatever its `healthz` says.
+        let key_id = self.check().await.map_err(|error| grpc_status(&error))?.to_string();
+        Ok(Health { version: "v2".into(), healthz: "ok".into(), key_id })
+    }
+
+    pub async fn encrypt(self: Arc<Self>, plaintext: Data) -> Result<Encrypted, Status> {
+        let plaintext = Zeroizing::new(plaintext.bytes);
+        if !(1..=PLAINTEXT_MAX_BYTES).contains(&plaintext.len()) {
+            return Err(Status::invalid_argument(format!(
+                "a plaintext has 1 to {PLAINTEXT_MAX_BYTES} bytes"
+            )));
+        }
+        let (ciphertext, id) =
+            self.encrypt_with_newest(&plaintext).await.map_err(|e| failed("Encrypt", &e))?;
+        Ok(Encrypted { ciphertext, key_id: id.to_string() })
+    }
+
+    pub async fn decrypt(self: Arc<Self>, ciphertext: Data) -> Result<Data, Status> {
+        let plaintext = async { self.ring().await?.decrypt(ciphertext.bytes, ASSOCIATED_DATA).await };
+        Ok(Data { bytes: plaintext.await.map_err(|e| failed("Decrypt", &e))?.to_vec() })
+    }
+
+    /// The id of the newest key, after it has encrypted and decrypted.
+    pub async fn check(&self) -> Result<KeyId, Error> {
+        let round_trip = async {
+            let (ciphertext, id) = self.encrypt_with_newest(PROBE).await?;
+            self.ring().await?.decrypt(ciphertext, ASSOCIATED_DATA).await.map(|_| id)
+        };
+        let result = round_trip.await;
+        let line = match &result {
+            Ok(id) => format!("key id: {id}"),
+            Err(error) => format!("not healthy: {}", printable(&error.to_string())),
+        };
+        if std::mem::replace(&mut *self.logged.lock(), line.clone()) != line {
+            eprintln!("{line}");
+        }
+        result
+    }
+
+    async fn encrypt_with_newest(&self, plaintext: &[u8]) -> Result<(Vec<u8>, KeyId), Error> {
+        let (earlier, members) = (*self.newest.lock(), self.members.clone());
+        let status = on_thread(move || run_blocking(request(&*members, typed::status())));
+        let encrypt = async {
+            let ring = self.ring().await?;
+            // Otherwise the ring would notice a rotation only after some seconds.
+            ring.current().await?;
+            ring.encrypt(plaintext, ASSOCIATED_DATA).await
+        };
+        let (ciphertext, status) = tokio::join!(encrypt, status);
+        let ciphertext = ciphertext?;
+        let id = KeyId { version: KeyVersion::of(&ciphertext)?, epoch: status?.epoch };
+        if let Some(earlier) = earlier.filter(|earlier| !id.may_follow(*earlier)) {
+            return Err(Error::Unavailable(format!(
+                "the key ring has gone back from {earlier} to {id}. If 'keyraft status' shows no member that is cut \
+                 off, a key was deleted: run 'keyraft key restore key-ring/{}/{}', or restart the plugin to give up \
+                 what that key has encrypted",
+                self.name, earlier.version
+            )));
+        }
+        let mut newest = self.newest.lock();
+        if newest.is_none_or(|newest| id.may_follow(newest)) {
+            *newest = Some(id);
+        }
+        Ok((ciphertext, id))
+    }
+
+    async fn ring(&self) -> Result<&KeyRing, Error> {
+        if let Some(ring) = self.ring.get() {
+            return Ok(ring);
+        }
+        let ring = self.group.find_key_ring(&self.name).await?;
+        Ok(self.ring.get_or_init(|| ring))
+    }
+}
+
+fn failed(call: &str, error: &Error) -> Status {
+    eprintln!("{call} has failed: {}", printable(&error.to_string()));
+    grpc_status(error)
+}
+
+fn grpc_status(error: &Error) -> Status {
+    let code = match error {
+        Error::InvalidCiphertext(_) => Code::InvalidArgument,
+        Error::NotFound(_) => Code::NotFound,
+        Error::Unavailable(_) | Error::Undecided(_) => Code::Unavailable,
+        _ => Code::FailedPrecondition,
+    };
+    Status::new(code, error.to_string())
+}
