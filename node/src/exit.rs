@@ -62,6 +62,8 @@ exits! {
     ConditionFailed = 13, "the value was not changed, because the condition does not hold";
     /// A watch cannot continue.
     RevisionUnavailable = 14, "the revision is too old, or not from this group's present history";
+    /// `apply --dry-run` has found something to change.
+    Differs = 15, "the group differs from the file";
     /// The member's process has to be restarted.
     Again = 75, "restart needed: the member's token library hangs, or its disk is full";
     /// Ended by a signal.
@@ -238,7 +240,7 @@ mod tests {
     #[test]
     fn exit_codes_match_the_documentation() {
         let codes: Vec<u8> = Exit::ALL.iter().map(|e| e.code()).collect();
-        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 75, 130]);
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 75, 130]);
         assert!(Exit::table().lines().all(|line| line.len() <= 80));
         for exit in Exit::ALL {
             assert!(Exit::table().contains(exit.meaning()), "{exit:?}");

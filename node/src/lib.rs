@@ -17,6 +17,7 @@ pub mod command; // the commands, one in each file
 pub mod config; // the configuration file
 mod confirmation; // asks before what cannot be undone
 pub mod dashboard; // `keyraft dashboard`
+pub mod declared; // `keyraft apply` and `keyraft export`
 pub mod demo; // `keyraft demo`
 pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures
 pub mod engine; // creates, starts, checks and recovers a member

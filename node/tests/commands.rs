@@ -7,6 +7,8 @@ mod advice;
 mod backup_streams;
 #[path = "commands/conventions.rs"]
 mod conventions;
+#[path = "commands/declared.rs"]
+mod declared;
 #[path = "commands/demo.rs"]
 mod demo;
 #[path = "commands/docs.rs"]

@@ -20,6 +20,7 @@ use Stream::{DefaultInput, Input, Output};
 const STREAMS: &[(&str, &str, Stream)] = &[
     ("join", "invitation", Input),
     ("setup", "join", Input),
+    ("apply", "file", Input),
     ("backup create", "file", Output),
     ("backup verify", "file", Input),
     ("backup list", "file", Input),

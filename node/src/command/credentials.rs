@@ -41,7 +41,7 @@ impl NewCredentials {
         more: &[&str],
         generate: impl FnOnce() -> Result<Zeroizing<Vec<u8>>>,
     ) -> Result<Self> {
-        let pending = folder.join(format!("{owner}.pending-key.pem"));
+        let pending = pending_key(folder, owner);
         let is_resumed = pending.exists();
         let key = if is_resumed {
             prepare_folder(folder, &[KEY])?;
@@ -102,6 +102,11 @@ impl NewCredentials {
         fs::rename(&self.pending, self.folder.join(KEY))
             .map_err(|e| io_error("renaming", &self.pending, &e).into())
     }
+}
+
+/// Where the key of `owner` lies until its folder is complete.
+pub(crate) fn pending_key(folder: &Path, owner: &str) -> PathBuf {
+    folder.join(format!("{owner}.pending-key.pem"))
 }
 
 /// A key that another user has placed there, or can read, must not get a certificate.

@@ -8,7 +8,7 @@ mod member_lookup; // finds a member by id or name
 mod own_lists; // lists without a quorum
 pub(crate) mod prelude; // what nearly every command uses
 pub(crate) mod report; // prints results
-mod streams; // reads and writes files
+pub(crate) mod streams; // reads and writes files
 
 mod address;
 pub mod backup;
@@ -21,8 +21,8 @@ pub(crate) mod key_ring;
 mod kmip_ca;
 mod member;
 pub(crate) mod operator;
-mod option;
-mod partition;
+pub(crate) mod option;
+pub(crate) mod partition;
 mod pin;
 mod settings;
 mod smk;
@@ -87,6 +87,8 @@ commands! {
         #[command(subcommand)] Client(client::ClientCommand),
         #[command(subcommand)] HostConfig(host_config::HostConfigCommand),
         #[command(subcommand)] Operator(operator::OperatorCommand),
+        Apply(crate::declared::apply::Apply),
+        Export(crate::declared::export::Export),
         #[command(subcommand)] Settings(settings::SettingsCommand),
         #[command(subcommand)] Member(member::Member),
         #[command(subcommand)] Address(address::AddressCommand),

@@ -42,12 +42,7 @@ impl Action for Options {
             Self::Set { name, value } => {
                 let option = parse_option(name, value)?;
                 let group = client.status().await?;
-                let kept = group.options.audit_keep_mib.0;
-                if let GroupOption::AuditKeepMib(limit) = option
-                    && limit.0 != 0
-                    && (kept == 0 || limit.0 < kept)
-                    && global.should_ask()
-                {
+                if shortens_audit_log(option, &group.options) && global.should_ask() {
                     confirm(&format!(
                         "This deletes each member's audit records beyond {value} MiB. That cannot be undone."
                     ))?;
@@ -103,6 +98,12 @@ impl Action for RecoveryMode {
     }
 }
 
+/// True if members may delete audit records because of this change.
+pub(crate) fn shortens_audit_log(option: GroupOption, before: &keyraft_core::domain::Options) -> bool {
+    let kept = before.audit_keep_mib.0;
+    matches!(option, GroupOption::AuditKeepMib(limit) if limit.0 != 0 && (kept == 0 || limit.0 < kept))
+}
+
 /// The consequence of an option that its name does not reveal.
 fn option_note(option: GroupOption) -> &'static str {
     match option {
@@ -148,7 +149,7 @@ fn option_note(option: GroupOption) -> &'static str {
     }
 }
 
-fn find_option(name: &str) -> Result<&'static OptionInfo> {
+pub(crate) fn find_option(name: &str) -> Result<&'static OptionInfo> {
     OPTIONS.iter().find(|option| option.name == name).ok_or_else(|| {
         let names: Vec<&str> = OPTIONS.iter().map(|option| option.name).collect();
         let what = format!("there is no option '{name}'");
@@ -156,7 +157,7 @@ fn find_option(name: &str) -> Result<&'static OptionInfo> {
     })
 }
 
-fn parse_option(name: &str, value: &str) -> Result<GroupOption> {
+pub(crate) fn parse_option(name: &str, value: &str) -> Result<GroupOption> {
     let option = find_option(name)?;
     (option.parse)(value).ok_or_else(|| {
         CommandError::usage(format!("{name} cannot be '{value}'"), format!("use {}", option.values))

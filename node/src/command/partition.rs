@@ -79,7 +79,7 @@ impl PartitionOptions {
     }
 }
 
-fn parse_keep_deleted(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_keep_deleted(text: &str) -> Result<u64, String> {
     if text == "off" {
         return Ok(0);
     }
@@ -188,7 +188,7 @@ fn list_partitions(rows: &[PartitionRow]) -> CommandOutput {
             slot(row).map_or("-".into(), |slot| slot.to_string()),
             row.usage.objects.to_string(),
             row.deleted.to_string(),
-            keep_deleted(row),
+            format_keep_deleted(row.keep_deleted_seconds),
             row.grants.len().to_string(),
         ]
     });
@@ -211,7 +211,7 @@ fn show_partition(row: &PartitionRow, refuses_unlocked: Option<bool>) -> Command
         ("objects", format!("{} of {}", row.usage.objects, quota(Resource::Objects))),
         ("bytes", format!("{} of {}", row.usage.bytes, quota(Resource::Bytes))),
         ("calls/s", quota(Resource::Calls)),
-        ("keep deleted", keep_deleted(row)),
+        ("keep deleted", format_keep_deleted(row.keep_deleted_seconds)),
         ("deleted", row.deleted.to_string()),
         ("clients", roles_text(&roles_in(row))),
     ];
@@ -246,8 +246,8 @@ fn slot(row: &PartitionRow) -> Option<u64> {
     (!row.id.is_default()).then(|| row.id.slot_id())
 }
 
-fn keep_deleted(row: &PartitionRow) -> String {
-    match row.keep_deleted_seconds {
+pub(crate) fn format_keep_deleted(seconds: u64) -> String {
+    match seconds {
         0 => "off".into(),
         seconds => keyraft_core::duration::format_seconds(seconds),
     }

@@ -49,7 +49,7 @@ fn parse_key_type(text: &str) -> Result<KeyAlgorithm, String> {
 }
 
 /// Ten years.
-const DEFAULT_DAYS: u16 = 3653;
+pub(crate) const DEFAULT_DAYS: u16 = 3653;
 
 const PKCS12: &str = "client.p12";
 

@@ -24,51 +24,53 @@ const PKCS12_ITERATIONS: u32 = 100_000;
 
 /// The SubjectPublicKeyInfo of a certificate request whose signature is valid, and its subject unless that is empty.
 pub(crate) fn read_request(path: &Path, password: Option<&Path>) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
-    read("--csr", path, password, |file| {
-        let [request] = &file.requests[..] else {
-            let what = format!("the file has {} certificate requests, and needs one", file.requests.len());
-            return Err(CommandError::usage(
-                what,
-                "use a request (PKCS#10), or --certificate for a certificate",
-            ));
-        };
-        let verify = || {
-            let request = X509Req::from_der(request).ok()?;
-            let key =
-                request.public_key().ok().filter(|key| request.verify(key).is_ok_and(|is_valid| is_valid))?;
-            let subject = Some(request.subject_name()).filter(|name| name.entries().next().is_some());
-            Some((key.public_key_to_der().ok()?, subject.map(|name| name.to_der()).transpose().ok()?))
-        };
-        let what = "the request is damaged, or its signature is not that of its key";
-        verify().ok_or_else(|| CommandError::usage(what, "create the request again"))
-    })
+    read("--csr", path, password, only_request)
+}
+
+/// The same of a file that was read.
+pub(crate) fn only_request(file: KeyFile) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
+    let [request] = &file.requests[..] else {
+        let what = format!("the file has {} certificate requests, and needs one", file.requests.len());
+        return Err(CommandError::usage(what, "use a request (PKCS#10), or --certificate for a certificate"));
+    };
+    let verify = || {
+        let request = X509Req::from_der(request).ok()?;
+        let key =
+            request.public_key().ok().filter(|key| request.verify(key).is_ok_and(|is_valid| is_valid))?;
+        let subject = Some(request.subject_name()).filter(|name| name.entries().next().is_some());
+        Some((key.public_key_to_der().ok()?, subject.map(|name| name.to_der()).transpose().ok()?))
+    };
+    let what = "the request is damaged, or its signature is not that of its key";
+    verify().ok_or_else(|| CommandError::usage(what, "create the request again"))
 }
 
 /// The one certificate of a file that has issued none of the others, because chains are saved in any order.
 pub(crate) fn read_certificate(path: &Path, password: Option<&Path>) -> Result<Vec<u8>> {
-    read("--certificate", path, password, |file| {
-        let all = file.items.into_iter().filter_map(|item| match item.content {
-            Content::Certificate(der) => Some(der),
-            _ => None,
-        });
-        let all: BTreeSet<_> = all.collect();
-        let parsed: Vec<_> =
-            all.iter().filter_map(|der| Some((der, parse_x509_certificate(der).ok()?.1))).collect();
-        let leaves = parsed.iter().filter(|(der, candidate)| {
-            !parsed.iter().any(|(other, issued)| other != der && issued.issuer() == candidate.subject())
-        });
-        match leaves.collect::<Vec<_>>()[..] {
-            [(der, _)] => Ok(der.to_vec()),
-            _ if all.is_empty() => Err(CommandError::usage(
-                "the file has no certificate",
-                "for a certificate request, use --csr",
-            )),
-            _ => Err(CommandError::usage(
-                "the certificates of the file are not one chain",
-                "use a file with only the client's certificate",
-            )),
+    read("--certificate", path, password, leaf_certificate)
+}
+
+/// The same of a file that was read.
+pub(crate) fn leaf_certificate(file: KeyFile) -> Result<Vec<u8>> {
+    let all = file.items.into_iter().filter_map(|item| match item.content {
+        Content::Certificate(der) => Some(der),
+        _ => None,
+    });
+    let all: BTreeSet<_> = all.collect();
+    let parsed: Vec<_> =
+        all.iter().filter_map(|der| Some((der, parse_x509_certificate(der).ok()?.1))).collect();
+    let leaves = parsed.iter().filter(|(der, candidate)| {
+        !parsed.iter().any(|(other, issued)| other != der && issued.issuer() == candidate.subject())
+    });
+    match leaves.collect::<Vec<_>>()[..] {
+        [(der, _)] => Ok(der.to_vec()),
+        _ if all.is_empty() => {
+            Err(CommandError::usage("the file has no certificate", "for a certificate request, use --csr"))
         }
-    })
+        _ => Err(CommandError::usage(
+            "the certificates of the file are not one chain",
+            "use a file with only the client's certificate",
+        )),
+    }
 }
 
 fn read<T>(

@@ -2,7 +2,7 @@
 
 pub(crate) mod add; // `client add`
 pub(crate) mod enrollment; // `client renew`, and `client add` for KMIP
-mod files; // the requests, certificates and keys of clients
+pub(crate) mod files; // the requests, certificates and keys of clients
 mod grants; // the roles of clients in partitions
 mod quota; // `client quota`
 
@@ -119,7 +119,7 @@ pub enum ClientCommand {
     },
 }
 
-fn parse_login(text: &str) -> Result<LoginMethod, &'static str> {
+pub(crate) fn parse_login(text: &str) -> Result<LoginMethod, &'static str> {
     let all = [LoginMethod::Pin, LoginMethod::Certificate];
     all.into_iter().find(|method| method.to_string() == text).ok_or("expected pin or certificate")
 }

@@ -4,7 +4,7 @@ mod adopt; // `key adopt`
 pub(crate) mod cipher; // `key encrypt` and `key decrypt`
 pub(super) mod copy; // `key copy`
 mod create; // `key create`
-mod creation; // what `key create` and `key import` share
+pub(crate) mod creation; // what `key create` and `key import` share
 mod csr; // `key csr`
 mod deletion; // `key delete`, `key restore` and `key purge`
 mod encapsulation; // `key encapsulate` and `key decapsulate`
@@ -17,7 +17,7 @@ mod move_key; // `key move`
 pub(crate) mod operations; // what the uses of a key share
 mod protection; // `key protect` and `key unprotect`
 mod release; // `key release`
-pub(super) mod selection; // which objects belong to one key (pure)
+pub(crate) mod selection; // which objects belong to one key (pure)
 mod show; // `key show`
 mod signature; // `key sign` and `key verify`
 

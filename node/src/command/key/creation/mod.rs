@@ -1,10 +1,10 @@
 //! `key create` and `key import`. They search for the objects that have their names or their public keys, make a plan,
 //! and let the group execute it on the condition that no further such object has appeared.
 
-pub(super) mod entries; // keys with their certificates (pure)
+pub(crate) mod entries; // keys with their certificates (pure)
 mod libp11; // a warning about OpenSSL's engine
-mod plan; // names, and what exists already (pure)
-pub(super) mod traits; // the attributes on the command line
+pub(crate) mod plan; // names, and what exists already (pure)
+pub(crate) mod traits; // the attributes on the command line
 
 use super::selection::{ids_of, public_key_of};
 use crate::command::prelude::*;

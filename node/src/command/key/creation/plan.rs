@@ -256,7 +256,7 @@ fn key_identifier(spki: &[u8]) -> Vec<u8> {
 }
 
 /// The usages of a private key, each with that of its public key.
-const USAGES: [[(Usage, A); 2]; 4] = [
+pub(crate) const USAGES: [[(Usage, A); 2]; 4] = [
     [(Usage::Sign, A::SIGN), (Usage::Verify, A::VERIFY)],
     [(Usage::Decrypt, A::DECRYPT), (Usage::Encrypt, A::ENCRYPT)],
     [(Usage::Unwrap, A::UNWRAP), (Usage::Wrap, A::WRAP)],
@@ -264,7 +264,7 @@ const USAGES: [[(Usage, A); 2]; 4] = [
 ];
 
 /// Only the specified flags. The group adds the defaults.
-fn attributes(traits: &KeyTraits, class: ObjectClass) -> Attributes {
+pub(crate) fn attributes(traits: &KeyTraits, class: ObjectClass) -> Attributes {
     let mut flags = Vec::from_iter(traits.no_modifiable.then_some((A::MODIFIABLE, false)));
     if class.is_resident() {
         flags.extend(traits.extractable.then_some((A::EXTRACTABLE, true)));

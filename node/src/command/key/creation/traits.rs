@@ -9,7 +9,7 @@ pub struct KeyTraits {
     #[arg(long, value_parser = values::label)]
     pub label: Option<String>,
     /// CKA_ID of the object
-    #[arg(long, value_name = "HEX", value_parser = bytes)]
+    #[arg(long, value_name = "HEX", value_parser = parse_id)]
     pub id: Option<Bytes>,
     /// Set CKA_EXTRACTABLE=true: applications may wrap (export) the key
     #[arg(long)]
@@ -61,7 +61,7 @@ pub enum Usage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bytes(pub Vec<u8>);
 
-fn bytes(text: &str) -> Result<Bytes, String> {
+pub(crate) fn parse_id(text: &str) -> Result<Bytes, String> {
     let bytes = data_encoding::HEXLOWER_PERMISSIVE
         .decode(text.as_bytes())
         .map_err(|e| format!("this is not hexadecimal ({e}): use a value like 0a1b2c"))?;

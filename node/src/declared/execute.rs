@@ -1,0 +1,150 @@
+//! Executes the steps of a plan.
+
+use super::file::{Fault, KeyPath};
+use super::plan::Request;
+use crate::command::client::enrollment::{CertificateOptions, Folder, certificates_pem};
+use crate::command::credentials::pending_key;
+use crate::command::key::creation::Creation;
+use crate::command::key::creation::entries::Entry;
+use crate::command::prelude::*;
+use crate::encoding::{authority_pem_with, to_pem};
+use crate::engine::group_pin;
+use crate::secret::{SecretPurpose, SecretSource};
+use keyraft::operations::client_folder::{CONFIG, FolderContents};
+use keyraft::operations::files::{NewFile, io_error, prepare_folder};
+use keyraft::operations::{clients, partitions};
+use keyraft_client::objects::NewObject;
+use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_core::domain::{CertificateUse, KeyAlgorithm};
+use keyraft_protocol::{Enrollment, EnrollmentPurpose, SecretBytes};
+
+/// The public files of the clients that have their own TLS keys, by their names.
+pub(super) type ClientFiles = BTreeMap<Name, BTreeMap<&'static str, String>>;
+
+#[derive(derive_new::new)]
+pub(super) struct Executor<'a> {
+    pub client: Requests<'a>,
+    global: &'a Global,
+    /// Where the relative paths of the file begin.
+    base: &'a Path,
+    out: Option<&'a Path>,
+    /// Each file is read once, because it may be a pipe.
+    #[new(default)]
+    pins: BTreeMap<PathBuf, SecretBytes>,
+    #[new(default)]
+    pub files: ClientFiles,
+    #[new(default)]
+    pub warnings: Vec<String>,
+}
+
+impl Executor<'_> {
+    /// True if a run has generated a client's TLS key, and has ended before the folder was complete.
+    pub fn is_unfinished(&self, name: &Name) -> bool {
+        self.folder(name).is_ok_and(|folder| pending_key(&folder, &format!("client-{name}")).exists())
+    }
+
+    /// Checks what a step needs of this machine.
+    pub fn prepare(&mut self, request: &Request) -> Result<(), Fault> {
+        let of_client = |name| KeyPath::of("clients").join(name);
+        let (at, result) = match request {
+            Request::SetPin { at, file, .. } => (at.clone(), self.pin(file).map(drop)),
+            Request::AddClient { name, .. } if !self.is_unfinished(name) => {
+                (of_client(name), self.check_folder(name, &[KEY, CERTIFICATE, AUTHORITY, CONFIG]))
+            }
+            Request::Enroll(Enrollment { name, .. }) if self.out.is_some() => {
+                (of_client(name), self.check_folder(name, &[CERTIFICATE, AUTHORITY, CONFIG]))
+            }
+            _ => return Ok(()),
+        };
+        result.map_err(|error| Fault { at, error })
+    }
+
+    pub async fn execute(&mut self, request: &Request) -> Result<()> {
+        let client = self.client;
+        match request {
+            Request::SetOption(option) => client.change(ClientRequest::SetOption(*option)).await?,
+            Request::Manage(change) => client.manage(change.clone()).await?,
+            Request::SetPin { partition, role, file, .. } => {
+                partitions::set_pin(&client, partition.clone(), *role, self.pin(file)?, Duration::ZERO)
+                    .await?;
+            }
+            Request::CreateKey { partition, algorithm, traits } => {
+                let mut client = client.in_partition(partition).await?;
+                if matches!(algorithm, KeyAlgorithm::Rsa { bits: 4097.. })
+                    && !self.global.has_explicit_deadline
+                {
+                    client.limit = limits::CALLER_WAITS_MAX;
+                }
+                let entry = Entry::single(NewObject::Generated(*algorithm), traits);
+                self.keep_warnings(
+                    &Creation::new(client.objects()?, traits, Vec::new(), false).run(&[entry]).await?,
+                );
+            }
+            Request::CreateRing { ring, protect } => drop(ring.find_or_create(self.global, *protect).await?),
+            Request::Enroll(enrollment) => self.enroll(enrollment).await?,
+            Request::AddClient { name, new, is_for_kmip } => {
+                let (out, options) = (&self.folder(name)?, &CertificateOptions::default());
+                let folder = Folder { name, out, is_for_kmip: *is_for_kmip, options };
+                self.keep_warnings(&folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?);
+            }
+            Request::RemoveClient(name) => clients::remove(&client, name).await?,
+        }
+        Ok(())
+    }
+
+    /// Needs no storage, because the files are public and a part of the result.
+    async fn enroll(&mut self, enrollment: &Enrollment) -> Result<()> {
+        let (name, group) = (&enrollment.name, self.client.objects()?);
+        let contents = FolderContents::read(&group, &[]).await?;
+        let (certificate, topology) = group.enroll(enrollment).await.map_err(|failure| {
+            let help = format!(
+                "the change may still happen. Then 'keyraft client renew {name} --csr' gives its files"
+            );
+            if failure.may_have_happened() { CommandError { help, ..failure.into() } } else { failure.into() }
+        })?;
+        let mut files = BTreeMap::from([(CERTIFICATE, to_pem("CERTIFICATE", &certificate))]);
+        if enrollment.used_by == CertificateUse::Kmip {
+            files.insert(AUTHORITY, certificates_pem(&contents.kmip_authorities));
+        } else {
+            files.insert(AUTHORITY, authority_pem_with(&topology, &contents.kmip_authorities));
+            files.insert(CONFIG, contents.config());
+        }
+        self.files.insert(name.clone(), files.clone());
+        if let Ok(folder) = self.folder(name) {
+            prepare_folder(&folder, &[])?;
+            files.into_iter().try_for_each(|(name, text)| NewFile::public(name, text).write(&folder))?;
+        }
+        Ok(())
+    }
+
+    fn pin(&mut self, file: &Path) -> Result<SecretBytes> {
+        if !self.pins.contains_key(file) {
+            self.pins.insert(
+                file.into(),
+                group_pin(&SecretSource::File(self.base.join(file)), SecretPurpose::NewPin)?,
+            );
+        }
+        Ok(self.pins[file].clone())
+    }
+
+    fn folder(&self, name: &Name) -> Result<PathBuf> {
+        let help = "give it a csr, or add --out DIR, in which its key is generated";
+        let out = self.out.ok_or_else(|| CommandError::usage("a new client needs a TLS key", help))?;
+        Ok(out.join(name.to_string()))
+    }
+
+    fn check_folder(&self, name: &Name, files: &[&str]) -> Result<()> {
+        let folder = self.folder(name)?;
+        self.out.map_or(Ok(()), |out| prepare_folder(out, &[]))?;
+        prepare_folder(&folder, files)?;
+        tempfile::tempfile_in(&folder)
+            .map(drop)
+            .map_err(|error| io_error("writing to", &folder, &error).into())
+    }
+
+    fn keep_warnings(&mut self, of_command: &CommandOutput) {
+        let several = of_command.json["warnings"].as_array().into_iter().flatten();
+        let all = several.chain([&of_command.json["warning"]]);
+        self.warnings.extend(all.filter_map(|warning| warning.as_str().map(String::from)));
+    }
+}

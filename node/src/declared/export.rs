@@ -1,0 +1,183 @@
+//! `export`: the file in which `apply --prune` finds no difference.
+
+use super::file::*;
+use super::plan::{short_name, usages};
+use super::present::{Partition, Present, has_flag, ring_of};
+use crate::command::key::selection::label_of;
+use crate::command::key_ring::ID_PREFIX;
+use crate::command::partition::format_keep_deleted;
+use crate::command::prelude::*;
+use keyraft_core::domain::{
+    AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, OPTIONS, OptionValue, Principal, Resource,
+    Server, UNLIMITED, has_usage,
+};
+
+/// Print the group's present state as a file for 'keyraft apply'. It has no secrets, and is not a backup
+#[derive(Debug, Args)]
+pub struct Export {}
+
+impl Action for Export {
+    const TASK: Task = Task::ManageGroup(0);
+    const EXAMPLES: &[&str] = &["export"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        let (file, warnings) = declare(&Present::read(client, None).await.map_err(CommandError::of_query)?);
+        let mut toml = String::from_iter(warnings.iter().map(|warning| format!("# {warning}\n")));
+        toml += &toml::to_string(&file).map_err(CommandError::unexpected)?;
+        Ok(CommandOutput::new(toml.trim_end().to_string(), Exported { toml, warnings }))
+    }
+}
+
+fields! {
+    struct Exported { toml: String, warnings: Vec<String> }
+}
+
+/// The file, and what it leaves out.
+fn declare(group: &Present) -> (Declared, Vec<String>) {
+    let mut warnings = Vec::new();
+    let options = OPTIONS.iter().map(|info| {
+        let value = match (info.value)(&group.settings.options) {
+            OptionValue::Flag(flag) => Scalar::Flag(flag),
+            OptionValue::Number(number) => Scalar::Number(number.into()),
+            other => Scalar::Text(other.to_string()),
+        };
+        (info.name.into(), value)
+    });
+    let configs =
+        group.settings.host_configs.iter().map(|(name, config)| (name.clone(), host_config(group, config)));
+    let partitions =
+        group.partitions.iter().map(|(name, it)| (name.clone(), partition(group, it, &mut warnings)));
+    let clients = group
+        .principals()
+        .into_iter()
+        .filter_map(|who| Some((short_name(&who).into(), client(group, &who)?)));
+    let file = Declared {
+        options: options.collect(),
+        default_quotas: quotas(&group.own_quotas(None)),
+        host_configs: configs.collect(),
+        partitions: partitions.collect(),
+        clients: clients.collect(),
+    };
+    (file, warnings)
+}
+
+fn quotas(quotas: &BTreeMap<Resource, u64>) -> Scalars {
+    let value = |quota: u64| match quota {
+        UNLIMITED => Scalar::Text("unlimited".into()),
+        _ => quota.try_into().map_or_else(|_| Scalar::Text(quota.to_string()), Scalar::Number),
+    };
+    quotas.iter().map(|(resource, quota)| (resource.to_string(), value(*quota))).collect()
+}
+
+/// False for a text that the output would escape, or that `apply` would refuse.
+fn is_plain(text: &str) -> bool {
+    printable(text) == text && decoded(text).is_ok()
+}
+
+fn host_config(group: &Present, config: &HostConfig) -> HostConfigTable {
+    let name = |server: &Server| match server {
+        Server::Member(id) => {
+            group.settings.members.get(id).map_or(id.to_string(), |member| member.name.clone())
+        }
+        address => address.to_string(),
+    };
+    let names = |servers: &[Server]| Vec::from_iter(servers.iter().map(name));
+    let clusters =
+        config.clusters.iter().map(|it| ClusterTable { name: it.name.clone(), servers: names(&it.servers) });
+    let (settings, time) = (&config.settings, |time| Some(humantime::format_duration(time).to_string()));
+    HostConfigTable {
+        description: Some(settings.description.clone()).filter(|text| is_plain(text)),
+        failover_threshold: Some(settings.failover_threshold),
+        enable_failover: Some(settings.enable_failover),
+        request_timeout: time(settings.request_timeout),
+        call_deadline: time(settings.deadline),
+        failback_delay: time(settings.failback_delay),
+        connections_max: Some(settings.connections.max),
+        connections_min: Some(settings.connections.min),
+        connections_step: Some(settings.connections.step),
+        servers: Some(names(&config.servers)),
+        clusters: Some(clusters.collect()),
+    }
+}
+
+fn partition(
+    group: &Present,
+    Partition { row, contents }: &Partition,
+    warnings: &mut Vec<String>,
+) -> PartitionTable {
+    let mut table = PartitionTable {
+        keep_deleted: Some(format_keep_deleted(row.keep_deleted_seconds)),
+        unlocked_keys: group
+            .is_locked
+            .then(|| if contents.refuses_unlocked { "refuse" } else { "allow" }.into()),
+        quotas: quotas(&row.quotas),
+        ..PartitionTable::default()
+    };
+    let protection = |key: &ObjectRow| contents.protected.contains(&key.object).then_some(true);
+    let (mut keys, mut left_out) = (Vec::from_iter(&contents.keys), 0);
+    keys.sort_by_key(|key| label_of(key));
+    for namesakes in keys.chunk_by(|a, b| label_of(a) == label_of(b)) {
+        let first = namesakes[0];
+        if let Some(name) = ring_of(first) {
+            let ring = table.key_rings.entry(name).or_insert(RingTable { protected: Some(true) });
+            ring.protected = ring.protected.filter(|_| namesakes.iter().all(|key| protection(key).is_some()));
+        } else if let Some((label, declared)) = key(first).filter(|_| namesakes.len() == 1) {
+            table.keys.insert(label, KeyTable { protected: protection(first), ..declared });
+        } else {
+            left_out += namesakes.len();
+        }
+    }
+    let why = "have no label of their own, or cannot be generated";
+    warnings.extend(
+        (left_out > 0)
+            .then(|| format!("Keys of {} that are left out because they {why}: {left_out}", row.name)),
+    );
+    table
+}
+
+fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
+    let label = values::label(str::from_utf8(label_of(row)).ok()?).ok()?;
+    let algorithm = row.algorithm.filter(|it| it.to_string().parse::<KeyAlgorithm>().ok() == Some(*it))?;
+    let is_usual =
+        usages(algorithm).all(|(_, it)| has_flag(row, it) == has_usage(row.class, algorithm.key_type(), it));
+    let permitted = usages(algorithm).filter(|(_, usage)| has_flag(row, *usage));
+    let only =
+        Vec::from_iter(permitted.filter_map(|(usage, _)| Some(usage.to_possible_value()?.get_name().into())));
+    if !is_plain(&label) || label.starts_with(ID_PREFIX) || only.is_empty() {
+        return None;
+    }
+    let unless = |default, flag| Some(has_flag(row, flag)).filter(|value| *value != default);
+    let table = KeyTable {
+        r#type: Some(algorithm.to_string()),
+        id: row.bytes(A::ID).filter(|id| id.len() <= limits::TEXT_MAX_BYTES).map(hex),
+        extractable: unless(false, A::EXTRACTABLE),
+        sensitive: unless(true, A::SENSITIVE),
+        modifiable: unless(true, A::MODIFIABLE),
+        protected: None,
+        only: (!is_usual).then_some(only),
+    };
+    Some((label, table))
+}
+
+/// None for the client of a member's machine, whose name changes when the machine joins again.
+fn client(group: &Present, who: &Principal) -> Option<ClientTable> {
+    let row = who.application().and_then(|name| group.clients.get(&name));
+    let details = row.and_then(|row| group.details.get(&row.name));
+    let grants = group
+        .grants_of(who)
+        .into_iter()
+        .map(|(partition, role)| GrantTable { partition, role: role.to_string() });
+    let table = ClientTable {
+        kmip: details
+            .and_then(|it| it.certificate.as_ref())
+            .is_some_and(|it| it.used_by == CertificateUse::Kmip),
+        login: row.map(|row| row.login.to_string()),
+        keys: details.and_then(|it| it.keys).map(|keys| keys.to_string()),
+        host_config: row.and_then(|row| row.host_config.clone()),
+        grants: Some(Vec::from_iter(grants)).filter(|grants| !grants.is_empty()),
+        quotas: quotas(&group.own_quotas(Some(who))),
+        ..ClientTable::default()
+    };
+    (table != ClientTable::default() && !row.is_some_and(|row| group.is_machine_client(&row.name)))
+        .then_some(table)
+}

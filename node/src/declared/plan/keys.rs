@@ -1,0 +1,251 @@
+//! Keys and key rings. They are created and protected, and never changed in any other way.
+
+use super::{Planned, Planner, Request, Verb};
+use crate::command::key::creation::plan::{USAGES, attributes};
+use crate::command::key::creation::traits::{KeyTraits, Usage, parse_id};
+use crate::command::key::selection::public_key_of;
+use crate::command::key_ring::{ID_PREFIX, RingName};
+use crate::command::prelude::*;
+use crate::declared::file::{KeyPath, KeyTable, PartitionTable, decoded};
+use crate::declared::present::{Contents, has_flag, ring_of};
+use crate::output::describe_object;
+use keyraft_client::objects::NewObject;
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, ClientId, FipsMixed, KeyAlgorithm, LogIndex, PartialKeys,
+    PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys, can_have_usage,
+};
+use std::collections::BTreeSet;
+
+/// A partition after the steps so far.
+#[derive(derive_new::new)]
+pub(super) struct Target<'a> {
+    name: &'a Name,
+    contents: &'a Contents,
+    refuses_unlocked: bool,
+    /// The objects that its quota still permits.
+    room: u64,
+    #[new(default)]
+    new_ids: BTreeSet<Vec<u8>>,
+}
+
+impl Planner<'_> {
+    pub(super) fn put_keys(
+        &mut self,
+        at: &KeyPath,
+        table: &PartitionTable,
+        mut target: Target<'_>,
+    ) -> Planned {
+        for (label, key) in &table.keys {
+            self.put_key(&at.join("keys").join(label), label, key, &mut target)?;
+        }
+        for (name, ring) in &table.key_rings {
+            let (at, id) = (at.join("key_rings").join(name), format!("{ID_PREFIX}{name}"));
+            let rows = target.contents.with(A::ID, id.as_bytes());
+            let versions = Vec::from_iter(rows.iter().filter(|row| ring_of(row).is_some()));
+            let shown = ("key-ring", format!("{}/{name}", target.name));
+            if versions.is_empty() {
+                self.check_support(&at, KeyAlgorithm::Aes { bits: 256 })?;
+                target.admit(&at, (A::ID, id.as_bytes()), 1)?;
+                let (protect, partition) = (ring.protected == Some(true), target.name.clone());
+                let request =
+                    Request::CreateRing { ring: RingName { name: name.clone(), partition }, protect };
+                self.add(Verb::Create.of(shown.0, shown.1, if protect { "protected" } else { "" }), request);
+            } else {
+                self.protect(&at, shown, &target, ring.protected, versions)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn put_key(&mut self, at: &KeyPath, label: &str, table: &KeyTable, target: &mut Target<'_>) -> Planned {
+        let (algorithm, traits) = parse(at, label, table)?;
+        let (rows, shown) =
+            (target.contents.with(A::LABEL, label.as_bytes()), format!("{}/{label}", target.name));
+        match Vec::from_iter(rows.iter().filter(|row| row.class.is_resident()))[..] {
+            [] => {
+                self.check_support(&at.join("type"), algorithm)?;
+                target.check_new_key(at, algorithm, &traits)?;
+                target.admit(at, (A::LABEL, label.as_bytes()), 1 + u64::from(algorithm.is_pair()))?;
+                let detail = format!("{algorithm}{}", if traits.protect { ", protected" } else { "" });
+                let request = Request::CreateKey { partition: target.name.clone(), algorithm, traits };
+                self.add(Verb::Create.of("key", shown, detail), request);
+                Ok(())
+            }
+            [key] => {
+                if let Some(field) = difference(key, table, algorithm, &traits) {
+                    let why =
+                        format!("{} differs in this, and a key is never replaced", describe_object(key));
+                    let help =
+                        "describe the key as 'keyraft export' does, or use another label for a new key";
+                    return Err(at.join(field).refused(why, help));
+                }
+                let public = public_key_of(key);
+                let is_own = |row: &&ObjectRow| {
+                    row.object == key.object || public.is_some() && public_key_of(row) == public
+                };
+                self.protect(
+                    at,
+                    ("key", shown),
+                    target,
+                    table.protected,
+                    rows.iter().filter(is_own).collect(),
+                )
+            }
+            _ => {
+                Err(at
+                    .refused("several keys have this label", "give each key its own: see 'keyraft key list'"))
+            }
+        }
+    }
+
+    /// The secret and private keys among `rows` decide. Their public keys and certificates are protected with them.
+    fn protect(
+        &mut self,
+        at: &KeyPath,
+        (kind, shown): (&'static str, String),
+        target: &Target<'_>,
+        wanted: Option<bool>,
+        mut rows: Vec<&ObjectRow>,
+    ) -> Planned {
+        let Some(wanted) = wanted else { return Ok(()) };
+        rows.retain(|row| target.contents.protected.contains(&row.object) != wanted);
+        if !rows.iter().any(|row| row.class.is_resident()) {
+            return Ok(());
+        }
+        if !wanted {
+            return Err(at
+                .join("protected")
+                .refused("a file never ends a key's protection", "run 'keyraft key unprotect'"));
+        }
+        for part in rows.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+            let request = PartitionChange::Protect(part.iter().map(|row| row.object).collect());
+            self.change_partition(Verb::Change.of(kind, &shown, "protected"), target.name, request);
+        }
+        Ok(())
+    }
+
+    /// Refuses a type that the members would refuse with the options of the file.
+    fn check_support(&self, at: &KeyPath, algorithm: KeyAlgorithm) -> Planned {
+        let (status, options) = (&self.group.status, self.options);
+        if let Err(missing) = status.require(algorithm.feature()) {
+            return Err(at.refused(format!("{algorithm} needs {missing}"), "upgrade all members"));
+        }
+        if algorithm.is_weak() && options.weak_keys == WeakKeys::Refuse {
+            return Err(
+                at.refused(format!("{algorithm} is weak"), "use a longer key, or the option weak_keys")
+            );
+        }
+        let lacking = Vec::from_iter(status.members.iter().filter_map(|member| {
+            let (_, reason) = member.cannot.iter().find(|(kind, _)| *kind == algorithm)?;
+            let is_solved = *reason == UnsupportedReason::InMemoryOnly && options.allow_inmemory_import;
+            (!is_solved).then_some((&member.name, *reason))
+        }));
+        let refusal = lacking.iter().find(|(_, reason)| match reason {
+            _ if lacking.len() == status.members.len() => true,
+            UnsupportedReason::NotApproved => options.fips_mixed == FipsMixed::Refuse,
+            _ => options.partial_keys == PartialKeys::Refuse,
+        });
+        refusal.map_or(Ok(()), |(member, reason)| {
+            Err(at.refused(
+                format!("the member '{member}' cannot hold {algorithm}: {reason}"),
+                "use another type",
+            ))
+        })
+    }
+}
+
+impl Target<'_> {
+    fn check_new_key(&mut self, at: &KeyPath, algorithm: KeyAlgorithm, traits: &KeyTraits) -> Planned {
+        let template = attributes(traits, algorithm.resident_class());
+        let unsent = RequestId { client: ClientId { born: LogIndex(0), nonce: 0 }, sequence: 1 };
+        NewObject::Generated(algorithm).create_method(&template, unsent).map_err(|why| at.invalid(why))?;
+        let unlocked = Unlocked::by_attributes(algorithm, &template);
+        let unlocked = unlocked.or(algorithm.equals_a_digest().then_some(Unlocked::Digestible));
+        if let Some(reason) = unlocked.filter(|_| self.refuses_unlocked) {
+            let why = format!("the partition refuses unlocked keys, and this key is one because {reason}");
+            return Err(at.refused(why, "change the key, or use another partition"));
+        }
+        match &traits.id {
+            Some(id)
+                if !self.contents.with(A::ID, &id.0).is_empty() || !self.new_ids.insert(id.0.clone()) =>
+            {
+                Err(at.join("id").refused("another object of the partition has this id", "use another id"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a new key takes nobody's name, and counts its objects.
+    fn admit(&mut self, at: &KeyPath, (attribute, name): (A, &[u8]), objects: u64) -> Planned {
+        let is_namesake = |row: &&ObjectRow| row.class.is_resident() && row.bytes(attribute) == Some(name);
+        if let Some(row) = self.contents.deleted.iter().find(is_namesake) {
+            return Err(at.refused(
+                format!("{} was deleted, and a new key would take its place", describe_object(row)),
+                "run 'keyraft key restore' or 'keyraft key purge', or take the key out of the file",
+            ));
+        }
+        if let Some(row) = self.contents.with(attribute, name).first() {
+            let help = "use another name, or import the key that belongs to this object";
+            return Err(at.refused(format!("{} has this name", describe_object(row)), help));
+        }
+        let too_many = || at.refused("this would exceed the partition's quota of objects", "raise the quota");
+        self.room = self.room.checked_sub(objects).ok_or_else(too_many)?;
+        Ok(())
+    }
+}
+
+fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, KeyTraits)> {
+    let label = decoded(label).map_err(String::from).and_then(|label| values::label(&label));
+    let label = label.map_err(|why| at.invalid(why))?;
+    // Another key with the label of a version would not decrypt that version's data.
+    if label.starts_with(ID_PREFIX) {
+        return Err(at.invalid("such labels belong to key rings: declare the ring in key_rings"));
+    }
+    let algorithm = at.parse("type", &table.r#type, str::parse::<KeyAlgorithm>)?;
+    let algorithm =
+        algorithm.ok_or_else(|| at.invalid("the key needs a type, such as type = \"ec:p256\""))?;
+    let only = table.only.iter().flatten().map(|usage| Usage::from_str(usage, false).ok());
+    let only = only.collect::<Option<Vec<_>>>().filter(|only| only.is_empty() == table.only.is_none());
+    let traits = KeyTraits {
+        label: Some(label),
+        id: at.parse("id", &table.id, parse_id)?,
+        extractable: table.extractable == Some(true),
+        no_sensitive: table.sensitive == Some(false),
+        no_modifiable: table.modifiable == Some(false),
+        protect: table.protected == Some(true),
+        only: only
+            .ok_or_else(|| at.join("only").invalid("name some of the uses in 'keyraft key create --help'"))?,
+        if_absent: false,
+        unique: true,
+    };
+    Ok((algorithm, traits))
+}
+
+/// The first field of the table that is not true of the key.
+fn difference(
+    key: &ObjectRow,
+    table: &KeyTable,
+    algorithm: KeyAlgorithm,
+    traits: &KeyTraits,
+) -> Option<&'static str> {
+    let differs = |wanted: Option<bool>, flag| wanted.is_some_and(|wanted| wanted != has_flag(key, flag));
+    let has_other_usage = attributes(traits, key.class).into_iter().any(|(usage, wanted)| {
+        let permits = has_flag(key, usage) && usages(algorithm).any(|(_, possible)| possible == usage);
+        usage.is_usage() && wanted != V::Bool(permits)
+    });
+    let fields = [
+        ("type", key.algorithm != Some(algorithm)),
+        ("id", traits.id.as_ref().is_some_and(|id| key.bytes(A::ID) != Some(&id.0))),
+        ("extractable", differs(table.extractable, A::EXTRACTABLE)),
+        ("sensitive", differs(table.sensitive, A::SENSITIVE)),
+        ("modifiable", differs(table.modifiable, A::MODIFIABLE)),
+        ("only", has_other_usage),
+    ];
+    fields.into_iter().find_map(|(field, differs)| differs.then_some(field))
+}
+
+/// What a secret or private key of this type can permit.
+pub(in crate::declared) fn usages(algorithm: KeyAlgorithm) -> impl Iterator<Item = (Usage, A)> {
+    let all = USAGES.into_iter().flatten().chain([(Usage::Derive, A::DERIVE)]);
+    all.filter(move |(_, usage)| can_have_usage(algorithm.resident_class(), algorithm.key_type(), *usage))
+}

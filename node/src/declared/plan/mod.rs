@@ -1,0 +1,177 @@
+//! What has to change so that a group matches a file. Pure. It refuses what the group is known to refuse, so that a
+//! faulty file fails before its first change.
+
+mod clients; // clients and their grants
+mod keys; // keys and key rings
+mod partitions; // partitions and their PINs
+mod quotas; // the quotas of clients
+mod settings; // options and host configurations
+#[cfg(test)]
+mod tests;
+
+use super::file::{Declared, Fault, KeyPath};
+use super::present::Present;
+use crate::command::key::creation::traits::KeyTraits;
+use crate::command::key_ring::RingName;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{GroupOption, KeyAlgorithm, ManagementChange, Name, NewClient, Options, Role};
+use keyraft_protocol::Enrollment;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fmt::{self, Display};
+use std::path::PathBuf;
+
+pub(super) use clients::short_name;
+pub(super) use keys::usages;
+
+type Planned<T = ()> = Result<T, Fault>;
+
+/// What a plan depends on beside the file and the group.
+#[derive(Default)]
+pub struct Context {
+    /// True with `--prune`.
+    pub prune: bool,
+    /// The time, for the expiry of certificates.
+    pub now: UnixMillis,
+    /// The clients whose folders an earlier run has begun and not completed.
+    pub unfinished: BTreeSet<Name>,
+}
+
+/// The difference between a file and a group.
+#[derive(Default)]
+pub struct Plan {
+    /// In the order of their execution.
+    pub(super) steps: Vec<Step>,
+    /// The removals that were left out, because they need `--prune`.
+    pub(super) prunable: Vec<Change>,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) struct Step {
+    pub change: Change,
+    pub request: Request,
+}
+
+/// A step as the command shows it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct Change {
+    pub action: Verb,
+    pub kind: &'static str,
+    pub name: String,
+    pub detail: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, derive_more::Display)]
+#[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
+pub(super) enum Verb {
+    Create,
+    Change,
+    Remove,
+}
+
+impl Verb {
+    fn of(self, kind: &'static str, name: impl Display, detail: impl Display) -> Change {
+        Change { action: self, kind, name: name.to_string(), detail: detail.to_string() }
+    }
+}
+
+impl Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { action, kind, name, detail } = self;
+        write!(f, "{action} {kind} {name}{}{detail}", if detail.is_empty() { "" } else { ": " })
+    }
+}
+
+/// What a step asks of the group.
+pub(super) enum Request {
+    SetOption(GroupOption),
+    Manage(ManagementChange),
+    SetPin {
+        at: KeyPath,
+        partition: Name,
+        role: Role,
+        file: PathBuf,
+    },
+    CreateKey {
+        partition: Name,
+        algorithm: KeyAlgorithm,
+        traits: KeyTraits,
+    },
+    CreateRing {
+        ring: RingName,
+        protect: bool,
+    },
+    /// For a client that has its own TLS key.
+    Enroll(Enrollment),
+    /// For a client whose TLS key is generated into a folder.
+    AddClient {
+        name: Name,
+        new: NewClient,
+        is_for_kmip: bool,
+    },
+    RemoveClient(Name),
+}
+
+struct Planner<'a> {
+    file: &'a Declared,
+    group: &'a Present,
+    context: &'a Context,
+    /// The group's options after the plan.
+    options: Options,
+    plan: Plan,
+}
+
+/// Compares a file with a group.
+pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan> {
+    let mut planner =
+        Planner { file, group, context, options: group.settings.options, plan: Plan::default() };
+    planner.set_options()?;
+    planner.put_host_configs()?;
+    planner.put_partitions()?;
+    planner.put_clients()?;
+    planner.set_default_quotas()?;
+    planner.prune_clients()?;
+    planner.prune_host_configs();
+    planner.prune_partitions();
+    Ok(planner.plan)
+}
+
+impl Planner<'_> {
+    /// All steps pass through here, so none removes anything without `--prune`.
+    fn add(&mut self, change: Change, request: Request) {
+        if change.action == Verb::Remove && !self.context.prune {
+            self.plan.prunable.push(change);
+        } else {
+            self.plan.steps.push(Step { change, request });
+        }
+    }
+
+    fn manage(&mut self, change: Change, request: ManagementChange) {
+        self.add(change, Request::Manage(request));
+    }
+
+    /// Says why `--prune` does not remove something.
+    fn keep(&mut self, what: impl Display, why: impl Display) {
+        self.plan
+            .warnings
+            .extend(self.context.prune.then(|| format!("{what} is not in the file, but stays: {why}")));
+    }
+
+    /// A reference to something outside the file is valid only as long as nothing is pruned.
+    fn check_reference(&self, at: &KeyPath, table: String, is_declared: bool, exists: bool) -> Planned {
+        match is_declared || exists && !self.context.prune {
+            true => Ok(()),
+            false => Err(at.invalid(format!("the file has no table [{table}]: add it, or correct the name"))),
+        }
+    }
+}
+
+/// What is pruned still counts, because removals come last.
+fn check_count<T: Ord>(table: &str, all: impl Iterator<Item = T>, max: usize) -> Planned {
+    match BTreeSet::from_iter(all).len() {
+        count if count > max => Err(KeyPath::of(table)
+            .refused(format!("{count} would exceed the limit of {max}"), "remove some first")),
+        _ => Ok(()),
+    }
+}

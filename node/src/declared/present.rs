@@ -1,0 +1,161 @@
+//! Reads what a group has.
+
+use super::file::{Declared, PartitionTable};
+use crate::command::key::creation::traits::parse_id;
+use crate::command::key_ring::ID_PREFIX;
+use crate::command::prelude::*;
+use keyraft::operations::clients::quotas_of;
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, ObjectClass, Principal,
+    Resource,
+};
+use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow};
+use std::collections::BTreeSet;
+
+/// The state of a group.
+pub struct Present {
+    pub(super) status: GroupStatus,
+    pub(super) settings: GroupSettings,
+    pub(super) partitions: BTreeMap<Name, Partition>,
+    pub(super) clients: BTreeMap<Name, ClientRow>,
+    pub(super) details: BTreeMap<Name, ClientDetails>,
+    pub(super) quotas: Vec<QuotaRow>,
+    pub(super) is_locked: bool,
+}
+
+pub(super) struct Partition {
+    pub row: PartitionRow,
+    pub contents: Contents,
+}
+
+/// As much of a partition's objects as the command needs.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// The objects by their labels and by their ids.
+    named: BTreeMap<(A, Vec<u8>), Vec<ObjectRow>>,
+    /// For an export: all secret and private keys.
+    pub keys: Vec<ObjectRow>,
+    pub protected: BTreeSet<ObjectId>,
+    pub deleted: Vec<ObjectRow>,
+    pub refuses_unlocked: bool,
+}
+
+impl Present {
+    /// A group that has only these partitions, which are empty.
+    pub fn new(status: GroupStatus, settings: GroupSettings, rows: Vec<PartitionRow>) -> Self {
+        let empty = |row: PartitionRow| (row.name.clone(), Partition { row, contents: Contents::default() });
+        let (partitions, (clients, details, quotas)) =
+            (rows.into_iter().map(empty).collect(), Default::default());
+        Self { status, settings, partitions, clients, details, quotas, is_locked: false }
+    }
+
+    /// With a file, it reads only the objects that the file names.
+    pub(super) async fn read(client: Requests<'_>, file: Option<&Declared>) -> Result<Self> {
+        // This waits for a quorum, so a member that is cut off does not answer from its old state.
+        let quotas = client.request(typed::quotas()).await?;
+        let (status, group) = (client.status().await?, client.objects()?);
+        if let Err(missing) = status.require(Feature::ClientRecords) {
+            return Err(CommandError::refused(format!("this needs {missing}"), "upgrade all members"));
+        }
+        let clients = client.request(typed::clients()).await?;
+        let mut present = Self {
+            clients: clients.into_iter().map(|row| (row.name.clone(), row)).collect(),
+            details: client.request(typed::client_details()).await?,
+            quotas,
+            is_locked: group.locks(&[]).await?.is_some(),
+            ..Self::new(status, group.settings().await?, client.request(typed::partitions()).await?)
+        };
+        for (name, Partition { row, contents }) in &mut present.partitions {
+            let objects = Requests { partition: row.id, ..client }.objects()?;
+            match file.map(|file| file.partitions.get(name)) {
+                Some(None) => continue,
+                Some(Some(table)) => contents.read_named(&objects, table).await?,
+                None => contents.read_keys(&objects).await?,
+            }
+            contents.protected.extend(objects.protected().await?);
+            contents.refuses_unlocked =
+                present.is_locked && objects.locks(&[]).await?.is_some_and(|locks| locks.refuses_unlocked);
+        }
+        Ok(present)
+    }
+
+    /// The applications, and the users of sockets that have grants, quotas or objects.
+    pub(super) fn principals(&self) -> BTreeSet<Principal> {
+        let granted = self.partitions.values().flat_map(|it| &it.row.grants).map(|(who, _)| who);
+        let limited = self.quotas.iter().filter_map(|row| Some(&row.client.as_ref()?.0));
+        let users = granted.chain(limited).filter(|who| who.0.starts_with("uid:")).cloned();
+        users.chain(self.clients.keys().map(Principal::of_application)).collect()
+    }
+
+    /// A client's roles, its oldest grant first.
+    pub(super) fn grants_of(&self, who: &Principal) -> Vec<(Name, ClientRole)> {
+        let mut grants = Vec::new();
+        for Partition { row, .. } in self.partitions.values() {
+            if let Some((_, role)) = row.grants.iter().find(|(granted, _)| granted == who) {
+                let position = if row.oldest_grant_of.contains(who) { 0 } else { grants.len() };
+                grants.insert(position, (row.name.clone(), *role));
+            }
+        }
+        grants
+    }
+
+    /// The quota that applies to a client, or the default.
+    pub(super) fn quota(&self, who: Option<&Principal>, resource: Resource) -> u64 {
+        let quota = quotas_of(&self.quotas, who).and_then(|row| row.quotas.get(&resource));
+        quota.copied().unwrap_or(resource.initial_quota())
+    }
+
+    /// The quotas in which a client differs from the defaults, or those from their initial values.
+    pub(super) fn own_quotas(&self, who: Option<&Principal>) -> BTreeMap<Resource, u64> {
+        let inherited =
+            |resource: Resource| who.map_or(resource.initial_quota(), |_| self.quota(None, resource));
+        let all = Resource::ALL.into_iter().map(|resource| (resource, self.quota(who, resource)));
+        all.filter(|(resource, quota)| *quota != inherited(*resource)).collect()
+    }
+
+    /// True for the client that `setup` has added for the machine of a present member.
+    pub(super) fn is_machine_client(&self, name: &Name) -> bool {
+        self.settings.members.keys().any(|id| name.to_string().ends_with(&format!("-{id}")))
+    }
+}
+
+impl Contents {
+    pub fn with(&self, attribute: A, value: &[u8]) -> &[ObjectRow] {
+        self.named.get(&(attribute, value.to_vec())).map_or(&[], Vec::as_slice)
+    }
+
+    async fn read_named(&mut self, objects: &Objects<'_>, table: &PartitionTable) -> Result<()> {
+        let labels =
+            table.keys.keys().filter_map(|label| Some((A::LABEL, values::label(label).ok()?.into_bytes())));
+        let ids = table.keys.values().filter_map(|key| Some((A::ID, parse_id(key.id.as_ref()?).ok()?.0)));
+        let rings = table.key_rings.keys().map(|name| (A::ID, format!("{ID_PREFIX}{name}").into_bytes()));
+        // Ids come first, or a key that another run creates in between would seem to have taken its own id.
+        for (attribute, value) in ids.chain(rings).chain(labels) {
+            let (rows, _) = objects.list(&[(attribute, V::Bytes(value.clone()))].into(), usize::MAX).await?;
+            self.named.insert((attribute, value), rows);
+        }
+        if self.named.values().any(|rows| !rows.iter().any(|row| row.class.is_resident())) {
+            self.deleted = objects.deleted().await?.iter().map(output::deleted_row).collect();
+        }
+        Ok(())
+    }
+
+    async fn read_keys(&mut self, objects: &Objects<'_>) -> Result<()> {
+        for class in [ObjectClass::SecretKey, ObjectClass::PrivateKey] {
+            self.keys
+                .extend(objects.list(&[(A::CLASS, V::Number(class.number()))].into(), usize::MAX).await?.0);
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn has_flag(row: &ObjectRow, attribute: A) -> bool {
+    row.attributes.get(&attribute) == Some(&V::Bool(true))
+}
+
+/// The ring of which a key is a version.
+pub(super) fn ring_of(row: &ObjectRow) -> Option<Name> {
+    let id = str::from_utf8(row.bytes(A::ID)?).ok()?;
+    let is_version = row.bytes(A::LABEL)?.starts_with(format!("{id}/v").as_bytes());
+    id.strip_prefix(ID_PREFIX).filter(|_| is_version && row.class == ObjectClass::SecretKey)?.parse().ok()
+}

@@ -1,0 +1,163 @@
+//! `apply` and `export`.
+
+use super::*;
+use keyraft::blocking::Group;
+use keyraft::{ConnectOptions, KeySpec};
+use serde_json::{Value, json};
+
+const SAMPLE: &str = include_str!("declared.toml");
+
+fn member_with(file: &str) -> Member {
+    let mut member = Member::new();
+    member.json("init --create-token --so-pin-file so-pin");
+    member.serve();
+    declare(&member, file);
+    member
+}
+
+fn declare(member: &Member, file: &str) {
+    fs::write(member.path("f.toml"), file).expect("writes");
+}
+
+fn export(member: &Member) -> String {
+    String::from_utf8(member.run_ok("export", b"")).expect("is text")
+}
+
+fn connect(member: &Member, folder: &str, pin: &str) -> Group {
+    let path = member.path(folder).join("client.toml");
+    Group::connect_with(ConnectOptions::from_file(path).expect("is complete").pin(pin)).expect("connects")
+}
+
+#[test]
+fn file_is_applied_once_and_its_export_builds_an_equal_group() {
+    let member = member_with(SAMPLE);
+    let (before, dry_run) = (export(&member), member.run("--json apply f.toml --prune --dry-run", b""));
+    let planned: Value = serde_json::from_slice(&dry_run.stdout).expect("is JSON");
+    assert_eq!((dry_run.status.code(), &planned["differs"]), (Some(15), &json!(true)));
+    member.expect_error("apply f.toml", 2, "line 32: clients.db: a new client needs a TLS key");
+    fs::write(member.path("g.toml"), SAMPLE.replace("group-pin", "no-pin")).expect("writes");
+    member.expect_error("apply g.toml --out out", 3, "g.toml, line 18");
+    assert_eq!(export(&member), before);
+
+    assert_eq!(member.json("apply f.toml --prune --out out")["changes"], planned["changes"]);
+    for line in ["apply f.toml", "apply f.toml --prune", "apply f.toml --prune --dry-run"] {
+        let again = member.json(line);
+        assert_eq!((&again["differs"], &again["changes"]), (&json!(false), &json!([])), "{line}");
+    }
+    assert_eq!(member.json("client show uid:33")["grants"], json!({"tls": "user"}));
+    assert_eq!(member.json("client show web")["quotas"]["calls"], 900);
+    assert_eq!(member.json("host-config show shop")["request_timeout_ms"], 1500);
+    member.expect_error("key delete web --partition tls", 4, "protected");
+    // This is what a run leaves if it is killed after the group has added the client.
+    fs::rename(member.path("out/web/key.pem"), member.path("out/web/client-web.pending-key.pem"))
+        .expect("renames");
+    assert_eq!(member.json("apply f.toml --out out")["changes"][0]["detail"], "complete its folder");
+    connect(&member, "out/web", "9012-group").find("web").and_then(|key| key.sign(b"data")).expect("signs");
+
+    member.json("key-ring rotate orders --partition tls");
+    let other = member_with(&export(&member));
+    other.json("apply f.toml --prune --out out");
+    assert_eq!(export(&other), export(&member));
+    for options in ["", "--label twice", "--label twice", "--label a\"b'c\\ --only encrypt"] {
+        member.json(&format!("key create aes:128 {options}"));
+    }
+    let exported = export(&member);
+    assert!(exported.contains("cannot be generated: 3\n"), "{exported}");
+    assert_eq!(
+        member.run_ok("apply - --prune --dry-run", exported.as_bytes()),
+        b"there is nothing to change\n"
+    );
+}
+
+#[test]
+fn no_file_replaces_or_loses_a_key() {
+    let member = member_with(SAMPLE);
+    member.json("apply f.toml --out out");
+    connect(&member, "out/web", "9012-group").generate(KeySpec::aes(128).label("own")).expect("creates");
+    for line in [
+        "key delete mac --partition tls",
+        "client add a-m1 --out own --host-config shop",
+        "client add gone-m7 --out former",
+        "host-config create unused",
+        "partition create bin --keep-deleted 1d",
+        "key create aes:128 --label kept --partition bin",
+        "key delete kept --partition bin",
+    ] {
+        member.json(line);
+    }
+    let before = export(&member);
+    for (key, why) in [
+        ("web.type = 'ec:p384'", "never replaced"),
+        ("web = { type = 'ec:p256', extractable = true }", "never replaced"),
+        ("web = { type = 'ec:p256', only = ['derive'] }", "never replaced"),
+        ("web = { type = 'ec:p256', protected = false }", "key unprotect"),
+        ("mac.type = 'hmac-sha256'", "key restore"),
+    ] {
+        declare(&member, &format!("[partitions.new]\n[partitions.tls.keys]\n{key}"));
+        member.expect_error("apply f.toml --prune", 4, why);
+    }
+    member.expect_error("apply - --prune", 2, "declares nothing");
+    declare(&member, "[partitions.default]");
+    let (keys, unpruned) = (member.json("key list --partition tls"), member.json("apply f.toml"));
+    assert_eq!(export(&member), before);
+
+    assert_eq!(member.json("apply f.toml --prune")["changes"], unpruned["prunable"]);
+    let left: Value = toml::from_str(&export(&member)).expect("is TOML");
+    let names = |table: &str| json!(Vec::from_iter(left[table].as_object().expect(table).keys()));
+    assert_eq!(names("partitions"), json!(["bin", "default", "tls"]));
+    assert_eq!(names("host_configs"), json!(["shop"]));
+    assert_eq!(names("clients"), json!(["gone-m7", "uid:33", "web"]));
+    assert_eq!(member.json("client show web")["grants"], json!({}));
+    assert_eq!(member.json("client show a-m1")["grants"], json!({"default": "officer"}));
+    assert_eq!(member.json("key list --partition tls"), keys);
+
+    declare(&member, "partitions.tls.keys.own = { type = 'aes:128', protected = true }");
+    member.json("apply f.toml --prune");
+    member.expect_error("key delete own --partition tls", 4, "protected");
+    assert_eq!(member.json("partition show tls")["keep_deleted_seconds"], 30 * 86_400);
+    member.json("key restore kept --partition bin");
+}
+
+#[test]
+fn simultaneous_runs_create_each_key_once() {
+    let keys = (0..8).map(|number| format!("keys.k{number} = {{ type = 'ec:p256', id = '0{number}' }}\n"));
+    let member = member_with(&format!("[partitions.p]\nkey_rings.r = {{}}\n{}", String::from_iter(keys)));
+    std::thread::scope(|scope| (0..3).for_each(|_| drop(scope.spawn(|| member.json("apply f.toml")))));
+    assert_eq!(member.json("partition show p")["used"]["objects"], 2 * 8 + 1);
+}
+
+#[test]
+fn remote_operator_without_storage_adds_a_usable_client() {
+    let member = member_with("");
+    member.json("operator add job --out job");
+    for (folder, flag) in [("first", ""), ("second", "--prune")] {
+        let [key, of_database] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("generates"));
+        let subject = rcgen::CertificateParams::default();
+        let csr = to_pem("CERTIFICATE REQUEST", subject.serialize_request(&key).expect("signs").der());
+        let certificate = to_pem("CERTIFICATE", subject.self_signed(&of_database).expect("signs").der());
+        let grants = "grants = [{ partition = 'p', role = 'user' }]";
+        declare(
+            &member,
+            &format!(
+                "[partitions.p.key_rings.r]\n[clients.app]\nlogin = 'certificate'\n{grants}\ncsr = '''\n{csr}'''\n\
+             [clients.db]\n{grants}\ncertificate = '''\n{certificate}'''"
+            ),
+        );
+        if folder == "second" {
+            member.expect_error("apply f.toml", 4, "another TLS key");
+        }
+        let applied = member.json(&format!("--operator job apply f.toml {flag}"));
+        fs::create_dir(member.path(folder)).expect("creates");
+        private(&member.path(folder).join("key.pem"), &to_pem("PRIVATE KEY", &key.serialize_der()));
+        for (name, text) in applied["clients"]["app"].as_object().expect("has the files") {
+            fs::write(member.path(folder).join(name), text.as_str().expect("is text")).expect("writes");
+        }
+        for folder in ["first", folder] {
+            connect(&member, folder, "")
+                .find_key_ring("r")
+                .and_then(|ring| ring.encrypt(b"a", b""))
+                .expect("encrypts");
+        }
+        assert_eq!(member.json("apply f.toml --prune")["differs"], false);
+    }
+}
