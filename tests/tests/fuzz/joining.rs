@@ -230,7 +230,11 @@ fn messages_of_peers() {
     ];
     let encoded = bytes(&(requests, answers));
     // They travel encrypted, so the recordings of releases do not have them.
-    assert_eq!(data_encoding::HEXLOWER.encode(&encoded), "PEERBYTES");
+    assert_eq!(
+        data_encoding::HEXLOWER.encode(&encoded),
+        "01030001610505050505050505050505050505050505050505050505050505050505050505010101016c01010901\
+         010707070707070707020402036a6f6201060600016101016201016c01010901010108010201040163050164060165"
+    );
     fuzz(vec![encoded], |input| {
         codec::decode::<(Vec<PeerRequest>, Vec<PeerAnswer>)>(input, limits::FRAME_UNPROVEN_MAX_BYTES).is_ok()
     });

@@ -121,7 +121,7 @@ mod tests {
         let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for file in [SECRET.into(), saved.into_bytes(), utf16] {
             // Members of different releases must derive the same.
-            assert_eq!(*secret(file).default_user_pin(), "PINVALUE");
+            assert_eq!(*secret(file).default_user_pin(), "c6992f13a2dba17f7456ba11");
         }
         assert!(JoinSecret::new(format!("{}\n\n", &SECRET[1..]).as_bytes()).is_err());
     }

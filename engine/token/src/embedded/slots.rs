@@ -69,11 +69,16 @@ impl Registry {
         getrandom::fill(&mut random).map_err(|error| format!("no random bytes: {error}"))?;
         let name = format!("keyraft-{}", data_encoding::HEXLOWER.encode(&random));
         let module = Box::leak(Box::new(Module::embedded()?));
-        // A container with a read-only root may have no other writable directory than its volume.
+        // A container with a read-only root may have no other writable directory than its volume. The token's own
+        // directory will not do, because a new one is renamed.
         let is_usable = |links: &PathBuf| fs::create_dir(links).and_then(|()| fs::remove_dir(links)).is_ok();
         let links =
             [std::env::temp_dir(), "/dev/shm".into()].into_iter().map(|dir| dir.join(&name)).find(is_usable);
-        Ok(Self { module, links: links.unwrap_or_else(|| first_token.join(name)), slots: Vec::new() })
+        Ok(Self {
+            module,
+            links: links.unwrap_or_else(|| first_token.with_file_name(name)),
+            slots: Vec::new(),
+        })
     }
 
     fn add(&mut self, dir: &Path) -> Result<usize, String> {

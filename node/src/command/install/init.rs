@@ -138,7 +138,7 @@ impl Action for Init {
         };
         let member = member.ok_or_else(secrets_not_read)?;
         if let Some(peers) = peers {
-            return form(&config, member.form(&peers, Some(group).filter(|_| !self.only_join)));
+            return form(global, &config, member.form(&peers, Some(group).filter(|_| !self.only_join)));
         }
         if self.only_join {
             return Err(CommandError::usage("the configuration has no peers to join", "add formation.peers"));
@@ -173,9 +173,13 @@ impl Action for Init {
     }
 }
 
-fn form(config: &Config, forming: impl Future<Output = Result<()>>) -> Result<CommandOutput> {
+fn form(
+    global: &Global,
+    config: &Config,
+    forming: impl Future<Output = Result<()>>,
+) -> Result<CommandOutput> {
     let before = engine::existing_member(config).ok().map(|existing| existing.member);
-    runtime(true)?.block_on(forming)?;
+    super::join::run_join(global, forming)?;
     let engine::CreatedMember { group, member, .. } = engine::existing_member(config)?;
     if before == Some(member) {
         eprintln!("note: the member exists, so its group keeps its label, PINs, recovery key and locking");

@@ -53,7 +53,7 @@ impl Action for Join {
 }
 
 /// Only an explicit `--timeout` limits a join, because testing a slow token takes longer than the default.
-fn run_join<T>(global: &Global, join: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) fn run_join<T>(global: &Global, join: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = runtime(true)?;
     if !global.has_explicit_deadline {
         return runtime.block_on(join);
