@@ -2,7 +2,7 @@
 //! [`JoinRequest::WithSecret`](super::JoinRequest::WithSecret), and need feature level 8.
 
 use super::{SecretBytes, Topology};
-use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, MemberId, Name, ServingRole};
+use keyraft_core::domain::{ClusterEpoch, DomainId, Fingerprint, GroupId, MemberId, Name, ServingRole};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -24,6 +24,8 @@ pub struct Applicant {
     pub name: String,
     /// Its TLS key, by which the group recognizes an admission whose answer was lost.
     pub tls: Fingerprint,
+    /// Its cloning domain, so that no namesake is removed for a machine that could not join.
+    pub domain: DomainId,
     /// True if a dead member with the same name is removed for it.
     pub replaces_namesake: bool,
     /// The role of the namesake that an earlier request has removed.

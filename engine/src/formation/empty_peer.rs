@@ -25,6 +25,10 @@ impl Handler for EmptyPeer {
         })
     }
 
+    fn closed(&self, connection: ConnectionId) {
+        self.0.forget(connection);
+    }
+
     fn admits(&self, _: &CertSubject) -> bool {
         false
     }

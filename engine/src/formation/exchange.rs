@@ -4,6 +4,9 @@ use crate::transport::{ConnectionId, PeerNetwork, random_bytes};
 use keyraft_core::limits;
 use keyraft_custody::admission::{Binding, JoinSecret};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, JoinAnswer, JoinRequest, PeerAnswer, PeerRequest};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Sends a request to a peer. Only an answer is known to come from a holder of the secret, and no error is.
 pub async fn ask(
@@ -40,11 +43,17 @@ pub struct Responder {
     secret: JoinSecret,
     /// With the number of a connection, this gives a challenge that never recurs and need not be stored.
     process: [u8; 16],
+    /// The connections that have had their one request. Whoever relays a connection could otherwise repeat it.
+    used: Arc<Mutex<BTreeSet<ConnectionId>>>,
 }
 
 impl Responder {
     pub fn new(secret: JoinSecret) -> ApiResult<Self> {
-        Ok(Self { secret, process: random_bytes().map_err(internal)? })
+        Ok(Self { secret, process: random_bytes().map_err(internal)?, used: Arc::default() })
+    }
+
+    pub fn forget(&self, closed: ConnectionId) {
+        self.used.lock().remove(&closed);
     }
 
     /// Answers a step. `execute` gets only the requests that prove the secret.
@@ -59,10 +68,35 @@ impl Responder {
         challenge[16..].copy_from_slice(&connection.0.to_be_bytes());
         let JoinRequest::WithSecret(sealed) = step else { return Ok(JoinAnswer::Greeted(challenge)) };
         let request = self.secret.open(Binding::Request(&challenge), &sealed).map_err(|_| other_secret())?;
+        if !self.used.lock().insert(connection) {
+            return Err(ApiError::new(FailureKind::Busy, "this connection has had its request"));
+        }
         let (answer, nonce) = (execute(request).await, random_bytes().map_err(internal)?);
         self.secret
             .seal(Binding::Answer(&sealed), &answer, nonce)
             .map(JoinAnswer::WithSecret)
             .map_err(internal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn request_is_executed_once_and_only_on_its_connection() {
+        let secret = JoinSecret::new(&[b'x'; 32]).expect("is long enough");
+        let responder = Responder::new(secret.clone()).expect("has random bytes");
+        let send = |number, step| {
+            responder.respond(ConnectionId(number), step, |_| async { PeerAnswer::IsRemoved(true) })
+        };
+        let Ok(JoinAnswer::Greeted(challenge)) = send(1, JoinRequest::Greet).await else {
+            panic!("is not greeted")
+        };
+        let request = PeerRequest::Enroll("job".parse().expect("is a name"), Vec::new());
+        let sealed = secret.seal(Binding::Request(&challenge), &request, [0; 12]).expect("seals");
+        for (connection, is_answered) in [(2, false), (1, true), (1, false)] {
+            assert_eq!(send(connection, JoinRequest::WithSecret(sealed.clone())).await.is_ok(), is_answered);
+        }
     }
 }

@@ -47,6 +47,7 @@ pub async fn find_group(
     let mut applicant = Applicant {
         name: config.name.clone(),
         tls: pki::key_fingerprint(&reuse_or_create_tls_key(config)?)?,
+        domain: config.domain.id(),
         replaces_namesake: formation.rejoin,
         serving_role: ServingRole::Active,
         expects: group.as_ref().map(|group| ExpectedGroup {

@@ -31,7 +31,7 @@ impl Primary {
         self.remove_member_if(member, Removal::Always).await
     }
 
-    /// Removes a member without an operator's decision, so only if that costs the group nothing that it still has.
+    /// Removes a member without an operator's decision, so only a silent one, and only if the others are a quorum.
     pub async fn remove_dead_member(&self, member: MemberId) -> Result<Answer, ApiError> {
         self.cx.check_no_conflicts()?;
         let is_silent =

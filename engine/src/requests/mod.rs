@@ -211,6 +211,7 @@ impl Handler for Service {
     fn closed(&self, connection: ConnectionId) {
         self.0.audit.forget_login(connection);
         self.0.admission.forget_join(connection);
+        self.0.responder.iter().for_each(|responder| responder.forget(connection));
         self.0.operation_log.forget_dependence(connection);
         self.0.objects.disconnect_streams(connection);
     }

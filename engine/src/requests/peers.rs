@@ -1,6 +1,7 @@
 //! Requests of the holders of the join secret. Their changes are those of an operator, and are recorded as such.
 
 use super::Service;
+use crate::context::{in_sync_domains, truncated};
 use crate::formation::differing_setting;
 use crate::transport::ConnectionId;
 use keyraft_core::domain::{Certification, Name};
@@ -27,10 +28,11 @@ impl Service {
         let execute = |request| async {
             self.execute_for_peer(request).await.unwrap_or_else(|failure| PeerAnswer::Later(failure.message))
         };
-        responder
-            .respond(connection, step, execute)
-            .await
-            .inspect_err(|_| self.0.admission.log_wrong_join_secret())
+        responder.respond(connection, step, execute).await.inspect_err(|failure| {
+            if failure.kind == FailureKind::Forbidden {
+                self.0.admission.log_wrong_join_secret();
+            }
+        })
     }
 
     async fn execute_for_peer(&self, request: PeerRequest) -> ApiResult<PeerAnswer> {
@@ -74,6 +76,10 @@ impl Service {
                      'rejoin' here"
                 )));
             }
+            if in_sync_domains(&state).sharing(&[applicant.domain]).all(|other| other == member) {
+                let why = "no other member in sync has this machine's cloning domain: compare its name and its secret";
+                return Ok(PeerAnswer::Later(why.into()));
+            }
             self.0.audit.check_may_record()?;
             self.0.primary.remove_dead_member(member).await?;
             self.0
@@ -86,9 +92,7 @@ impl Service {
             role = row.serving_role;
         }
         let invitation = self.execute(typed::invite(INVITATION_LIFE_SECONDS, role)).await?;
-        self.0
-            .audit
-            .audit_event("join secret", format!("invited '{}'", crate::context::truncated(&applicant.name)));
+        self.0.audit.audit_event("join secret", format!("invited '{}'", truncated(&applicant.name)));
         Ok(PeerAnswer::Invited(SecretBytes(invitation.into_bytes().into()), role))
     }
 

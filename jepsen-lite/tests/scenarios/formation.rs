@@ -4,6 +4,7 @@ use crate::harness::*;
 use crate::regressions::regression;
 use keyraft_core::domain::{GroupId, ObjectId, ServingRole};
 use keyraft_core::mutant::Mutant;
+use keyraft_custody::admission::Domain;
 use keyraft_engine::member::data_dir;
 use keyraft_jepsen_lite::nemesis::Fault;
 use keyraft_jepsen_lite::rng::Rng;
@@ -108,14 +109,21 @@ fn last_disk_prevents_a_new_group_and_continues_the_old_one() {
 }
 
 #[test]
-fn namesake_stays_while_it_lives_or_without_the_setting() {
+fn namesake_is_replaced_only_if_dead_with_the_setting_and_with_the_domain() {
     scenario(0, |group| {
         form_three(group);
         let (old, new) = (group.id(2), group.add_machine());
         group.machine(new).set_peers(4, Some(0));
         group.machine(new).new_group = Some(default_group());
         group.machine(new).config.name = "m2".into();
-        for (is_dead, rejoin) in [(false, true), (true, false), (true, true)] {
+        let domains = [
+            Domain::new("jepsen", vec![0; 32].into()).expect("is valid"),
+            group.machine(0).config.domain.clone(),
+        ];
+        for [is_dead, rejoin, has_domain] in
+            [[false, true, true], [true, false, true], [true, true, false], [true; 3]]
+        {
+            group.machine(new).config.domain = domains[usize::from(has_domain)].clone();
             group.machine(new).formation.as_mut().expect("has peers").rejoin = rejoin;
             if is_dead {
                 group.kill(2);
@@ -123,7 +131,7 @@ fn namesake_stays_while_it_lives_or_without_the_setting() {
             group.start(new);
             group.advance(LONG);
             let is_listed = group.status(0).members.iter().any(|row| row.member == old);
-            assert_eq!([!is_listed, group_on(group, new).is_some()], [is_dead && rejoin; 2]);
+            assert_eq!([!is_listed, group_on(group, new).is_some()], [is_dead && rejoin && has_domain; 2]);
             group.kill(new);
         }
     });

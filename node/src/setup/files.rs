@@ -38,8 +38,10 @@ pub(super) const TOKEN_SO_PIN: &str = "token-so-pin";
 pub(super) const DOMAIN_SECRET: &str = "domain-secret";
 pub(super) const USER_PIN: &str = "user-pin";
 pub(super) const SO_PIN: &str = "so-pin";
-/// The keys of the configuration that options have set, with the values of the last run.
+/// The keys of the configuration that options have set, with the values of the last run, and the copies of
+/// secrets that follow an option.
 const OPTIONS: &str = "setup-options";
+const RESTART_DUE: &str = "setup-restart-due";
 pub(super) const RECOVERY_KEY: &str = recovery_key::files::PRIVATE;
 pub(super) const RECOVERY_PUBLIC_KEY: &str = recovery_key::files::PUBLIC;
 pub(super) const CLIENT_FOLDER: &str = "client";
@@ -223,8 +225,27 @@ impl Installation {
         Ok(())
     }
 
-    /// Replaces the copy of a secret.
+    /// Records whether keyraft.service still runs with earlier files, so that an interrupted setup restarts it later.
+    pub fn set_restart_due(&self, is_due: bool) -> Result<()> {
+        let path = self.path(RESTART_DUE);
+        match is_due {
+            true if self.uses_systemd => self.write_file(RESTART_DUE, "", Access::PRIVATE),
+            false if path.exists() => fs::remove_file(&path).map_err(|e| file_error("deleting", &path, &e)),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn is_restart_due(&self) -> bool {
+        self.path(RESTART_DUE).exists()
+    }
+
+    /// Replaces the copy of a secret. The old one may be the only one, so it is kept.
     pub fn write_secret(&self, name: &str, secret: &str) -> Result<()> {
+        if let Some(old) = self.read(name).ok().filter(|_| name != JOIN_SECRET) {
+            let mut names = (1u32..).map(|number| format!("{name}.replaced-{number}"));
+            let aside = names.find(|name| !self.path(name).exists()).expect("the numbers do not end");
+            self.write_file(&aside, &old, Access::PRIVATE)?;
+        }
         self.write_file(
             name,
             secret,

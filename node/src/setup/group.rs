@@ -74,7 +74,8 @@ impl Steps<'_> {
         let (status, lock) = self.wait(member, async || self.check_in_sync(client).await).await?;
         match self.mode {
             Some(Mode::Peers | Mode::Rejoin) => {
-                self.wait(member, async || self.add_client(client, &status).await).await?
+                self.wait(member, async || self.add_client(client, &status).await).await?;
+                self.check_user_pin().await?;
             }
             Some(_) => self.add_client(client, &status).await.map_err(|problem| CommandError {
                 help: "check 'keyraft status', then run 'keyraft setup' again".into(),
@@ -121,6 +122,25 @@ impl Steps<'_> {
         }
         let topology = client_folder::committed_topology(client).await?;
         installation.install_client(&topology, &client_folder::kmip_authorities(&client).await?)
+    }
+
+    /// The group's PIN may have changed since it was formed. Applications would lock their client with the old one.
+    async fn check_user_pin(&self) -> Result<()> {
+        let Ok(pin) = self.installation.read(files::USER_PIN) else { return Ok(()) };
+        let login = keyraft::ConnectOptions::new()
+            .member(&self.config.socket)
+            .pin(pin.as_str())
+            .timeout(limits::ATTEMPT);
+        let tried = async { keyraft::Group::connect_with(login)?.find("setup").await };
+        if let Err(keyraft::Error::WrongPin(_)) = tried.await {
+            let (path, aside) =
+                (self.installation.path(files::USER_PIN), self.installation.path("user-pin.refused"));
+            std::fs::rename(&path, aside).map_err(|e| files::file_error("renaming", &path, &e))?;
+            eprintln!(
+                "warning: the group has another user PIN: run 'keyraft setup' again with it as --group-pin-file"
+            );
+        }
+        Ok(())
     }
 
     /// Repeats a step while the member runs, and the step may still succeed.

@@ -9,7 +9,7 @@ mod arguments; // the command line
 mod files; // the files of an installation, with their owners and modes
 mod group; // the steps that need a running member
 mod invitation; // an invitation with the secrets that a new machine needs
-mod machine_client; // the client for the applications of the machine
+pub(crate) mod machine_client; // the client for the applications of the machine
 mod options; // makes the plan from the options
 mod permissions; // what a token may need beyond the sandbox
 mod plan; // what will be set up
@@ -18,6 +18,7 @@ mod questions; // asks on a terminal
 mod repetition; // compares and updates an existing member
 mod restore; // verifies a backup, and writes new folders for its clients and operators
 mod sandbox; // tries the token in the unit, and writes its drop-in
+mod secret_copies; // which copies of secrets a later run replaces
 mod settings; // the keys of the configuration that options set
 mod signals; // ends setup at SIGTERM and SIGINT
 mod summary; // what was set up, and the next steps

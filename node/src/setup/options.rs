@@ -56,8 +56,7 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
     let Some(invitation) = invitation else {
         let domain_secret =
             domain_secret.or_else(|| join_key.as_ref().map(JoinSecret::default_domain_secret));
-        let user_pin =
-            user_pin.or_else(|| join_key.as_ref().filter(|_| has_peers).map(JoinSecret::default_user_pin));
+        let user_pin = user_pin.or_else(|| join_key.as_ref().map(JoinSecret::default_user_pin));
         let (group, user_pin) = if let Some(backup) = &options.restore {
             (restore::verify(&options, backup)?, user_pin)
         } else {
@@ -137,6 +136,7 @@ fn config_text(
     ];
     let mut recorded = toml::Table::new();
     all.extend(settings::changes(settings::given(options)?, &mut recorded, false, false));
+    super::secret_copies::record(options, &mut recorded);
     let heading = "# Written by 'keyraft setup'. 'keyraft config example' explains all keys.\n\n[member]\n";
     Ok((settings::edit(heading, all)?.0, recorded))
 }

@@ -46,6 +46,11 @@ impl Mode {
                 "--new-group and --peers exclude each other",
                 "omit --new-group: the peers create a group if none of them has one",
             )),
+            // Repeated after the loss of the disk, it would restore a second group beside the first.
+            (_, true, ..) if !options.peers.is_empty() => Err(CommandError::usage(
+                "--restore and --peers exclude each other",
+                "restore the group first, then run 'keyraft setup' again with --peers",
+            )),
             (true, false, false, false) => Ok(Some(Self::NewGroup)),
             (false, true, false, false) => Ok(Some(Self::Restore)),
             (false, false, true, false) | (false, false, false, true) => Ok(Some(Self::Join)),

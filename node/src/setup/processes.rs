@@ -225,7 +225,7 @@ impl StartedMember {
         for verb in ["enable", "stop", "start"] {
             systemctl(verb, socket)?;
         }
-        Ok(Self::Unit)
+        installation.set_restart_due(false).map(|()| Self::Unit)
     }
 
     /// An error if the temporary process has ended, or the member is being restarted.

@@ -4,13 +4,11 @@ use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::invitation::{SetupInvitation, read_invitation};
 use super::plan::{Mode, invitation_variable};
-use super::settings;
+use super::{address, secret_copies, settings};
 use crate::command::prelude::*;
 use crate::recovery_key::read_public;
-use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
-use std::fs;
 
 fn refusal(installation: &Installation, why: impl std::fmt::Display) -> CommandError {
     let what = format!("{} already configures a member, and {why}", installation.config.display());
@@ -18,6 +16,13 @@ fn refusal(installation: &Installation, why: impl std::fmt::Display) -> CommandE
         what,
         "'keyraft status' shows it. To start again, see 'Remove a member' in docs/how-to/install.md",
     )
+}
+
+/// The public key in the options, unless it is in a pipe, which can be read only once.
+fn wanted_recovery_key(options: &Setup) -> Result<Option<Vec<u8>>> {
+    let is_pipe = |key: &Path| key.metadata().is_ok_and(|file| !file.is_file());
+    let key = options.recovery_key.first().filter(|key| options.restore.is_none() && !is_pipe(key));
+    key.map(|key| read_public(key)).transpose()
 }
 
 /// Refuses options that describe another member than the one in the files.
@@ -30,8 +35,6 @@ pub(super) fn check_files(installation: &Installation, options: &Setup) -> Resul
         None => invitation_variable().map(|text| SetupInvitation::parse(&text)),
     };
     let stored_key = installation.path(files::RECOVERY_PUBLIC_KEY);
-    let wanted_key = options.recovery_key.first().filter(|_| options.restore.is_none());
-    let wanted_key = wanted_key.map(|key| read_public(key)).transpose()?;
     let why = if invitation.transpose()?.is_some_and(|it| it.invitation.group != existing.group) {
         "the invitation is from another group"
     } else if options.new_group && existing.member != FIRST_MEMBER {
@@ -40,7 +43,9 @@ pub(super) fn check_files(installation: &Installation, options: &Setup) -> Resul
         "it has another data directory"
     } else if options.module.is_some() && config.token.module.is_none() {
         "it has the embedded token"
-    } else if wanted_key.is_some_and(|key| read_public(&stored_key).ok() != Some(key)) {
+    } else if wanted_recovery_key(options)?
+        .is_some_and(|key| read_public(&stored_key).is_ok_and(|stored| stored != key))
+    {
         "it was not set up with this recovery key"
     } else {
         return Ok(());
@@ -75,6 +80,11 @@ pub(super) fn check_group(
     if options.label.as_ref().is_some_and(|label| *label != group.label) {
         return Err(refusal(installation, format!("its group has the label '{}'", group.label)));
     }
+    if wanted_recovery_key(options)?
+        .is_some_and(|key| group.recovery.iter().all(|(_, copy)| copy.recipient != key))
+    {
+        return Err(refusal(installation, "its group does not have this recovery key"));
+    }
     if options.locked && lock.is_none_or(|lock| lock.smk.is_none()) {
         return Err(refusal(installation, "its group is not locked"));
     }
@@ -82,7 +92,7 @@ pub(super) fn check_group(
 }
 
 /// Brings the configuration and the copies of secrets up to date. Everything is checked before the first file is
-/// written. Returns true if one has changed.
+/// written. Returns true if the member has to restart for one.
 pub(super) fn update_files(
     installation: &Installation,
     options: &Setup,
@@ -90,43 +100,35 @@ pub(super) fn update_files(
 ) -> Result<bool> {
     // Release 0.2.0 ignored the variables of a member that is set up, so the files that they name may be gone.
     let mut options = options.clone();
-    let is_gone = |path: &mut PathBuf| respects_edits && !path.is_file();
-    options.token_initialize_args_file.take_if(is_gone);
+    options.token_initialize_args_file.take_if(|path| respects_edits && !path.is_file());
+    let (old, earlier) = (Config::load(&installation.config)?, installation.earlier_options());
+    options.listen =
+        options.listen.or_else(|| earlier.as_ref()?.contains_key("member.listen").then_some(old.listen));
     let (given, (_, config)) = (settings::given(&options)?, Config::read(&installation.config)?);
-    let mut earlier = match installation.earlier_options() {
+    let mut earlier = match earlier {
         Some(earlier) => earlier,
         None if respects_edits && options.peers.is_empty() => assume_unchanged(&config, &given)?,
         None => toml::Table::new(),
     };
     let is_complete = matches!(Mode::requested(&options), Ok(Some(_)));
-    let (config, mut changed) =
-        settings::edit(&config, settings::changes(given, &mut earlier, is_complete, respects_edits))?;
-    super::options::check_config(installation, &config)?;
-    let has_new_config = !changed.is_empty();
-
-    let mut secrets = Vec::new();
-    if let Some(path) = options.join_secret_file {
-        secrets.push((files::JOIN_SECRET, SecretSource::File(path).read_join_secret()?.0));
+    let mut changes = settings::changes(given, &mut earlier, is_complete, respects_edits);
+    // A default follows the address that it was derived from.
+    if options.listen.is_none()
+        && old.listen == address::listening(&old.advertise)
+        && let Some((_, Some(toml::Value::String(advertise)))) =
+            changes.iter().find(|(key, _)| *key == "member.advertise")
+    {
+        changes.push(("member.listen", Some(address::listening(advertise).to_string().into())));
     }
-    for (name, mut source, purpose) in [
-        (files::TOKEN_PIN, options.token_pin_file, SecretPurpose::SetupTokenPin),
-        (files::DOMAIN_SECRET, options.domain_secret_file, SecretPurpose::SetupDomainSecret),
-        (files::USER_PIN, options.group_pin_file, SecretPurpose::GroupPin),
-    ] {
-        let (copy, modified) =
-            (installation.path(name), |path: &Path| fs::metadata(path).ok()?.modified().ok());
-        source.take_if(|path| is_gone(path) || respects_edits && modified(path) < modified(&copy));
-        // `token seal-pin` replaces the first two files, which must not come back.
-        if let Some(path) = source.filter(|_| copy.exists() || name == files::USER_PIN) {
-            secrets.push((name, SecretSource::File(path).read(purpose)?));
-        }
+    let (config, mut changed) = settings::edit(&config, changes)?;
+    let (new, has_new_config) = (super::options::check_config(installation, &config)?, !changed.is_empty());
+    let secrets =
+        secret_copies::outdated(installation, &options, (&old, &new), &mut earlier, respects_edits)?;
+    changed.extend(secrets.iter().map(|(name, _)| name));
+    if !changed.is_empty() {
+        installation.set_restart_due(true)?;
     }
-    for (name, secret) in secrets {
-        if installation.read(name).ok().as_ref() != Some(&secret) {
-            installation.write_secret(name, &secret)?;
-            changed.push(name);
-        }
-    }
+    secrets.iter().try_for_each(|(name, secret)| installation.write_secret(name, secret))?;
     if has_new_config {
         installation.write_config(&config)?;
     }
@@ -141,7 +143,7 @@ pub(super) fn update_files(
             "note: that is only this machine's copy of the user PIN. 'keyraft pin set' changes the group's"
         );
     }
-    Ok(!changed.is_empty())
+    Ok(!changed.is_empty() || installation.is_restart_due())
 }
 
 /// Release 0.2.0 has not recorded its options, and its users had to edit the file. So a difference counts as an edit.

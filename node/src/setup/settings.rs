@@ -30,7 +30,7 @@ pub(super) fn given(options: &Setup) -> Result<Settings> {
     let initialize_args = options.token_initialize_args_file.as_deref().map(initialize_args).transpose()?;
     Ok(vec![
         ("member.name", text(options.name.as_ref())),
-        ("member.listen", text(options.listen.or(advertise.as_deref().map(address::listening)))),
+        ("member.listen", text(options.listen)),
         ("member.advertise", text(advertise)),
         ("member.metrics", text(options.metrics)),
         ("member.kmip", text(options.kmip)),

@@ -126,12 +126,14 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     peers.machines[0].stop();
     peers.machines[1].wait_for_status(|status| status["members"][2]["answers"] == false);
     peers.machines[1].expect_error("member leave p2", 4, "no quorum");
+    peers.machines[1].json("pin set --role user --pin-file token-pin");
     // The applications keep their client if only the data is lost.
     fs::remove_dir_all(peers.machines[0].path("data")).expect("deletes");
     peers.start(0, options);
     peers.expect_log(0, "is set up as m6");
     assert!(peers.clients(0).len() == 3 && peers.clients(0)[0] == "p0-m5");
-    peers.sign_at(0);
+    assert!(!peers.machines[0].path("user-pin").exists(), "applications would read an old PIN");
+    peers.machines[0].sign_as("client", &peers.machines[1].text_of("token-pin")).expect("signs");
 }
 
 #[test]
@@ -159,6 +161,7 @@ fn faulty_options_of_peers_write_nothing() {
         (format!("{both} in/secret --serve"), 2, "needs the public --recovery-key"),
         (format!("{both} in/secret --no-recovery-key"), 2, "needs --serve"),
         (format!("{both} in/secret --new-group"), 2, "exclude each other"),
+        (format!("{both} in/secret --restore in/backup"), 2, "exclude each other"),
         (format!("{both} in/short --no-recovery-key --serve"), 3, "needs 32 to"),
         (
             "127.0.0.2,127.0.0.3 --join-secret-file in/secret --no-recovery-key --serve".into(),
@@ -177,10 +180,19 @@ fn repeated_setup_applies_what_has_changed_and_refuses_another_group() {
     let config = format!("# mine\n{}", machine.text_of("keyraft.toml"));
     fs::write(machine.path("keyraft.toml"), &config).expect("writes");
     machine.json("recovery-key create --out in");
+    private(&machine.path("in/other"), SECRET);
+    let first_pin = machine.text_of("user-pin");
+    // As on a machine that has joined, or was restored.
+    fs::rename(machine.path("recovery.pem"), machine.path("in/own.pem")).expect("moves");
     let repeat = |options: &str| machine.setup_command(&format!("--json {options}")).output().expect("runs");
-    for other in
-        ["--label other", "--locked", "--recovery-key in/recovery.pem", "--restore in/backup", "--name b"]
-    {
+    for other in [
+        "--label other",
+        "--locked",
+        "--recovery-key in/recovery.pem",
+        "--restore in/backup",
+        "--name b",
+        "--domain-secret-file in/other",
+    ] {
         let refused = repeat(&format!("{other} --metrics {metrics}"));
         assert_eq!(
             (refused.status.code(), machine.text_of("keyraft.toml")),
@@ -189,10 +201,19 @@ fn repeated_setup_applies_what_has_changed_and_refuses_another_group() {
         );
     }
     assert_eq!(repeat("--log-format yaml").status.code(), Some(2));
-    let changed = ["--new-group", "--log-format json", "--log-format json"].map(|options| {
+    let changed = [
+        "--new-group --recovery-key in/own.pem",
+        "--log-format json --group-pin-file in/other",
+        "--log-format json",
+    ]
+    .map(|options| {
         serde_json::from_slice::<Value>(&repeat(options).stdout).expect("is JSON")["changed"].clone()
     });
     assert_eq!(changed, [false, true, false]);
+    assert_eq!(
+        [machine.text_of("user-pin"), machine.text_of("user-pin.replaced-1")],
+        [SECRET.into(), first_pin]
+    );
 
     let with_metrics = format!("--serve --metrics {metrics}");
     for (options, has_metrics) in

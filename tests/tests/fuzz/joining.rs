@@ -213,8 +213,14 @@ pub fn responses() -> [Response; 2] {
 fn messages_of_peers() {
     let expects = Some(ExpectedGroup { label: "l".into(), recovery_key: Some(vec![9]), is_locked: true });
     let (tls, serving_role) = (Fingerprint([5; 32]), ServingRole::Standby);
-    let applicant =
-        Applicant { name: "a".into(), tls, replaces_namesake: true, serving_role, expects: expects.clone() };
+    let applicant = Applicant {
+        name: "a".into(),
+        tls,
+        domain: keyraft_core::domain::DomainId { name: "d".into(), check: [3, 4] },
+        replaces_namesake: true,
+        serving_role,
+        expects: expects.clone(),
+    };
     let requests = vec![
         PeerRequest::Invite(applicant),
         PeerRequest::IsRemoved(GROUP, ClusterEpoch(2), JOINER),
@@ -232,7 +238,7 @@ fn messages_of_peers() {
     // They travel encrypted, so the recordings of releases do not have them.
     assert_eq!(
         data_encoding::HEXLOWER.encode(&encoded),
-        "01030001610505050505050505050505050505050505050505050505050505050505050505010101016c01010901\
+        "0103000161050505050505050505050505050505050505050505050505050505050505050501640304010101016c01010901\
          010707070707070707020402036a6f6201060600016101016201016c01010901010108010201040163050164060165"
     );
     fuzz(vec![encoded], |input| {
