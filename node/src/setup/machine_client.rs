@@ -13,6 +13,12 @@ pub(crate) fn client_name(member_name: &str, member: MemberId) -> Result<Applica
     name.trim_start_matches('-').parse().map_err(CommandError::unexpected)
 }
 
+/// The id that a member with this name had when it got this client. A machine that joins again keeps its client.
+pub(crate) fn owner(client: &Name, member_name: &str) -> Option<MemberId> {
+    let id = MemberId(client.to_string().rsplit_once('m')?.1.parse().ok()?);
+    client_name(member_name, id).is_ok_and(|name| name == *client).then_some(id)
+}
+
 /// Removes the clients of all members that have had this name, except for those of `kept`, and returns their names.
 pub(crate) async fn remove_clients(
     client: Requests<'_>,
@@ -21,10 +27,7 @@ pub(crate) async fn remove_clients(
 ) -> Result<Vec<Name>> {
     let mut removed = Vec::new();
     for row in client.request(typed::clients()).await? {
-        let id = row.name.to_string().rsplit_once('m').and_then(|(_, id)| id.parse().ok()).map(MemberId);
-        if id.is_some_and(|id| {
-            !kept.contains(&id) && client_name(member_name, id).is_ok_and(|name| name == row.name)
-        }) {
+        if owner(&row.name, member_name).is_some_and(|id| !kept.contains(&id)) {
             keyraft::operations::clients::remove(&client, &row.name).await?;
             removed.push(row.name);
         }
