@@ -49,9 +49,10 @@ fn file_is_applied_once_and_its_export_builds_an_equal_group() {
     assert_eq!(member.json("host-config show shop")["request_timeout_ms"], 1500);
     member.expect_error("key delete web --partition tls", 4, "protected");
     // This is what a run leaves if it is killed after the group has added the client.
-    fs::rename(member.path("out/web/key.pem"), member.path("out/web/client-web.pending-key.pem"))
+    fs::rename(member.path("out/db/key.pem"), member.path("out/db/client-db.pending-key.pem"))
         .expect("renames");
     assert_eq!(member.json("apply f.toml --out out")["changes"][0]["detail"], "complete its folder");
+    assert!(member.path("out/db/key.pem").exists());
     connect(&member, "out/web", "9012-group").find("web").and_then(|key| key.sign(b"data")).expect("signs");
 
     member.json("key-ring rotate orders --partition tls");

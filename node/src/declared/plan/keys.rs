@@ -63,6 +63,7 @@ impl Planner<'_> {
             (target.contents.with(A::LABEL, label.as_bytes()), format!("{}/{label}", target.name));
         match Vec::from_iter(rows.iter().filter(|row| row.class.is_resident()))[..] {
             [] => {
+                check_spelling(at, label)?;
                 self.check_support(&at.join("type"), algorithm)?;
                 target.check_new_key(at, algorithm, &traits)?;
                 target.admit(at, (A::LABEL, label.as_bytes()), 1 + u64::from(algorithm.is_pair()))?;
@@ -219,6 +220,21 @@ fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, 
         unique: true,
     };
     Ok((algorithm, traits))
+}
+
+/// An editor can change these characters unseen, and the label would then give an existing key a twin.
+fn check_spelling(at: &KeyPath, label: &str) -> Planned {
+    let is_hidden = |c: &char| {
+        c.is_whitespace() && *c != ' '
+            || matches!(c, '\u{ad}' | '\u{300}'..='\u{36f}' | '\u{200b}' | '\u{feff}')
+    };
+    label.chars().find(is_hidden).map_or(Ok(()), |c| {
+        let why = format!(
+            "no key has this label, which has the combining or invisible character U+{:04X}",
+            u32::from(c)
+        );
+        Err(at.refused(why, "type the label again, or create the key with 'keyraft key create'"))
+    })
 }
 
 /// The first field of the table that is not true of the key.

@@ -41,6 +41,8 @@ fn fault_is_reported_with_its_line() {
             "this id",
         ),
         ("[partitions.a.keys]\n'key-ring/r/v1-0'.type = 'aes:256'", 2, "key_rings"),
+        ("[partitions.a.keys]\n'Mu\u{308}ller'.type = 'aes:256'", 2, "U+0308"),
+        ("[partitions.a.keys]\n'a\u{a0}b'.type = 'aes:256'", 2, "U+00A0"),
         ("[host_configs.h]\nservers = [\n'a:1',\n'nobody']", 4, "no member 'nobody'"),
         ("\n[host_configs.h]\ncall_deadline = '1s'", 2, "below the deadline"),
         ("[clients.c]\ngrants = [\n{ partition = 'b', role = 'user' }]", 3, "[partitions.b]"),
