@@ -2,9 +2,13 @@
 
 use crate::run::fuzz;
 use keyraft_client::objects::ecdsa;
-use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::domain::{Curve, KeyAlgorithm, Release};
 use keyraft_node::config::{Config, example};
+use keyraft_node::declared::file::Source;
+use keyraft_node::declared::plan::{Context, plan};
+use keyraft_node::declared::present::Present;
 use keyraft_node::encoding::{Encoding, from_pem, to_pem};
+use keyraft_protocol::{GroupSettings, GroupStatus};
 use std::path::Path;
 
 fn text(bytes: &[u8]) -> String {
@@ -20,6 +24,21 @@ fn keyraft_toml() {
     let example = example().replace("a.example.net", "127.0.0.1");
     fuzz(vec![example.into_bytes(), complete.into()], |bytes| {
         Config::parse(Path::new("/etc/keyraft/keyraft.toml"), &text(bytes)).is_ok()
+    });
+}
+
+#[test]
+fn declared_state() {
+    let status = GroupStatus { feature_level: Release::BUILT.newest_level, ..crate::samples::status() };
+    let (options, members, host_configs, bindings) = Default::default();
+    let settings = GroupSettings { group: status.group, options, members, host_configs, bindings };
+    let group = Present::new(status, settings, Vec::new());
+    let sample = include_str!("../../../node/tests/commands/declared.toml").replace("[\"a\"]", "['a:1']");
+    fuzz(vec![sample.into()], |bytes| {
+        let source = Source::new("f", bytes);
+        let compare = |file| plan(&file, &group, &Context::default()).map_err(|fault| source.locate(fault));
+        let result = source.parse().and_then(compare);
+        result.inspect_err(|error| assert!(error.message.starts_with("f, line "), "{error}")).is_ok()
     });
 }
 
