@@ -43,7 +43,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["client add", "client remove", "client grant", "client revoke", "pin set", "smk rotate"]),
     (Drawn, &["lock", "ceremony request", "ceremony answer", "ceremony apply", "ceremony cancel"]),
     (Drawn, &["backup create", "backup list", "backup restore", "force-quorum", "force-restore"]),
-    (Drawn, &["check", "member can-stop", "value put", "value delete"]),
+    (Drawn, &["check", "member can-stop", "value put", "value delete", "apply", "export"]),
     (
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],

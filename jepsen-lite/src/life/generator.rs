@@ -59,7 +59,7 @@ const EPISODES: &[(Topic, &[&str])] = &[
 
 pub struct Generator {
     rng: Rng,
-    /// For the steps of [`Topic::Values`] and [`Topic::Ring`], so that they do not change which others a seed draws.
+    /// For the steps of [`Topic::Values`] and the later topics, so that they do not change which others a seed draws.
     value_rng: Rng,
     topics: Vec<Topic>,
     /// The beginnings of the next steps.
@@ -75,7 +75,7 @@ impl Generator {
         topics.dedup();
         topics.retain(|topic| match topic {
             Topic::Keys => true,
-            Topic::Values | Topic::Ring => false,
+            Topic::Values | Topic::Declared | Topic::Ring => false,
             Topic::SimulatedFaults if !is_simulated => false,
             Topic::Locking => rng.below(3) == 0,
             _ => !is_simulated || rng.below(3) > 0,
@@ -102,7 +102,7 @@ impl Generator {
         drawn.unwrap_or_else(|| "wait 100".into()).parse().expect("drawn arguments are valid")
     }
 
-    /// The step about values or the key ring that follows, after one of three other steps.
+    /// The step about values, a declared state or the key ring that follows, after one of three other steps.
     pub fn next_about_values(&mut self, life: &Life<'_>) -> Option<Step> {
         if self.value_rng.below(3) > 0 {
             return None;
@@ -111,9 +111,9 @@ impl Generator {
             rng: Rng::new(self.value_rng.below(u64::MAX)),
             value_rng: self.value_rng.clone(),
             topics: if life.site.is_simulated() {
-                vec![Topic::Values]
+                vec![Topic::Values, Topic::Declared]
             } else {
-                vec![Topic::Values, Topic::Ring]
+                vec![Topic::Values, Topic::Declared, Topic::Ring]
             },
             planned: VecDeque::new(),
             serial: self.serial,

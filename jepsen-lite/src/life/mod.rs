@@ -6,6 +6,7 @@ mod ceremonies; // locking and ceremonies
 mod changes; // the steps that the model predicts
 mod checks; // what must hold after every step
 pub mod coverage; // which commands and requests are drawn
+mod declared; // `apply` and `export`
 mod generator; // draws the next step
 mod guards; // ways around the guards of a key
 mod machines; // kills, rollbacks, joins, removals and upgrades

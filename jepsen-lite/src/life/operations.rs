@@ -25,6 +25,8 @@ pub enum Topic {
     Rollbacks,
     /// Its steps are drawn between the others, with random numbers of their own.
     Values,
+    /// The same for `apply` and `export`.
+    Declared,
     /// The same, but only with real members, because the library blocks on real sockets.
     Ring,
 }
@@ -199,6 +201,12 @@ operations! {
             let line = format!("partition set {} --objects {}", s.word(1), s.word(2));
             life.change(s.machine(0), &line, &Change::SetQuota(s.word(1).into(), s.word(2).parse().ok()))
         };
+    }
+    Declared {
+        4 "apply" [Running, OneOf(&["default", "p1", "p2"]), Serial, OneOf(&["plain", "protected"])]
+            |life, s| life.apply(s.machine(0), s.word(1), s.number(2), s.word(3) == "protected");
+        1 "prune" [Running] |life, s| life.prune(s.machine(0));
+        2 "export" [Running] |life, s| life.export(s.machine(0));
     }
     Ring {
         25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "use"]), Serial]

@@ -49,6 +49,7 @@ fn scripts_pass_and_have_every_operation() {
         "lost keys named",
         "keys got back",
         "checks of erased versions",
+        "files without a difference",
         "values written",
         "values read",
         "earlier revisions refused",

@@ -1,0 +1,89 @@
+//! `apply` and `export`. For the model, a file is the list of the changes that it needs.
+
+use super::changes::outcome;
+use super::model::Outcome;
+use super::run::{Check, Checked, Life};
+use super::state::{Change, Client, DEFAULT, Key, Permissions, Place, State};
+use keyraft_node::exit::Exit;
+
+impl Life<'_> {
+    /// Declares a partition, which may exist, with a new key.
+    pub fn apply(&mut self, at: usize, partition: &str, value: u32, protected: bool) -> Checked {
+        let Some(state) = self.certain_state() else { return Ok(()) };
+        let place = Place { partition: partition.into(), label: self.values.generate(value) };
+        let text = format!(
+            "[partitions.{partition}.keys.{}]\ntype = 'aes:256'\nprotected = {protected}",
+            place.label
+        );
+        let is_new = !state.partitions.contains_key(partition);
+        let mut changes = Vec::from_iter(is_new.then(|| Change::CreatePartition(partition.into())));
+        changes.push(Change::Create(Key { place, value, protected, permits: Permissions::USUAL }));
+        self.apply_file(at, &text, "", &changes)
+    }
+
+    /// Prunes all that can be pruned. The checks after the step find every key that this would lose.
+    pub fn prune(&mut self, at: usize) -> Checked {
+        let Some(state) = self.certain_state() else { return Ok(()) };
+        let mut changes = vec![Change::SetQuota(DEFAULT.into(), None), Change::RemoveApplication];
+        for name in state.partitions.keys().filter(|name| *name != DEFAULT) {
+            changes.extend([
+                Change::SetRole(name.clone(), Client::User, None),
+                Change::DeletePartition(name.clone()),
+            ]);
+        }
+        changes.retain(|change| state.after(change).is_some_and(|next| next != state));
+        self.apply_file(at, "[partitions.default]", "--prune", &changes)
+    }
+
+    pub fn export(&mut self, at: usize) -> Checked {
+        match self.command(at, "export") {
+            Ok(exported) if self.certain_state().is_some() => {
+                self.check_match(at, exported["toml"].as_str().unwrap_or_default(), "--prune")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// What a file changes depends on the state, so the model has to know that.
+    fn certain_state(&self) -> Option<State> {
+        let state = self.model.state().filter(|_| self.model.undecided() == 0)?;
+        self.model.possible().iter().all(|one| one.state == *state).then(|| state.clone())
+    }
+
+    fn apply_file(&mut self, at: usize, text: &str, flag: &str, changes: &[Change]) -> Checked {
+        let after = self
+            .certain_state()
+            .and_then(|state| changes.iter().try_fold(state, |it, change| it.after(change)));
+        let (file, is_due) = (self.new_file(), self.is_ok && after.is_some());
+        self.write(&file, text.as_bytes());
+        let result = self.command(at, &format!("apply {file} {flag}"));
+        let is_partial = result.as_ref().is_err_and(|error| error.message.contains("only in part"));
+        let outcome = if is_partial { Outcome::Undecided } else { outcome(&result) };
+        if !changes.iter().all(|change| self.model.record(change, outcome, self.site.now())) {
+            return Check::Effects.fails(format!("the model refuses {changes:?}, but 'apply' has succeeded"));
+        }
+        match result {
+            Ok(_) => {
+                self.answered = Some(at);
+                self.check_match(at, text, flag)
+            }
+            Err(error) if is_due && (self.site.is_simulated() || error.exit != Exit::TryAgain) => {
+                Check::Effects.fails(format!("the group is OK, but 'apply' fails: {error}"))
+            }
+            Err(_) => Ok(()),
+        }
+    }
+
+    fn check_match(&mut self, at: usize, text: &str, flag: &str) -> Checked {
+        let file = self.new_file();
+        self.write(&file, text.as_bytes());
+        match self.command(at, &format!("apply {file} --dry-run {flag}")) {
+            Ok(_) => self.count("files without a difference"),
+            Err(error) if error.exit == Exit::Differs || error.message.contains(", line ") => {
+                return Check::Effects.fails(format!("the group should match {text:?}: {error}"));
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
+}
