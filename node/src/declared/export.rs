@@ -159,7 +159,7 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
     Some((label, table))
 }
 
-/// None for the client of a member's machine, whose name changes when the machine joins again.
+/// None for the client of a member's machine, which `setup` adds under a name that no file can know.
 fn client(group: &Present, who: &Principal) -> Option<ClientTable> {
     let row = who.application().and_then(|name| group.clients.get(&name));
     let details = row.and_then(|row| group.details.get(&row.name));

@@ -4,6 +4,7 @@ use super::file::{Declared, PartitionTable};
 use crate::command::key::creation::traits::parse_id;
 use crate::command::key_ring::ID_PREFIX;
 use crate::command::prelude::*;
+use crate::setup::machine_client;
 use keyraft::operations::clients::quotas_of;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, ObjectClass, Principal,
@@ -115,7 +116,7 @@ impl Present {
 
     /// True for the client that `setup` has added for the machine of a present member.
     pub(super) fn is_machine_client(&self, name: &Name) -> bool {
-        self.settings.members.keys().any(|id| name.to_string().ends_with(&format!("-{id}")))
+        self.settings.members.values().any(|member| machine_client::owner(name, &member.name).is_some())
     }
 }
 
