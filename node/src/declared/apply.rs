@@ -137,7 +137,9 @@ impl Run<'_> {
                 return Ok(rest);
             }
             let Change { action, kind, name, .. } = step.change;
-            return Err(error.about(format_args!("cannot {action} {kind} {name}")));
+            // A member says that of its one request, but a reader would take it for the whole file.
+            let why = error.message.replace(". Nothing was changed", "").replace(". Nothing was created", "");
+            return Err(CommandError { message: format!("cannot {action} {kind} {name}: {why}"), ..error });
         }
         self.compare().await
     }

@@ -120,6 +120,16 @@ fn no_file_replaces_or_loses_a_key() {
 }
 
 #[test]
+fn run_that_fails_halfway_says_what_it_has_changed() {
+    let member = member_with("[partitions.p]\nquotas.bytes = 10\nkeys.k.type = 'aes:128'");
+    let output = member.run("apply f.toml", b"");
+    let [changes, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert_eq!(output.status.code(), Some(4));
+    assert!(changes.contains("create partition p") && !changes.contains("create key"), "{changes}");
+    assert!(error.contains("only in part: cannot create key p/k") && !error.contains("Nothing"), "{error}");
+}
+
+#[test]
 fn simultaneous_runs_create_each_key_once() {
     let keys = (0..8).map(|number| format!("keys.k{number} = {{ type = 'ec:p256', id = '0{number}' }}\n"));
     let member = member_with(&format!("[partitions.p]\nkey_rings.r = {{}}\n{}", String::from_iter(keys)));
