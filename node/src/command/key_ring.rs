@@ -52,7 +52,7 @@ impl Action for KeyRingCommand {
         let (name, objects) = (&place.name, client.in_partition(&place.partition).await?.objects()?);
         let (ring, has_new_key) = match (self, place.connect(global)?.find_key_ring(name.clone()).await) {
             (Self::Create { protect, .. }, Err(Error::NotFound(_))) => {
-                refuse_if_deleted(&objects, name).await?;
+                refuse_if_deleted(&objects, name, 0).await?;
                 (place.find_or_create(global, *protect).await?, true)
             }
             (_, Err(error)) => return Err(error.into()),
@@ -61,7 +61,11 @@ impl Action for KeyRingCommand {
                 return Err(CommandError::refused(what, "add --if-absent, or use 'keyraft key-ring rotate'"));
             }
             (Self::Create { protect, .. }, Ok(_)) => (place.find_or_create(global, *protect).await?, false),
-            (Self::Rotate(_), Ok(ring)) => (ring.rotate().await.map(|_| ring)?, true),
+            (Self::Rotate(_), Ok(ring)) => {
+                refuse_if_deleted(&objects, name, ring.current().await?.number()).await?;
+                ring.rotate().await?;
+                (ring, true)
+            }
             (Self::Show(_), Ok(ring)) => (ring, false),
         };
         let versions = output::names(ring.versions().await.map_err(|error| match has_new_key {
@@ -101,14 +105,18 @@ impl RingName {
     }
 }
 
-async fn refuse_if_deleted(objects: &Objects<'_>, name: &Name) -> Result<()> {
-    let id = format!("{ID_PREFIX}{name}");
-    let mut rows = objects.deleted().await?.into_iter().map(|kept| output::deleted_row(&kept));
-    let Some(row) = rows.find(|row| row.bytes(AttributeType::ID) == Some(id.as_bytes())) else {
-        return Ok(());
+/// A new version would get the number of a deleted one after `newest`, and chance would decide between them once that
+/// one is restored.
+async fn refuse_if_deleted(objects: &Objects<'_>, name: &Name, newest: u32) -> Result<()> {
+    let prefix = format!("{ID_PREFIX}{name}/v");
+    let number = |row: &ObjectRow| -> Option<u32> {
+        let label = str::from_utf8(row.bytes(AttributeType::LABEL)?).ok()?;
+        label.strip_prefix(prefix.as_str())?.split_once('-')?.0.parse().ok()
     };
+    let mut rows = objects.deleted().await?.into_iter().map(|kept| output::deleted_row(&kept));
+    let Some(row) = rows.find(|row| number(row) > Some(newest)) else { return Ok(()) };
     Err(CommandError::refused(
-        format!("{} was deleted, and a new ring would not decrypt its data", output::describe_object(&row)),
+        format!("{} was deleted, and a new key would not decrypt its data", output::describe_object(&row)),
         "bring it back with 'keyraft key restore', or give it up with 'keyraft key purge'",
     ))
 }

@@ -119,7 +119,8 @@ fn partition(
     for namesakes in keys.chunk_by(|a, b| label_of(a) == label_of(b)) {
         let first = namesakes[0];
         if let Some(name) = ring_of(first) {
-            let ring = table.key_rings.entry(name).or_insert(RingTable { protected: Some(true) });
+            let ring =
+                table.key_rings.entry(name).or_insert(RingTable { generate: None, protected: Some(true) });
             ring.protected = ring.protected.filter(|_| namesakes.iter().all(|key| protection(key).is_some()));
         } else if let Some((label, declared)) = key(first).filter(|_| namesakes.len() == 1) {
             table.keys.insert(label, KeyTable { protected: protection(first), ..declared });
@@ -154,6 +155,7 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
         sensitive: unless(true, A::SENSITIVE),
         modifiable: unless(true, A::MODIFIABLE),
         protected: None,
+        generate: None,
         only: (!is_usual).then_some(only),
     };
     Some((label, table))

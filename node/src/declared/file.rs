@@ -65,15 +65,18 @@ tables! {
         modifiable: Option<bool>,
         protected: Option<bool>,
         only: Option<Vec<String>>,
+        generate: Option<bool>,
     }
     /// `[partitions.NAME.key_rings.NAME]`
     RingTable {
+        generate: Option<bool>,
         protected: Option<bool>,
     }
     /// `[clients.NAME]`
     ClientTable {
         csr: Option<String>,
         certificate: Option<String>,
+        replaces: Option<String>,
         kmip: bool,
         login: Option<String>,
         keys: Option<String>,

@@ -55,6 +55,8 @@ fn file_is_applied_once_and_its_export_builds_an_equal_group() {
     assert!(member.path("out/db/key.pem").exists());
     connect(&member, "out/web", "9012-group").find("web").and_then(|key| key.sign(b"data")).expect("signs");
 
+    declare(&member, "[clients.web]\nlogin = 'certificate'\ngrants = [{ partition = 'tls', role = 'user' }]");
+    assert_eq!(member.json("apply f.toml")["changes"][1]["detail"], "login pin -> certificate");
     member.json("key-ring rotate orders --partition tls");
     let other = member_with(&export(&member));
     other.json("apply f.toml --prune --out out");
@@ -141,7 +143,8 @@ fn simultaneous_runs_create_each_key_once() {
 fn remote_operator_without_storage_adds_a_usable_client() {
     let member = member_with("");
     member.json("operator add job --out job");
-    for (folder, flag) in [("first", ""), ("second", "--prune")] {
+    let mut files = Vec::new();
+    for folder in ["first", "second"] {
         let [key, of_database] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("generates"));
         let subject = rcgen::CertificateParams::default();
         let csr = to_pem("CERTIFICATE REQUEST", subject.serialize_request(&key).expect("signs").der());
@@ -154,10 +157,18 @@ fn remote_operator_without_storage_adds_a_usable_client() {
              [clients.db]\n{grants}\ncertificate = '''\n{certificate}'''"
             ),
         );
+        let mut file = fs::read_to_string(member.path("f.toml")).expect("reads");
         if folder == "second" {
-            member.expect_error("apply f.toml", 4, "another TLS key");
+            member.expect_error("apply f.toml --prune", 4, "another TLS key");
+            for name in ["app", "db"] {
+                let (table, shown) =
+                    (format!("[clients.{name}]"), member.json(&format!("client show {name}")));
+                file = file.replace(&table, &format!("{table}\nreplaces = {}", shown["key"]));
+            }
+            declare(&member, &file);
         }
-        let applied = member.json(&format!("--operator job apply f.toml {flag}"));
+        files.push(file);
+        let applied = member.json("--operator job apply f.toml");
         fs::create_dir(member.path(folder)).expect("creates");
         private(&member.path(folder).join("key.pem"), &to_pem("PRIVATE KEY", &key.serialize_der()));
         for (name, text) in applied["clients"]["app"].as_object().expect("has the files") {
@@ -171,4 +182,8 @@ fn remote_operator_without_storage_adds_a_usable_client() {
         }
         assert_eq!(member.json("apply f.toml --prune")["differs"], false);
     }
+    declare(&member, &files[0]);
+    member.expect_error("apply f.toml --prune", 4, "another TLS key");
+    declare(&member, &files[0].replace("clients.app", "clients.another"));
+    member.expect_error("apply f.toml --dry-run", 4, "the client app has this TLS key");
 }

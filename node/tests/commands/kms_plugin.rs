@@ -113,6 +113,7 @@ fn plugin_follows_rotations_and_never_hides_a_lost_key() {
     }
 
     member.json(&format!("key delete {second}"));
+    member.expect_error("key-ring rotate k8s", 4, "key restore");
     for (method, bytes) in [("Status", &b""[..]), ("Encrypt", b"x"), ("Decrypt", &new.ciphertext)] {
         assert!(
             plugin.failure(method, bytes).message().contains(&format!("key restore {second}")),

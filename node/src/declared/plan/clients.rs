@@ -45,6 +45,9 @@ impl Planner<'_> {
         check_count("clients", names.chain(group.clients.keys().cloned()), limits::APPLICATIONS_MAX)?;
         check_count("clients", file.clients.keys(), limits::QUOTA_CLIENTS_MAX)?;
         let mut holders = BTreeMap::from_iter(group.clients.values().map(|row| (row.tls, row.name.clone())));
+        for (name, details) in &group.details {
+            holders.extend(details.overlaps.keys().map(|tls| (*tls, name.clone())));
+        }
         for (name, table) in &file.clients {
             let at = KeyPath::of("clients").join(name);
             // A second spelling would give one client two tables.
@@ -52,17 +55,21 @@ impl Planner<'_> {
             let who =
                 who.ok_or_else(|| at.invalid("use 1 to 64 characters of a-z, 0-9 and '-', or uid:N"))?;
             let grants = self.parse_grants(&at, table.grants.as_deref().unwrap_or_default())?;
-            let mut held = group.grants_of(&who);
+            let held = group.grants_of(&who);
             if let Some(name) = who.application() {
                 let client = self.parse_application(&at, name, table, &mut holders)?;
-                match group.clients.get(&client.name) {
-                    Some(row) => self.update_application(client, row, held.first())?,
-                    None => held = vec![self.add_application(client, grants.first())?],
+                if let Some(row) = group.clients.get(&client.name) {
+                    self.update_application(&client, row, held.first());
+                    self.set_grants(&who, held, &grants);
+                    self.widen_access(&client, row)?;
+                } else {
+                    let first = self.add_application(client, grants.first())?;
+                    self.set_grants(&who, vec![first], &grants);
                 }
             } else {
                 check_socket_user(&at, table)?;
+                self.set_grants(&who, held, &grants);
             }
-            self.set_grants(&who, held, &grants);
             self.set_client_quotas(&who, quotas::parse(&at.join("quotas"), &table.quotas, &Resource::ALL)?)?;
         }
         Ok(())
@@ -136,6 +143,11 @@ impl Planner<'_> {
         first: Option<&(Name, ClientRole)>,
     ) -> Planned<(Name, ClientRole)> {
         let Application { at, name, table, .. } = &client;
+        if has_machine_name(name) {
+            let why =
+                "such names belong to the clients of the members' machines, which --prune never removes";
+            return Err(at.refused(why, "use a name that does not end in a member's id"));
+        }
         let help = "add grants = [{ partition = \"default\", role = \"user\" }]";
         let (partition, role) =
             first.cloned().ok_or_else(|| at.refused("a new client needs a grant", help))?;
@@ -188,25 +200,14 @@ impl Planner<'_> {
 
     fn update_application(
         &mut self,
-        client: Application<'_>,
+        client: &Application<'_>,
         row: &ClientRow,
         oldest: Option<&(Name, ClientRole)>,
-    ) -> Planned {
-        let (name, details) = (&row.name, self.group.details.get(&row.name));
-        let old_keys = details.and_then(|it| it.keys);
+    ) {
+        let (name, old_keys) = (&row.name, self.group.details.get(&row.name).and_then(|it| it.keys));
         let change = |detail: String| Verb::Change.of("client", name, detail);
-        if let Some(key) = &client.own_key {
-            if key.tls != row.tls && !self.context.prune {
-                let help =
-                    "add --prune to replace that key, or take the csr or the certificate out of the file";
-                return Err(client.at.refused("the group has another TLS key for this client", help));
-            }
-            if key.tls != row.tls || key.expires > details.and_then(|it| it.expires()) {
-                let purpose = EnrollmentPurpose::Renew { overlap_seconds: OVERLAP_DAYS * 86_400 };
-                let detail = format!("new certificate, earlier TLS keys end within {OVERLAP_DAYS} days");
-                self.add(change(detail), self.enrollment(&client, key, purpose)?);
-            }
-        } else if let Some(((partition, role), keys)) = oldest.cloned().zip(old_keys)
+        if let Some(((partition, role), keys)) = oldest.cloned().zip(old_keys)
+            && client.own_key.is_none()
             && self.context.unfinished.contains(name)
         {
             // The group accepts the same client with the same key again.
@@ -220,10 +221,7 @@ impl Planner<'_> {
             let request = Request::AddClient { name: name.clone(), new, is_for_kmip: client.table.kmip };
             self.add(change("complete its folder".into()), request);
         }
-        if let Some(method) = client.login.filter(|method| *method != row.login) {
-            let request = ManagementChange::SetLogin { client: name.clone(), method };
-            self.manage(change(format!("login {} -> {method}", row.login)), request);
-        }
+        self.set_login(client, row, LoginMethod::Pin);
         if let Some(keys) = client.keys.filter(|keys| Some(*keys) != old_keys) {
             self.manage(
                 change(format!("keys {keys}")),
@@ -231,7 +229,34 @@ impl Planner<'_> {
             );
         }
         self.bind(row, client.table.host_config.clone());
+    }
+
+    /// Comes after the grants, so that neither a new TLS key nor a login without a PIN gets a role that the file ends.
+    fn widen_access(&mut self, client: &Application<'_>, row: &ClientRow) -> Planned {
+        self.set_login(client, row, LoginMethod::Certificate);
+        let Some(key) = &client.own_key else { return Ok(()) };
+        // An outdated file cannot name the present key, so it cannot bring back one that was revoked.
+        let present = hex(&row.tls.0);
+        if key.tls != row.tls && client.table.replaces.as_ref() != Some(&present) {
+            let help = format!(
+                "take an outdated csr or certificate out of the file. For a new one, add replaces = \"{present}\""
+            );
+            return Err(client.at.refused("the group has another TLS key for this client", help));
+        }
+        if key.tls != row.tls || key.expires > self.group.details.get(&row.name).and_then(|it| it.expires()) {
+            let purpose = EnrollmentPurpose::Renew { overlap_seconds: OVERLAP_DAYS * 86_400 };
+            let detail = format!("new certificate, earlier TLS keys end within {OVERLAP_DAYS} days");
+            self.add(Verb::Change.of("client", &row.name, detail), self.enrollment(client, key, purpose)?);
+        }
         Ok(())
+    }
+
+    /// Changes to this method if the file asks for it.
+    fn set_login(&mut self, client: &Application<'_>, row: &ClientRow, method: LoginMethod) {
+        if client.login == Some(method) && row.login != method {
+            let change = Verb::Change.of("client", &row.name, format!("login {} -> {method}", row.login));
+            self.manage(change, ManagementChange::SetLogin { client: row.name.clone(), method });
+        }
     }
 
     fn bind(&mut self, row: &ClientRow, host_config: Option<Name>) {
@@ -279,9 +304,7 @@ impl Planner<'_> {
     /// True for an undeclared client with a name such as `setup` gives. After a restore, the applications of a machine
     /// still use the client of its former member.
     pub(super) fn is_left_alone(&self, name: &Name) -> bool {
-        let name = name.to_string();
-        let id = name.rsplit('-').next().and_then(|last| last.strip_prefix('m'));
-        id.is_some_and(|id| id.parse::<u64>().is_ok()) && !self.file.clients.contains_key(&name)
+        has_machine_name(name) && !self.file.clients.contains_key(&name.to_string())
     }
 
     pub(super) fn prune_clients(&mut self) -> Planned {
@@ -321,12 +344,18 @@ pub(in crate::declared) fn short_name(who: &Principal) -> &str {
     who.application_name().unwrap_or(&who.0)
 }
 
+fn has_machine_name(name: &Name) -> bool {
+    let name = name.to_string();
+    let id = name.rsplit('-').next().and_then(|last| last.strip_prefix('m'));
+    id.is_some_and(|id| id.parse::<u64>().is_ok())
+}
+
 fn role_in(grants: &[(Name, ClientRole)], partition: &Name) -> Option<ClientRole> {
     grants.iter().find(|(name, _)| name == partition).map(|(_, role)| *role)
 }
 
 fn check_socket_user(at: &KeyPath, table: &ClientTable) -> Planned {
-    let texts = [&table.csr, &table.certificate, &table.login, &table.keys];
+    let texts = [&table.csr, &table.certificate, &table.replaces, &table.login, &table.keys];
     if table.kmip || table.host_config.is_some() || texts.iter().any(|text| text.is_some()) {
         return Err(at.invalid("a user of sockets has only grants and quotas"));
     }

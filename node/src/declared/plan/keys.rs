@@ -44,6 +44,7 @@ impl Planner<'_> {
             let versions = Vec::from_iter(rows.iter().filter(|row| ring_of(row).is_some()));
             let shown = ("key-ring", format!("{}/{name}", target.name));
             if versions.is_empty() {
+                check_generation(&at, ring.generate)?;
                 self.check_support(&at, KeyAlgorithm::Aes { bits: 256 })?;
                 target.admit(&at, (A::ID, id.as_bytes()), 1)?;
                 let (protect, partition) = (ring.protected == Some(true), target.name.clone());
@@ -63,6 +64,7 @@ impl Planner<'_> {
             (target.contents.with(A::LABEL, label.as_bytes()), format!("{}/{label}", target.name));
         match Vec::from_iter(rows.iter().filter(|row| row.class.is_resident()))[..] {
             [] => {
+                check_generation(at, table.generate)?;
                 check_spelling(at, label)?;
                 self.check_support(&at.join("type"), algorithm)?;
                 target.check_new_key(at, algorithm, &traits)?;
@@ -220,6 +222,14 @@ fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, 
         unique: true,
     };
     Ok((algorithm, traits))
+}
+
+fn check_generation(at: &KeyPath, generate: Option<bool>) -> Planned {
+    if generate != Some(false) {
+        return Ok(());
+    }
+    let help = "restore or import it, move it back, or take it out of the file";
+    Err(at.refused("the partition lacks this key, and the file says generate = false", help))
 }
 
 /// An editor can change these characters unseen, and the label would then give an existing key a twin.

@@ -47,6 +47,9 @@ fn fault_is_reported_with_its_line() {
         ("\n[host_configs.h]\ncall_deadline = '1s'", 2, "below the deadline"),
         ("[clients.c]\ngrants = [\n{ partition = 'b', role = 'user' }]", 3, "[partitions.b]"),
         ("[clients.c]\ncsr = 'c.csr'", 2, "PEM"),
+        ("[partitions.a.keys]\nk = { type = 'aes:256', generate = false }", 2, "lacks this key"),
+        ("[partitions.a.key_rings]\nr.generate = false", 2, "lacks this key"),
+        ("\n[clients.build-m1]", 2, "members' machines"),
         ("\n[clients.c]", 2, "needs a grant"),
         ("[clients.'uid:7']\ngrants = []", 2, "client revoke"),
     ] {
