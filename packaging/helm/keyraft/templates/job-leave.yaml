@@ -1,0 +1,24 @@
+{{- /* Members leave before their pods end. Other upgrades do not wait for this job, as they may repair the quorum. */ -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "keyraft.name" .) -}}
+{{- $shrinks := gt (dig "spec" "replicas" 0 $running | int) (int .Values.replicas) -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "keyraft.name" . }}-leave
+  {{- include "keyraft.metadata" . | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-rollback{{ if $shrinks }},pre-upgrade{{ end }}
+spec:
+  {{- include "keyraft.hookLimits" . | nindent 2 }}
+  template:
+    metadata:
+      {{- include "keyraft.podMetadata" (list . "leave") | nindent 6 }}
+    spec:
+      {{- include "keyraft.pod" . | nindent 6 }}
+      restartPolicy: Never
+      initContainers:
+        {{- include "keyraft.enroll" (list . "leave") | nindent 8 }}
+      containers:
+        {{- include "keyraft.leave" . | nindent 8 }}
+      volumes:
+        {{- include "keyraft.jobVolumes" . | nindent 8 }}
