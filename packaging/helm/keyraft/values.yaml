@@ -6,6 +6,8 @@ recoveryKey: ""
 secretName: ""
 replicas: 3
 label: keyraft
+# Set this after the installation. Pods that have all lost their volumes then wait, and form no new group.
+groupExists: false
 
 image:
   repository: localhost/keyraft

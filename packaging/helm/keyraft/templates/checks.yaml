@@ -16,6 +16,11 @@
   {{- fail "recoveryKey is not one public key in PEM format: run 'keyraft recovery-key create --out recovery', and add --set-file recoveryKey=recovery/recovery.pem" }}
 {{- end }}
 
+{{- /* Helm stores values as JSON, so the next upgrade would get a damaged text. */ -}}
+{{- if regexMatch `[\x00\x{FFFD}]` (.Values.apply.state | default "") }}
+  {{- fail "apply.state has an encoding that Helm cannot store: save the file as UTF-8" }}
+{{- end }}
+
 {{- /* The name of a CronJob has at most 52 characters. */ -}}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,44}$" $name) }}
   {{- fail (printf "the name '%s' must begin with a letter, and have at most 45 of a-z, 0-9 and '-': choose another name for the release" $name) }}
@@ -38,8 +43,10 @@
     {{- range until (min .spec.replicas $.Values.replicas | int) }}
       {{- $pod := printf "%s-%d" $name . }}
       {{- $ready := false }}
-      {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list }}
-        {{- $ready = or $ready (and (eq .type "Ready") (eq .status "True")) }}
+      {{- $found := lookup "v1" "Pod" $.Release.Namespace $pod }}
+      {{- $stays := not (dig "metadata" "deletionTimestamp" "" $found) }}
+      {{- range dig "status" "conditions" list $found }}
+        {{- $ready = or $ready (and $stays (eq .type "Ready") (eq .status "True")) }}
       {{- end }}
       {{- if and $shrinks (not $ready) }}
         {{- fail (printf "%s is not ready, so a smaller group could lose its quorum: repair that pod first" $pod) }}

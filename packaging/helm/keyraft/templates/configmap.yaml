@@ -9,11 +9,10 @@ metadata:
   name: {{ include "keyraft.name" . }}
   {{- include "keyraft.metadata" . | nindent 2 }}
 data:
-  peers: {{ include "keyraft.peers" . | quote }}
+  # A new group needs an answer from every peer, so a name without a pod prevents one.
+  peers: {{ include "keyraft.peers" . }}{{ if .Values.groupExists }},existing-group.{{ include "keyraft.domain" . }}{{ end }}
   label: {{ quote .Values.label }}
   recovery.pem: {{ include "keyraft.recoveryKey" . | quote }}
-{{- with .Values.apply.state }}
-# `keyraft apply` gets the bytes of the file, whatever its encoding is.
-binaryData:
-  state.toml: {{ b64enc . | quote }}
-{{- end }}
+  {{- with .Values.apply.state }}
+  state.toml: {{ quote . }}
+  {{- end }}

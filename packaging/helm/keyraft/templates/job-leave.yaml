@@ -18,7 +18,16 @@ spec:
       restartPolicy: Never
       initContainers:
         {{- include "keyraft.enroll" (list . "leave") | nindent 8 }}
-      containers:
         {{- include "keyraft.leave" . | nindent 8 }}
+      containers:
+        {{- /*
+        A rollback renders nothing, so checks.yaml cannot stop it. Of three pods, this one restarts first. In a larger
+        group it stands for the highest one, which is no member yet if the rollback adds it.
+        */}}
+        - name: can-stop
+          {{- include "keyraft.jobContainer" . | nindent 10 }}
+          args: [--operator=/run/operator/folder, member, can-stop, {{ include "keyraft.name" . }}-2]
+          volumeMounts:
+            - {name: operator, mountPath: /run/operator, readOnly: true}
       volumes:
         {{- include "keyraft.jobVolumes" . | nindent 8 }}
