@@ -1,0 +1,113 @@
+"""The installed chart, as an administrator sees it."""
+
+import json
+from contextlib import contextmanager
+from pathlib import Path
+
+import yaml
+from control_plane import CORE, ApiError
+from manual import blocks
+from processes import CHART, attempt, eventually, refusal, run
+
+UPGRADE = ("helm", "upgrade", "keyraft", CHART, "--wait", "--reset-then-reuse-values")
+
+
+class Release:
+    def __init__(self, nodes):
+        self.nodes, self.api = nodes, nodes.api
+
+    def pod(self, prefix):
+        """The newest pod whose name begins like this."""
+        return self.nodes.started(prefix)[-1]
+
+    def uids(self):
+        return {self.pod(f"keyraft-{number}").uid for number in range(3)}
+
+    def keyraft(self, *arguments, at=0):
+        return run("sh", f"pods/keyraft-{at}/exec", "keyraft", *arguments)
+
+    def members(self):
+        return {it["name"]: it["member"] for it in json.loads(self.keyraft("--json", "member", "list"))}
+
+    def public_key(self, at=0):
+        return self.keyraft("key", "show", "web", "--partition=tls", "--pem", at=at)
+
+    def ready(self):
+        pods = self.api.get("pods?labelSelector=app.kubernetes.io/component=member")["items"]
+        return [
+            pod["metadata"]["name"] for pod in pods for it in pod["status"].get("conditions", [])
+            if (it["type"], it["status"]) == ("Ready", "True")
+        ]
+
+    def expect_group(self, size):
+        """Each pod is a member with the first key, and no other member or member's client is left."""
+        names = [f"keyraft-{number}" for number in range(size)]
+        eventually(f"{size} pods are ready", lambda: self.ready() == names)
+        status = ("sh", "pods/keyraft-0/exec", "keyraft", "status")
+        eventually("the status is OK", lambda: attempt(*status).stdout.startswith(f"OK: {size} of {size} members"))
+        members = self.members()
+        assert sorted(members) == names
+        assert {self.public_key(at) for at in range(size)} == {Path("web.pem").read_text()}
+        clients = {word for word in self.keyraft("client", "list").split() if word.startswith("keyraft-")}
+        assert clients == {f"{name}-{member}" for name, member in members.items()}
+
+    def evict(self, name):
+        try:
+            self.api.request("POST", f"{CORE}/pods/{name}/eviction", {
+                "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name},
+            })
+        except ApiError as error:
+            assert "disruption budget" in str(error)
+            return False
+        return True
+
+    def lose_quorum_of_volumes(self, *names):
+        """The new pods must form no group, and an upgrade must not report success."""
+        with self.holding(*names):
+            run("kubectl", "delete", "pvc", "--wait=false", *(f"data-{name}" for name in names))
+            run("kubectl", "delete", "pod", *names)
+
+        def waits(pod):
+            return pod.is_alive() and pod.container and "KR1313" in pod.log("keyraft")
+
+        eventually("the empty members wait", lambda: all(waits(self.pod(name)) for name in names))
+        assert "keyraft-apply" in refusal(*UPGRADE, "--wait=false", "--set=jobs.deadlineSeconds=40")
+        assert self.pod("keyraft-apply").exit_codes.get("enroll") != 0
+        assert not self.ready()
+
+    @contextmanager
+    def holding(self, *names):
+        self.nodes.held.update(names)
+        try:
+            yield
+        finally:
+            self.nodes.held.clear()
+
+    @contextmanager
+    def load(self):
+        """Runs the manual's application pod, which ends at its first failed call."""
+        manifest = yaml.safe_load(blocks("how-to/kubernetes", "Connect an application", "yaml"))
+        manifest["spec"] |= {"restartPolicy": "Never", "automountServiceAccountToken": False}
+        manifest["spec"]["containers"][0]["command"] = ["python3", "-c", Path(__file__).with_name("signer.py").read_text()]
+        uid = self.api.request("POST", f"{CORE}/pods", manifest)["metadata"]["uid"]
+        pod = eventually("the application is scheduled", lambda: self.nodes.pods.get(uid))
+
+        def signatures():
+            assert pod.is_alive(), [log.read_text()[-2000:] for log in pod.directory.glob("*.log")]
+            return pod.log("web").split() if pod.ready else []
+
+        try:
+            eventually("the application signs", lambda: len(signatures()) > 50)
+            yield
+            before = len(signatures())
+            eventually("the application still signs", lambda: len(signatures()) > before + 50)
+            verify(signatures()[before])
+        finally:
+            run("kubectl", "delete", "pod", "web")
+        assert pod.exit_codes["web"] == 0
+
+
+def verify(signature):
+    Path("signature.cnf").write_text(f"asn1=SEQUENCE:it\n[it]\nr=INTEGER:0x{signature[:64]}\ns=INTEGER:0x{signature[64:]}\n")
+    run("openssl", "asn1parse", "-genconf", "signature.cnf", "-out", "signature")
+    run("openssl", "dgst", "-sha256", "-verify", "web.pem", "-signature", "signature", stdin="message")
