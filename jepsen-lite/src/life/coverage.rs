@@ -48,7 +48,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],
     ),
-    (Neutral("it is the option --accept-token of 'invite', which is drawn"), &["token accept"]),
+    (Drawn, &["member leave", "token accept"]),
     (Neutral("it is an earlier name of 'option set'"), &["recovery-mode"]),
     (Neutral("it transfers the leadership as 'step-down' does"), &["drill"]),
     (Neutral("it changes the secrets with which members join"), &["domain add", "domain remove"]),
@@ -77,7 +77,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (ROUTES, &["host-config add-server", "host-config move-cluster", "host-config remove-server"]),
     (ROUTES, &["host-config remove-cluster", "host-config clear-clusters", "host-config clear-servers"]),
     (CERTIFIES, &["client renew", "client set", "operator add", "operator remove", "operator refresh"]),
-    (CERTIFIES, &["kmip-ca create", "kmip-ca activate"]),
+    (CERTIFIES, &["kmip-ca create", "kmip-ca activate", "operator enroll"]),
     (Neutral("the model has no keys that were registered by KMIP"), &["key release"]),
     (LIMITS, &["client quota set", "client quota reset"]),
     (

@@ -25,7 +25,7 @@ pub enum Topic {
     Rollbacks,
     /// Its steps are drawn between the others, with random numbers of their own.
     Values,
-    /// The same for `apply` and `export`.
+    /// The same for `apply`, `export`, and the members of a group with peers.
     Declared,
     /// The same, but only with real members, because the library blocks on real sockets.
     Ring,
@@ -207,6 +207,8 @@ operations! {
             |life, s| life.apply(s.machine(0), s.word(1), s.number(2), s.word(3) == "protected");
         1 "prune" [Running] |life, s| life.prune(s.machine(0));
         2 "export" [Running] |life, s| life.export(s.machine(0));
+        1 "leave" [Member, Running] |life, s| life.leave(s.machine(0), s.machine(1));
+        2 "replace-by-peers" [Member, Serial] |life, s| life.replace_by_peers(s.machine(0), s.number(1));
     }
     Ring {
         25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "use"]), Serial]

@@ -17,6 +17,8 @@ pub const MACHINES: usize = 4;
 pub enum Action<'a> {
     /// Its program becomes a release with this newest feature level.
     Install(FeatureLevel),
+    /// Its configuration gets all machines as peers, with the join secret of this number. None removes them.
+    SetPeers(Option<u32>),
     /// `keyraft serve`.
     Start,
     /// SIGTERM.

@@ -88,6 +88,7 @@ impl SimulatedSite {
             (machine.config.clone(), machine.disk.clone(), self.simulation.network.clone());
         let plain = |result: Result<(), String>| -> Offline { Ok(result.map(|()| Vec::new())?) };
         Some(match command {
+            Command::Init(_) if machine.formation.is_some() => machine.form_task().map(plain).boxed(),
             Command::Init(options) => {
                 let group = InitGroup {
                     label: options.label.clone(),
@@ -237,6 +238,7 @@ impl Site for SimulatedSite {
                 let version = [0, newest_level.0, 0];
                 machine.host.release = Some(Release { version, newest_level, ..Release::BUILT });
             }
+            Action::SetPeers(secret) => machine.set_peers(MACHINES, secret),
             Action::Start => machine.start(now).expect(RUNTIME),
             Action::Stop => {
                 machine.shut_down();

@@ -7,6 +7,7 @@ use keyraft_jepsen_lite::life::{Action, Counts, MACHINES, Progress, Script, Site
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::MemberClient;
+use keyraft_tests::group::write_private;
 use keyraft_tests::{Group, POLL_INTERVAL, STEP_LIMIT, TokenKind, copy_folder, number_from_env};
 use serde_json::Value;
 use std::fs;
@@ -32,6 +33,21 @@ impl Processes {
     fn select_release(&mut self, machine: usize) {
         let next = self.has_next_release[machine].then(|| ("KEYRAFT_NEXT_RELEASE".into(), "1".into()));
         self.group.environment = next.into_iter().collect();
+    }
+
+    fn set_peers(&self, machine: usize, secret: Option<u32>) {
+        let read =
+            |at: usize| fs::read_to_string(self.group.members[at].dir.join("keyraft.toml")).expect("reads");
+        let address = |at| read(at).lines().find_map(|line| line.strip_prefix("listen = ").map(String::from));
+        let (dir, mut config) = (&self.group.members[machine].dir, read(machine));
+        config.truncate(config.find("\n[formation]").unwrap_or(config.len()));
+        if let Some(number) = secret {
+            let peers = Vec::from_iter((0..MACHINES).filter_map(address)).join(", ");
+            config +=
+                &format!("\n[formation]\npeers = [{peers}]\nsecret_file = \"join-secret\"\nrejoin = true\n");
+            write_private(&dir.join("join-secret"), &format!("{number:032}"));
+        }
+        write_private(&dir.join("keyraft.toml"), &config);
     }
 
     fn answers(&self, machine: usize) -> bool {
@@ -109,6 +125,7 @@ impl Site for Processes {
         let remove = |dir: &PathBuf| dir.exists().then(|| fs::remove_dir_all(dir).expect("is removed"));
         match action {
             Action::Install(level) => self.has_next_release[machine] = level > Release::BUILT.newest_level,
+            Action::SetPeers(secret) => self.set_peers(machine, secret),
             Action::Start => self.start(machine),
             Action::Stop if self.answers(machine) => self.runtime.block_on(self.group.stop(machine)),
             Action::Stop | Action::Kill => self.group.kill(machine),

@@ -43,6 +43,8 @@ fn scripts_pass_and_have_every_operation() {
     let situations = [
         "members stopped after OK",
         "members stopped after can-stop",
+        "members replaced by peers",
+        "members of a locked group replaced by peers",
         "undecided changes",
         "uses by the user",
         "conflicts named",
