@@ -30,7 +30,7 @@ async fn same_call_forms_a_group_and_brings_a_lost_or_removed_member_back() {
     );
     let (_third, second, mut founder) = formed.expect("all get a group");
     let key = second.group().generate(KeySpec::aes(256).label("orders")).await.expect("is created");
-    let sealed = key.encrypt("text").await.expect("encrypts");
+    let sealed = key.encrypt(b"text".to_vec()).await.expect("encrypts");
     for loses_disk in [true, false] {
         founder.stop().await;
         if loses_disk {
