@@ -1,6 +1,6 @@
 //! The namespaces in which a page runs, as if it had a machine of its own with keyraft installed.
 
-use super::page::Page;
+use super::page::{Page, System};
 use keyraft_node::process::children;
 use keyraft_tests::Group;
 use keyraft_tests::clients::{PIN, PROGRAM_LIMIT, check_success, finish_within, module};
@@ -68,7 +68,7 @@ impl<'a> Machine<'a> {
         let mut unshare = Command::new("unshare");
         unshare.args(["--mount", "--uts", "--ipc", "--pid", "--kill-child", "--mount-proc"]);
         unshare.args(["bash", "-euc", include_str!("machine.sh"), "machine.sh"]);
-        unshare.args([&dir, &program(), &module(), &group.members[0].dir]);
+        unshare.args([&dir, &program(), &module(), &group.members[0].dir, &root_of(page.system)]);
         let holder = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("unshare starts");
         let mut machine = Self { page, holder, network_namespace, source: source.to_path_buf() };
         let mut line = String::new();
@@ -138,6 +138,15 @@ impl Drop for Machine<'_> {
         // This closes the standard input of the first process. There is nothing else to do if it fails.
         let _ = self.holder.wait();
     }
+}
+
+fn root_of(system: System) -> PathBuf {
+    let root = match system {
+        System::Own => PathBuf::from("/"),
+        System::Debian13 => Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("tools/debian13"),
+    };
+    assert!(root.is_dir(), "{} is missing: run 'make deps-long'", root.display());
+    root
 }
 
 fn last_lines(output: &CommandOutput) -> String {

@@ -1,7 +1,8 @@
 # The first process in the namespaces of a recipe. It installs keyraft as the packages and `keyraft setup` do, and
 # waits until its standard input is closed. Then the kernel ends all other processes, and removes the mounts.
-# Arguments: the recipe's directory, the program, the module, and the directory of the local member.
-own=/run/host$1 program=/run/host$2 module=/run/host$3 member=/run/host$4
+# Arguments: the recipe's directory, the program, the module, the directory of the local member, and the root of
+# the system that provides the other programs.
+own=/run/host$1 program=/run/host$2 module=/run/host$3 member=/run/host$4 system=/run/host$5
 umask 022
 
 mount -t tmpfs -o mode=755 tmpfs /run
@@ -10,10 +11,10 @@ mkdir -p /run/host /run/lock /run/keyraft /run/overlays
 mount --rbind / /run/host
 # Containers mount these two files, and an overlay does not show the mounts below it.
 cp /etc/hosts /etc/resolv.conf /run/overlays
-for dir in etc home opt root srv tmp usr var; do
+for dir in etc home opt root srv tmp var usr; do
     mkdir -p /run/overlays/$dir/{upper,work}
     chmod --reference=/$dir /run/overlays/$dir/upper
-    mount -t overlay -o lowerdir=/$dir,upperdir=/run/overlays/$dir/upper,workdir=/run/overlays/$dir/work overlay /$dir
+    mount -t overlay -o lowerdir="$system/$dir",upperdir=/run/overlays/$dir/upper,workdir=/run/overlays/$dir/work overlay /$dir
 done
 cp --remove-destination /run/overlays/{hosts,resolv.conf} /etc
 # `Install` has the machine's own network, in which no package may start its server.

@@ -20,6 +20,9 @@
 //!   first success.
 //! - `When members fail` says what the program does then.
 //!
+//! A page with blocks that begin with `# With the provider` runs twice: without them, and with another group in a
+//! Debian 13 system, there without the blocks that begin with `# With the engine`.
+//!
 //! Each page has its own mount, process and network namespaces, so it may use any path and any port. What it
 //! writes to the system's directories goes to an overlay in memory. It finds what the packages and `keyraft
 //! setup` install: the program, the module, its registration with p11-kit, and `/etc/keyraft`. The token's
@@ -35,7 +38,7 @@ mod machine; // the namespaces of a page
 mod page; // reads a page
 mod run; // repeats the checks while members fail
 
-use page::Page;
+use page::{Page, System};
 use std::path::{Path, PathBuf};
 
 /// The page that has a group of its own: Debian 12's OpenSSL engine, which other pages use, finds no key in a group
@@ -56,18 +59,21 @@ fn recipes_work_while_members_fail() {
         None => page::names(&dir),
     };
     assert!(!names.is_empty(), "{} has no recipes", dir.display());
-    let pages = names.iter().map(|name| Page::read(&dir, name));
-    let (separate, shared): (Vec<Page>, Vec<Page>) = pages.partition(|page| page.name == POST_QUANTUM);
+    let pages = names.iter().flat_map(|name| Page::read(&dir, name));
+    let (debian_13, pages): (Vec<Page>, Vec<Page>) = pages.partition(|page| page.system == System::Debian13);
+    let (separate, shared): (Vec<Page>, Vec<Page>) =
+        pages.into_iter().partition(|page| page.name == POST_QUANTUM);
     let source = dir.ancestors().nth(3).unwrap_or(&dir);
     let with_faults = variable("KEYRAFT_RECIPES_FAULTS").as_deref() != Some("0");
 
     let mut problems = Vec::new();
-    let groups = [&shared, &separate].into_iter().filter(|pages| !pages.is_empty());
+    let groups = [&debian_13, &shared, &separate].into_iter().filter(|pages| !pages.is_empty());
     for (page, outcome) in groups.flat_map(|pages| pages.iter().zip(run::run(pages, source, with_faults))) {
+        let name = format!("{} ({:?})", page.name, page.system);
         match outcome {
-            Ok(None) => println!("{}: its first check passed; no fault was caused", page.name),
-            Ok(Some(table)) => println!("{}\n\n{table}", page.name),
-            Err(problem) => problems.push(format!("=== {}: {problem}", page.name)),
+            Ok(None) => println!("{name}: its first check passed; no fault was caused"),
+            Ok(Some(table)) => println!("{name}\n\n{table}"),
+            Err(problem) => problems.push(format!("=== {name}: {problem}")),
         }
     }
     assert!(problems.is_empty(), "recipes failed:\n{}", problems.join("\n"));
