@@ -1,0 +1,74 @@
+#!/usr/bin/env bash
+# Builds the module and the program for other C libraries and processors, with Zig as C compiler and linker.
+#
+#   packaging/cross-build.sh PROFILE OUT PLATFORM...
+#
+# A platform is amd64-glibc, arm64-glibc, amd64-musl or arm64-musl. OUT/PLATFORM gets the module, and for glibc also the
+# program, unless MODULE_ONLY is set. BUILD_DIR replaces target/cross.
+set -euo pipefail
+[[ $# -ge 3 ]] || { echo "usage: $0 PROFILE OUT PLATFORM..." >&2; exit 2; }
+profile=$1
+out=$(realpath --canonicalize-missing "$2")
+shift 2
+cd -P "$(dirname "$0")/.."
+# shellcheck source=packaging/platforms.sh
+source packaging/platforms.sh
+build=$(realpath --canonicalize-missing "${BUILD_DIR:-$target/cross}")
+triples=()
+for platform; do triples+=("$(triple_of "$platform")"); done
+
+has_std() {
+    local triple
+    for triple; do [[ -d $(rustc --print target-libdir --target "$triple") ]] || return; done
+}
+
+# Without rustup's targets, the standard library is compiled too. conda-forge has its source.
+choose_toolchain() {
+    local release
+    release=$(rustc --version | cut -d ' ' -f 2)
+    local rust=$tools/rust-$release
+    # Once chosen, it stays: another toolchain would give other bytes.
+    if [[ ! -x $rust/bin/cargo ]]; then
+        if has_std "${triples[@]}" || rustup target add "${triples[@]}"; then return; fi
+        command -v micromamba >/dev/null || fail "rustup cannot add ${triples[*]}: repair it, or install micromamba"
+        micromamba create --quiet --yes --prefix "$rust" --override-channels --channel conda-forge --no-deps \
+            {rust,rust-src,"rust-std-$(rustc --print host-tuple)"}="$release"
+    fi
+    PATH=$rust/bin:$PATH
+    export RUSTC_BOOTSTRAP=1
+}
+choose_toolchain
+
+# No path of this machine may get into the binaries. Cargo would hash the wrapper's path into the names of symbols.
+export RUSTC_WORKSPACE_WRAPPER='' CARGO_INCREMENTAL=0 CFLAGS=''
+# A module must use the musl of the program that loads it.
+export RUSTFLAGS='-C target-feature=-crt-static'
+# glibc 2.17 has no getrandom(). The crate would keep /dev/urandom open instead, and after the application has closed that
+# descriptor, take its random bytes from whichever file got the number.
+RUSTFLAGS+=' --cfg getrandom_backend="linux_raw"'
+for map in "$PWD=/keyraft" "${CARGO_HOME:-$HOME/.cargo}=/cargo" "$tools=/tools" "$(rustc --print sysroot)=/rust" "$build=/build"; do
+    RUSTFLAGS+=" --remap-path-prefix=$map"
+    CFLAGS+=" -ffile-prefix-map=$map"
+done
+export CARGO_ZIGBUILD_CACHE_DIR=$build/zig ZIG_GLOBAL_CACHE_DIR=$build/zig ZIG_LOCAL_CACHE_DIR=$build/zig
+# Otherwise Python is started for each C file.
+zig=("$tools"/packaging/lib/python*/site-packages/ziglang/zig)
+export CARGO_ZIGBUILD_ZIG_PATH=${zig[0]} CARGO_ZIGBUILD_PYTHON_PATH=/nonexistent
+
+# compile PLATFORM FILE OPTION...
+compile() {
+    local platform=$1 file=$2 triple
+    shift 2
+    triple=$(triple_of "$platform")
+    has_std "$triple" || set -- -Zbuild-std "$@"
+    # The program is linked with the module's glibc too, or each build would discard the dependencies of the other.
+    "$tools/packaging/bin/cargo-zigbuild" rustc --locked --profile "$profile" --target-dir "$build" \
+        --target "${triple/%gnu/gnu.$module_glibc}" "$@" -- -C link-arg=-Wl,--build-id=sha1
+    install -D --target-directory "$out/$platform" "$build/$triple/${profile/#dev/debug}/$file"
+}
+
+for platform; do
+    # Built alone, the module lacks the features that only the program needs, such as TLS 1.2.
+    compile "$platform" libkeyraft_pkcs11.so --package keyraft-pkcs11 --lib
+    [[ $platform == *-musl || -n ${MODULE_ONLY:-} ]] || compile "$platform" keyraft --package keyraft-node --bin keyraft
+done
