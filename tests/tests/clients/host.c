@@ -188,6 +188,7 @@ static void signals(void) {
     REQUIRE(!sigprocmask(SIG_SETMASK, NULL, &mask) && sigisemptyset(&mask));
 }
 
+#ifndef WITHOUT_MALLINFO2
 static long mapped_kib(void) {
     long pages = 0;
     FILE *file = fopen("/proc/self/statm", "r");
@@ -204,6 +205,20 @@ static void memory(void) {
     for (int round = 0; round < 100; round++) sign_in_threads(1, 20);
     dprintf(report, "%ld KiB allocated\n", allocated / KIB);
     REQUIRE(allocated < 2 * KIB * KIB && (long)mallinfo2().uordblks - allocated < 512 * KIB && mapped_kib() - mapped < 2 * KIB);
+}
+#endif
+
+/* Signs each hash on standard input, and prints the signature. packaging/test/platforms.sh kills members in between. */
+static void sign_input(void) {
+    unsigned char hash[32], signature[64];
+    log_in();
+    while (fread(hash, sizeof hash, 1, stdin)) {
+        ulong_t mechanism[] = {CKM_ECDSA, 0, 0}, length = sizeof signature;
+        CALL(C_SignInit(session, mechanism, key));
+        CALL(C_Sign(session, hash, sizeof hash, signature, &length));
+        for (ulong_t i = 0; i < length; i++) dprintf(report, "%02x", signature[i]);
+        dprintf(report, "\n");
+    }
 }
 
 static void fork_without_initialize(void) {
@@ -259,8 +274,11 @@ static void jail(void) {
 int main(int count, char **all) {
     const struct { const char *name; void (*run)(void); } checks[] = {
         {"descriptors", descriptors}, {"standard-streams", standard_streams}, {"stack", stack}, {"threads", threads},
-        {"cancellation", cancellation}, {"signals", signals}, {"memory", memory}, {"fork", fork_without_initialize},
-        {"idle-workers", idle_workers}, {"chroot", jail},
+        {"cancellation", cancellation}, {"signals", signals}, {"fork", fork_without_initialize},
+        {"idle-workers", idle_workers}, {"chroot", jail}, {"sign-input", sign_input},
+#ifndef WITHOUT_MALLINFO2
+        {"memory", memory},
+#endif
     };
     report = fcntl(1, F_DUPFD, 500);
     REQUIRE(count >= 4);
