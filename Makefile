@@ -7,21 +7,26 @@ SHIPPED := $(TARGET)/shipped
 PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine kmip policy protocol state storage token)
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh \
-	packaging/test/manual.sh tests/tests/clients/key_formats/files.sh
+	$(wildcard packaging/*.sh packaging/rpm/*) $(patsubst %,packaging/test/%.sh,formats manual platforms reproducible steps) \
+	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh
 CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
 	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
-	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py))
+	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py)) $(wildcard tests/kubernetes/*.py)
 
 .PHONY: help demo test test-all test-ci test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-crates test-outside test-tokens soak-upgrade deps-rest deps-long conformance
+.PHONY: dist test-platforms test-kubernetes
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
 	@echo "make test    format, lints, and the tests that every change needs"
 	@echo "make test-all  the same and everything else: all programs, network faults, more simulated seeds, recipes, packages, builds from a git URL, documentation"
 	@echo "make test-tokens  groups with NSS, openCryptoki, SoftHSM and emulated HSMs, and a software TPM (as root)"
+	@echo "make test-platforms  old C libraries, musl, emulated arm64, and a repeated build of the module (as root)"
+	@echo "make test-kubernetes  the Helm chart, with a real API server (as root)"
 	@echo "make conformance  pkcs11-check, Barbican and OpenDNSSEC on embedded and on SoftHSM members"
-	@echo "make packages  the Debian packages keyraft and keyraft-pkcs11, in $(TARGET)/packages"
+	@echo "make packages  Debian packages, RPMs and archives for this machine's architecture, in $(TARGET)/packages"
+	@echo "make dist    the same for amd64 and arm64"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
 	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, the last release, a million keys (hours; 20 GiB of memory)"
@@ -48,14 +53,27 @@ demo: deps-build
 	cargo build --package keyraft-node --bin keyraft
 	$(TARGET)/debug/keyraft demo
 
+ARCHITECTURES = $(shell dpkg --print-architecture)
+PLATFORMS = $(foreach arch,$(ARCHITECTURES),$(arch)-glibc $(arch)-musl)
+CARGO_PROFILE := release
+CROSS_BUILT = $(TARGET)/platforms/$(CARGO_PROFILE)
+
+define cross-build
+@dev/deps.sh build packages cross
+rm -rf $(CROSS_BUILT)
+packaging/cross-build.sh $(CARGO_PROFILE) $(CROSS_BUILT) $(PLATFORMS)
+endef
+
 # With BINARIES=DIR, the program and the module in that directory are packaged instead of a release build.
 packages:
 	@dev/deps.sh build packages
 ifndef BINARIES
-	cargo build --release --locked --package keyraft-node --bin keyraft
-	cargo build --release --locked --package keyraft-pkcs11
+	$(cross-build)
 endif
-	packaging/build-packages.sh $(or $(BINARIES),$(TARGET)/release) $(TARGET)/packages
+	packaging/build-packages.sh $(or $(BINARIES),$(CROSS_BUILT)) $(TARGET)/packages
+
+dist test-platforms: ARCHITECTURES = amd64 arm64
+dist: packages
 
 image: packages
 	@dev/deps.sh image
@@ -64,7 +82,20 @@ image: packages
 # Installs the packages on three systems with systemd, and runs the image. Requires root.
 test-packages:
 	@dev/deps.sh packages image test-packages
-	packaging/test/run.sh $(or $(BINARIES),$(SHIPPED))
+	packaging/test/run.sh $(or $(BINARIES),$(SHIPPED)) bookworm
+	packaging/test/run.sh $(or $(BINARIES),$(SHIPPED)) trixie
+
+# With CARGO_PROFILE=release, it tests the binaries of `make dist`. Requires root.
+test-platforms: CARGO_PROFILE := unoptimized
+test-platforms:
+	@dev/deps.sh test-platforms
+	$(cross-build)
+	packaging/test/platforms.sh $(CROSS_BUILT)
+	packaging/test/reproducible.sh $(CARGO_PROFILE) $(CROSS_BUILT) amd64-glibc arm64-musl
+
+test-kubernetes:
+	@dev/deps.sh build test-kubernetes
+	dev/kubernetes.sh
 
 FRESH := demo
 # The second system has a package that was once mistaken for libclang.
@@ -76,7 +107,7 @@ test: deps-test lint
 	dev/test.sh quick
 	$(TARGET)/debug/jepsen-lite run --rung sim --nemesis all --time 5 --seed 1..4 --out $(TARGET)/simulated
 
-test-all: test test-rest test-long test-outside test-tokens conformance
+test-all: test test-rest test-long test-outside test-tokens test-platforms test-kubernetes conformance
 
 # ONLY selects tests by name, such as `embedded` or `barbican`, and FILES selects files of pkcs11-check.
 conformance:

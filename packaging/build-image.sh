@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds the container image without a registry, from the package keyraft and Debian's C library. `make image` runs it.
+# Builds the container image without a registry, from the package keyraft, the archives of the module and Debian's C
+# library. `make image` runs it.
 #
 #   packaging/build-image.sh PACKAGES
 #
@@ -27,6 +28,16 @@ for file in ./*.deb "$package"; do
     dpkg-deb --field "$file" >"root/var/lib/dpkg/status.d/$(dpkg-deb --field "$file" Package)"
 done
 rm -r root/usr/lib/*/gconv root/usr/share/man
+# `keyraft copy-module` gives them to the containers of applications.
+for libc in glibc musl; do
+    archive=$packages/keyraft-pkcs11-${version%-*}-$(dpkg-deb --field "$package" Architecture)-$libc.tar.gz
+    if [[ $libc == musl && ! -e $archive ]]; then
+        echo "warning: the image has no module for musl, because the packages were built without one" >&2
+        continue
+    fi
+    mkdir -p root/usr/lib/keyraft/modules/$libc
+    tar --extract --file "$archive" --directory root/usr/lib/keyraft/modules/$libc --strip-components 1 --wildcards '*.so'
+done
 cp -L /etc/os-release root/etc/
 printf '%s\n' 'root:x:0:0::/:/nonexistent' "keyraft:x:$user:$user::/var/lib/keyraft:/nonexistent" >root/etc/passwd
 printf '%s\n' 'root:x:0:' "keyraft:x:$user:" >root/etc/group
@@ -49,4 +60,7 @@ podman import --quiet \
     root.tar "$name" >/dev/null
 rm -f "$packages/keyraft-image.tar"
 podman save --quiet --output "$packages/keyraft-image.tar" "$name"
+cd "$packages"
+sed -i '/ keyraft-image.tar$/d' SHA256SUMS
+sha256sum keyraft-image.tar >>SHA256SUMS
 echo "$packages/keyraft-image.tar"

@@ -22,6 +22,17 @@ build_image() {
     runtime=chroot
 }
 
+image_has_the_modules() {
+    local archive libc root
+    root=$(podman image mount "$image")
+    for archive in "$packages"/keyraft-pkcs11-*.tar.gz; do
+        libc=${archive##*-}
+        tar --extract --to-stdout --file "$archive" --wildcards '*.so' |
+            cmp - "$root/usr/lib/keyraft/modules/${libc%.tar.gz}/libkeyraft_pkcs11.so"
+    done
+    checksums_cover_all_files
+}
+
 # The words of a field of the image's configuration.
 image_config() {
     podman image inspect --format "{{range .Config.$1}}{{.}} {{end}}" "$image"

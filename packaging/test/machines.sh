@@ -14,10 +14,12 @@ create_base() {
     local sources host base=$work/base
     # Uses the package sources of this machine, which may be a local mirror.
     sources=$(find /etc/apt/sources.list.d -name 'debian.sources' -print -quit)
+    sources=${sources:-/etc/apt/sources.list}
+    sed "s/$own_suite/$suite/g" "$sources" >"$work/${sources##*/}"
     mmdebstrap --quiet --variant=apt --include=systemd-sysv,openssh-server --skip=cleanup/apt,download/empty \
         --dpkgopt=force-unsafe-io --aptopt='Acquire::Languages "none"' \
         --customize-hook="chroot \"\$1\" apt-get install -qq --download-only $*" \
-        "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$base" "${sources:-/etc/apt/sources.list}"
+        "$suite" "$base" "$work/${sources##*/}"
     mkdir -p "$base/root/.ssh"
     ssh-keygen -q -t ed25519 -N '' -f "$base/root/.ssh/id_ed25519"
     cp "$base/root/.ssh/id_ed25519.pub" "$base/root/.ssh/authorized_keys"

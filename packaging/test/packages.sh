@@ -4,10 +4,12 @@ module=/usr/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)/pkcs11/libkeyraf
 drop_ins=/etc/systemd/system/keyraft.service.d
 
 build_packages() {
+    local provider=
+    [[ $suite == bookworm ]] || provider='pkcs11-provider p11-kit-modules'
     # It mostly waits for downloads, so it runs until the machines need it.
-    create_base libengine-pkcs11-openssl openssl softhsm2 >"$work/base.log" 2>&1 &
+    create_base libengine-pkcs11-openssl openssl softhsm2 rpm "$provider" >"$work/base.log" 2>&1 &
     base_job=$!
-    packaging/build-packages.sh "$binaries" "$packages" --fast --compress-type gz --compress-system
+    packaging/build-packages.sh "$binaries" "$packages"
     [[ -n $earlier ]] || repackage_with_lower_version
 }
 
@@ -84,12 +86,18 @@ readme_leads_to_a_signature() {
     local commands begun=$EPOCHREALTIME
     commands=$(sed -n '/^## Install$/,/^```$/p' README.md | sed '1,/^```sh$/d;$d')
     [[ $(wc -l <<<"$commands") -eq 5 ]] || fail "the README does not have five commands: $commands"
+    # As the README says for older systems.
+    if [[ $suite == bookworm ]]; then
+        commands=${commands/pkcs11-provider p11-kit-modules/libengine-pkcs11-openssl}
+        commands=${commands/-provider pkcs11 -provider default/-engine pkcs11 -keyform engine}
+    fi
     on a "$commands"
     # The time is not asserted, because it depends on the load of this machine.
     echo "the five commands of the README took $((${EPOCHREALTIME%[.,]*} - ${begun%[.,]*})) s" >&3
     on c keyraft key show web --pem | sed -n '/BEGIN PUBLIC KEY/,/END PUBLIC KEY/p' >"$work/web.pem"
     openssl dgst -verify "$work/web.pem" -signature "$work/a/root/root/signature" "$work/base/usr/lib/os-release"
     eventually has_members_in_sync a 3
+    on a apt install -y libengine-pkcs11-openssl
     # Only a group with a recovery key has backups.
     on a 'keyraft backup create keys.backup && openssl pkey -in /etc/keyraft/recovery.key -pubout | cmp - /etc/keyraft/recovery.pem'
 }
@@ -113,6 +121,7 @@ member_is_confined() {
 ./keyraft.toml root:root 644
 ./recovery.key root:root 600
 ./recovery.pem root:root 644
+./setup-options root:root 600
 ./so-pin root:root 600
 ./token-pin keyraft:keyraft 600
 ./token-so-pin root:root 600
@@ -146,15 +155,16 @@ applications_survive_their_own_member() {
 setup_leaves_a_member_unchanged() {
     local before files='find /etc/keyraft -type f -not -name authority.pem | sort | xargs sha256sum'
     before=$(on a "$files")
-    refuses 4 'already configures a member' on a keyraft setup --new-group
-    refuses 4 'already configures a member' on a 'keyraft invite --with-secrets >invitation; keyraft setup --join invitation'
+    prints 'Nothing was changed' on a keyraft setup --new-group
+    refuses 4 'already configures a member' on a keyraft setup --new-group --label other
+    prints 'Nothing was changed' on a 'keyraft invite --with-secrets >invitation; keyraft setup --join invitation'
     refuses 4 'contains a member that' on a keyraft --config /root/other/keyraft.toml setup --new-group
     [[ $(on a "$files") == "$before" ]]
 }
 
 purge_keeps_the_keys() {
     on c apt remove -y keyraft keyraft-pkcs11
-    refuses 3 inactive on c systemctl is-active keyraft
+    prints '^inactive$' on c systemctl show --property ActiveState --value keyraft
     prints '/etc/keyraft was kept.*/var/lib/keyraft was kept' on c apt purge -y keyraft
     prints '^$' on c 'find /usr /etc -name "*keyraft*" -not -path /etc/keyraft -prune -not -path "/etc/keyraft/*"'
     on c 'apt install -y ./keyraft*.deb && systemctl enable --now keyraft'
@@ -272,6 +282,31 @@ END
     # The next member does not inherit the permissions.
     on c "$reset && keyraft setup --new-group"
     prints '^yes$' on c systemctl show --property ProtectHome --value keyraft
+}
+
+# A new group of all machines, which run the same command.
+peers_form_a_group() {
+    local host job jobs=()
+    local setup='keyraft setup --peers a,b,c --advertise $HOSTNAME --join-secret-file join-secret --no-recovery-key --rejoin'
+    for host in "${hosts[@]}"; do
+        on "$host" 'systemctl stop keyraft && rm -r /etc/keyraft /var/lib/keyraft
+            umask 077; echo a secret that all three machines have >join-secret'
+    done
+    for host in "${hosts[@]}"; do
+        on "$host" "$setup" &
+        jobs+=($!)
+    done
+    for job in "${jobs[@]}"; do wait "$job"; done
+    for host in "${hosts[@]}"; do eventually has_members_in_sync "$host" 3; done
+    prints 'Nothing was changed' on b "$setup"
+    refuses 1 refused on b ': </dev/tcp/127.0.0.1/9464'
+    on b "$setup --metrics 127.0.0.1:9464"
+    eventually on b ': </dev/tcp/127.0.0.1/9464'
+    eventually has_members_in_sync a 3
+    on a keyraft member leave c --yes
+    eventually has_members_in_sync a 2
+    on c "$setup"
+    eventually has_members_in_sync c 3
 }
 
 # A new group on the machine b, with the earlier packages.

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Tests the Debian packages, `keyraft setup`, the first commands of the README, and the container image. Requires root.
+# Tests the packages, `keyraft setup`, the first commands of the README, and the container image. Requires root.
 # `make test-packages` runs it.
 #
-#   packaging/test/run.sh BINARIES
+#   packaging/test/run.sh BINARIES [bookworm|trixie]
 #
+# The second argument is the Debian release on which they are installed, by default that of this machine.
 # BINARIES has the program and the module. KEYRAFT_EARLIER_PACKAGES names a directory with the packages of an earlier
 # release, which are upgraded. Without it, they are the present ones with a lower version.
 set -euo pipefail
-[[ $# -eq 1 ]] || { echo "usage: $0 BINARIES" >&2; exit 2; }
+[[ $# -eq 1 || $# -eq 2 ]] || { echo "usage: $0 BINARIES [bookworm|trixie]" >&2; exit 2; }
 if [[ $(id -u) -ne 0 ]]; then
     [[ ${KEYRAFT_SKIP_ROOT_TESTS:-} == 1 ]] && { echo "skipped, since KEYRAFT_SKIP_ROOT_TESTS=1: the packages need root"; exit 0; }
     echo "the test of the packages needs root: run as root, or set KEYRAFT_SKIP_ROOT_TESTS=1" >&2
@@ -29,6 +30,8 @@ if [[ $$ -ne 1 ]]; then
 fi
 
 binaries=$(realpath "$1")
+own_suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
+suite=${2:-$own_suite}
 earlier=${KEYRAFT_EARLIER_PACKAGES:+$(realpath "$KEYRAFT_EARLIER_PACKAGES")}
 cd "$(dirname "$0")/../.."
 packages=$work/packages
@@ -37,69 +40,19 @@ chmod 755 "$work"
 [[ $cgroups == /sys/fs/cgroup ]] || mount --bind "$cgroups" /sys/fs/cgroup
 for dir in /run/netns /run/systemd/nspawn /run/crun; do mount --mkdir -t tmpfs tmpfs "$dir"; done
 
-fail() {
-    echo "$*" >&2
-    exit 1
-}
-
-# Repeats a command until it succeeds, for at most two minutes.
-eventually() {
-    local end=$((SECONDS + 120)) output
-    until output=$("$@" 2>&1); do
-        ((SECONDS < end)) || fail "after two minutes: $*: $output"
-        sleep 0.2
-    done
-}
-
-# prints PATTERN COMMAND...: true if the command succeeds, and its output matches.
-prints() {
-    local pattern=$1 output
-    shift
-    output=$("$@" 2>&1) && [[ $output =~ $pattern ]] && return
-    echo "expected success and '$pattern' from $*: $output" >&2
-    return 1
-}
-
-# refuses CODE PATTERN COMMAND...: true if the command fails with this exit code, and its output matches.
-refuses() {
-    local expected=$1 pattern=$2 output code=0
-    shift 2
-    output=$("$@" 2>&1) || code=$?
-    [[ $code -eq $expected && $output =~ $pattern ]] && return
-    echo "expected exit code $expected and '$pattern' from $*, but got $code: $output" >&2
-    return 1
-}
-
-# Runs a function. Its output is shown only if it fails. What it writes to descriptor 3 is always shown.
-step() {
-    local begun=$SECONDS
-    current=$1
-    "$@" >"$work/step.log" 2>&1
-    echo "$1 ... ok ($((SECONDS - begun)) s)"
-}
-
-report() {
-    [[ $? -eq 0 ]] && return
-    {
-        echo "${current:-the preparation} ... FAILED: $failed_command"
-        tail -n 60 "$work/step.log"
-        print_logs
-    } >&3 2>&3
-}
-
-exec 3>&1
-failed_command=
-set -E
-trap 'failed_command="${BASH_SOURCE[0]}:$LINENO, called from line ${BASH_LINENO[0]}"' ERR
-trap report EXIT
+. packaging/platforms.sh
+. packaging/test/steps.sh
 . packaging/test/machines.sh
 . packaging/test/packages.sh
+. packaging/test/formats.sh
 . packaging/test/manual.sh
 . packaging/test/image.sh
 
 step build_packages
 step packages_follow_debian_policy
 step links_of_the_packaged_manual_work
+step checksums_cover_all_files
+step bills_name_the_cryptographic_libraries
 step boot_machines
 step readme_leads_to_a_signature
 step member_is_confined
@@ -113,6 +66,9 @@ step setup_asks_on_a_terminal
 step manual_replaces_a_dead_member
 step manual_restores_a_backup
 step setup_opens_the_sandbox_for_the_token
+step peers_form_a_group
 step upgrade_restarts_the_member
+step rpms_install_upgrade_and_keep_the_keys
 step build_image
+step image_has_the_modules
 step containers_form_a_group
