@@ -287,10 +287,10 @@ END
 # A new group of all machines, which run the same command.
 peers_form_a_group() {
     local host job jobs=()
-    local setup='keyraft setup --peers a,b,c --advertise $HOSTNAME --join-secret-file join-secret --no-recovery-key --rejoin'
+    local setup='keyraft setup --peers a,b,c --join-secret-file join-secret --no-recovery-key --rejoin'
     for host in "${hosts[@]}"; do
         on "$host" 'systemctl stop keyraft && rm -r /etc/keyraft /var/lib/keyraft
-            umask 077; echo a secret that all three machines have >join-secret'
+            umask 077; echo a-secret-that-all-three-machines-have >join-secret'
     done
     for host in "${hosts[@]}"; do
         on "$host" "$setup" &
