@@ -130,7 +130,8 @@ static void *use_stack(void *unused) {
 
 static void stack(void) {
     size_t size = KIB * KIB, untouched = 0;
-    char *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    /* Old versions of glibc discard private pages of the stack when the thread ends. */
+    char *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     pthread_attr_t attributes;
     pthread_t thread;
     memset(memory, 0x5a, size);
