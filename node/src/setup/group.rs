@@ -117,8 +117,7 @@ impl Steps<'_> {
             add_client(client, &name, &staged, None).await?;
         }
         if self.config.rejoins() && self.mode.is_some_and(Mode::has_peers) {
-            let members: Vec<_> = status.members.iter().map(|row| row.member).collect();
-            remove_clients(client, &self.config.name, &members).await?;
+            remove_clients(client, &self.config.name, &status.members).await?;
         }
         let topology = client_folder::committed_topology(client).await?;
         installation.install_client(&topology, &client_folder::kmip_authorities(&client).await?)

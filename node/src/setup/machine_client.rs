@@ -2,6 +2,7 @@
 
 use crate::command::prelude::*;
 use keyraft_core::domain::ApplicationName;
+use keyraft_protocol::MemberStatus;
 
 /// The name of the client for a member's machine. The id makes it unique, also if the machine joins again.
 pub(crate) fn client_name(member_name: &str, member: MemberId) -> Result<ApplicationName> {
@@ -23,11 +24,13 @@ pub(crate) fn owner(client: &Name, member_name: &str) -> Option<MemberId> {
 pub(crate) async fn remove_clients(
     client: Requests<'_>,
     member_name: &str,
-    kept: &[MemberId],
+    kept: &[MemberStatus],
 ) -> Result<Vec<Name>> {
     let mut removed = Vec::new();
     for row in client.request(typed::clients()).await? {
-        if owner(&row.name, member_name).is_some_and(|id| !kept.contains(&id)) {
+        // The id alone says nothing, because a restore gives that of the backup's writer to any machine.
+        let is_kept = kept.iter().any(|member| owner(&row.name, &member.name) == Some(member.member));
+        if owner(&row.name, member_name).is_some() && !is_kept {
             keyraft::operations::clients::remove(&client, &row.name).await?;
             removed.push(row.name);
         }

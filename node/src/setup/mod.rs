@@ -165,8 +165,10 @@ fn complete(
     runtime: &Runtime,
 ) -> Result<u8> {
     let config = Config::load(&installation.config)?;
-    // If all peers restarted after their setup, the last one would have no quorum for its own.
-    let keeps_running = options.serve && mode.is_some_and(Mode::has_peers);
+    // A service must not be reported as started before its client exists, so it gets a new process after that. Peers
+    // do not: if all of them restarted, the last one would have no quorum for its own setup.
+    let is_service = std::env::var_os("NOTIFY_SOCKET").is_some();
+    let keeps_running = options.serve && (!is_service || mode.is_some_and(Mode::has_peers));
     let was_running = mode.is_none() && std::os::unix::net::UnixStream::connect(&config.socket).is_ok();
     let mut member = if was_running && !(has_changed && installation.uses_systemd) {
         StartedMember::Unit

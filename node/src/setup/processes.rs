@@ -200,7 +200,7 @@ fn systemctl(verb: &str, socket: &Path) -> Result<()> {
 pub(super) enum StartedMember {
     /// It runs as a service from now on.
     Unit,
-    /// It runs until setup has added the client, unless its peers need it.
+    /// It runs until setup has added the client, or goes on for `--serve`.
     Temporary { child: Child, _watch: Watch },
 }
 

@@ -82,6 +82,8 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     assert_eq!(peers.machines[2].json("partition show default")["keep_deleted_seconds"], 7 * 86_400);
     assert_eq!([0, 1].map(|at| peers.machines[at].path("so-pin").exists()), [true, false]);
 
+    // After a restore, the id in the name of an old client can be that of another machine.
+    peers.machines[1].json("client add p0-m2 --out old");
     peers.machines[0].stop();
     peers.machines[0] = Peers::empty_machine();
     peers.start(0, &format!("{options} --label other"));
@@ -255,7 +257,6 @@ fn member_starts_again_with_a_read_only_root_and_files_of_its_group() {
         machine.wait_for_status(|status| {
             status["can_change"] == true && !machine.path("setup-unfinished").exists()
         });
-        machine.wait_for_status(|status| status["can_change"] == true);
         machine.json("key create aes:256");
         assert_eq!(machine.stop(), Some(0));
     }

@@ -40,8 +40,7 @@ impl Leave {
         let (mut left, mut warnings) = (Left { members: Vec::new(), clients: Vec::new() }, Vec::new());
         for (id, name) in leaving {
             let group = client.request(typed::status_at_read_index()).await?;
-            let kept: Vec<_> =
-                group.members.iter().map(|row| row.member).filter(|row| Some(*row) != id).collect();
+            let kept: Vec<_> = group.members.iter().filter(|row| Some(row.member) != id).cloned().collect();
             if let Some(member) = id {
                 if let Some(why) = members::quorum_lost_with(&client, &group, member).await? {
                     let what = format!("{member} ('{name}') cannot leave now: {why}");
