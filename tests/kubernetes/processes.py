@@ -1,5 +1,7 @@
 """Runs programs, and waits for their effects."""
 
+import os
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -38,7 +40,7 @@ def eventually(what, condition):
 
 def spawn(log, *command):
     with open(log, "ab") as output:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
 
 
 class Servers:
@@ -57,5 +59,6 @@ class Servers:
     def kill(self, *names):
         for name in names:
             process = self.running.pop(name)
-            process.kill()
+            # `keyraft setup --serve` runs the member as a child.
+            os.killpg(process.pid, signal.SIGKILL)
             process.wait()

@@ -26,7 +26,9 @@ def form_group(servers):
     Path("join-secret").touch(0o600)
     Path("join-secret").write_text(secrets.token_hex())
     peers = ",".join(f"127.0.0.1:{port}" for port in MEMBERS.values())
-    program = ("env", f"KEYRAFT_PEERS={peers}", "KEYRAFT_JOIN_SECRET_FILE=join-secret", "KEYRAFT_ENROLL_OPERATORS=admin", "keyraft")
+    # As root, setup would look for the user of the package.
+    program = ("unshare", "--map-user=1000", "--map-group=1000", "env", f"KEYRAFT_PEERS={peers}",
+               "KEYRAFT_JOIN_SECRET_FILE=join-secret", "KEYRAFT_ENROLL_OPERATORS=admin", "keyraft")
     for name, port in MEMBERS.items():
         servers.start(
             name, *program, f"--config={name}/config/keyraft.toml", "setup", "--serve", f"--name={name}", f"--data={name}/data",
@@ -112,6 +114,7 @@ def test_running_api_server_follows_a_rotation_and_old_secrets_stay(cluster):
 @pytest.mark.parametrize("member", MEMBERS)
 def test_secrets_survive_a_killed_member(cluster, servers, member):
     servers.kill(member)
+    eventually("the group misses the member", lambda: attempt("keyraft", "--operator=admin", "status").returncode == 11)
     cluster.restart_and_read()
     cluster.write_secret()
     servers.start(member)
