@@ -87,8 +87,9 @@ class Nodes(threading.Thread):
             pod = self.pods.get(uid)
             if "deletionTimestamp" not in manifest["metadata"]:
                 if not pod and name not in self.held:
-                    self.pods[uid] = Pod(self, manifest, len(self.pods) + 2)
-                    self.pods[uid].start()
+                    pod = Pod(self, manifest, len(self.pods) + 2)
+                    pod.start()
+                    self.pods[uid] = pod
             elif pod and pod.is_alive():
                 if name not in self.lingering:
                     pod.deleted.set()

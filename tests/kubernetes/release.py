@@ -49,7 +49,7 @@ class Release:
         assert sorted(members) == names
         assert {self.public_key(at) for at in range(size)} == {Path("web.pem").read_text()}
         clients = {word for word in self.keyraft("client", "list").split() if word.startswith("keyraft-")}
-        assert clients == {f"{name}-{member}" for name, member in members.items()}
+        assert clients == {f"{name}-{member}" for name, member in members.items()}, (clients, members)
 
     def evict(self, name):
         try:

@@ -16,7 +16,7 @@ TEMPLATE = ("helm", "template", "keyraft", CHART, PUBLIC_KEY)
 def keys(servers):
     run("keyraft", "recovery-key", "create", "--out", ".")
     Path("both.pem").write_text(Path("recovery.pem").read_text() + Path("recovery.key").read_text())
-    run("openssl", "pkey", "-in", "recovery.key", "-outform", "DER", "-out", "private.der")
+    Path("bare.key").write_text(Path("recovery.key").read_text().split("-----")[2])
     for encoding in ("utf-16", "cp1252"):
         Path(encoding).write_text("# Schlüssel", encoding=encoding)
     Path("notepad.pem").write_text(Path("recovery.pem").read_text(), encoding="utf-8-sig", newline="\r\n")
@@ -44,7 +44,7 @@ def test_same_key_renders_the_same_text():
     ("--set-file=recoveryKey=recovery.key", "contain a private key"),
     ("--set-file=recoveryKey=both.pem", "contain a private key"),
     ("--set-file=apply.state=recovery.key", "contain a private key"),
-    ("--set-file=recoveryKey=private.der", "not one public key"),
+    ("--set-file=recoveryKey=bare.key", "not one public key"),
     ("--set-file=recoveryKey=/dev/null", "not one public key"),
     ("--set-file=apply.state=utf-16", "as UTF-8"),
     ("--set-file=apply.state=cp1252", "as UTF-8"),
