@@ -1,6 +1,6 @@
 //! Checks a member before it serves: its data directory, its token, its configuration. Changes nothing.
 
-use super::engine::unlock;
+use super::unlock::unlock;
 use super::{MemberConfig, StartError, check_member_name, check_same_epoch, data_dir, open_token};
 use crate::envelope::EnvelopeKeys;
 use crate::local_changes::LocalChanges;

@@ -2,6 +2,7 @@
 
 use super::assembly::{Parts, assemble};
 use super::compat::unsupported_level;
+use super::unlock::unlock;
 use super::{
     MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, conflict_file,
     data_dir, member_info, open_token, setup_attempt, token_reopening,
@@ -27,7 +28,6 @@ use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{
     Answer, ApiResult, Channel, ClientRequest, Hello, MemberAnswer, MemberRequest, RaftCall, Request,
     Response,
@@ -35,7 +35,7 @@ use keyraft_protocol::{
 use keyraft_state::State;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
-use keyraft_token::{SmkPresence, Token};
+use keyraft_token::Token;
 use openraft::storage::RaftLogStorage;
 use std::sync::Arc;
 use std::time::Duration;
@@ -369,28 +369,6 @@ fn log_forced_recovery(config: &MemberConfig, identity: &Identity) -> Result<(),
         data_dir::clear_force_notice(&config.dir)?;
     }
     Ok(())
-}
-
-/// Decrypts the envelope keys, and checks that the token holds the SMKs that belong to them.
-pub(super) async fn unlock(token: &Token, identity: &Identity) -> Result<EnvelopeKeys, StartError> {
-    let keys = EnvelopeKeys::default();
-    for row in &identity.generations {
-        let generation = row.generation;
-        match token.has_smk(generation, &row.self_blob).await? {
-            SmkPresence::Present => {}
-            SmkPresence::Absent => return Err(StartError::SmkAbsent { generation, group: identity.group }),
-            SmkPresence::Foreign => return Err(StartError::SmkForeign { generation }),
-        }
-        let key = token.decrypt(&row.locked_envelope_key).await.map(EnvelopeKey::from_decrypted);
-        let key = key.map_err(|error| StartError::of_decryption(error, StartError::Locked))?;
-        let key = key.map_err(|_| {
-            let path = std::path::PathBuf::from("identity");
-            let source = keyraft_core::codec::CodecError::Decode("an envelope key has a wrong length".into());
-            StartError::DataDir(super::DataDirError::Damaged { path, source })
-        })?;
-        keys.insert(generation, key);
-    }
-    Ok(keys)
 }
 
 /// The hello that a member sends to the others.

@@ -2,7 +2,8 @@
 //! Only an operator can start it.
 
 use super::data_dir::{self, Identity};
-use super::engine::{transport_hello, transport_identity, unlock};
+use super::engine::{transport_hello, transport_identity};
+use super::unlock::unlock;
 use super::{MemberConfig, StartError, open_token};
 use crate::context::roster_of;
 use crate::discovery::SeedAddresses;

@@ -21,6 +21,7 @@ mod restore_backup; // creates a group from a backup file
 pub mod setup_attempt; // remembers unfinished commands
 mod token_login; // opens and unlocks the token, and remembers refused PINs
 mod token_reopening; // decides when a failed token is opened anew
+mod unlock; // decrypts the envelope keys
 
 use crate::addresses::AddressHost;
 use crate::admission::DomainStoreError;
