@@ -1,6 +1,7 @@
 //! The configuration file. An error contains the file, the key, the problem and the solution. Reading it
 //! changes nothing. The file contains only the sources of secrets, which are read when a command needs them.
 
+mod documentation; // the example and the reference
 mod file; // the file as it is written
 mod formation; // the peers
 mod keys; // all keys of the file
@@ -9,8 +10,8 @@ mod kmip; // the KMIP port
 mod tests;
 mod value_kind; // the types of values
 
+pub use documentation::{example, reference};
 pub use formation::FormationSection;
-pub use keys::{example, reference};
 
 use crate::exit::{CommandError, Exit, Result};
 use crate::pin_key::PinKey;

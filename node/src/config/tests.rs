@@ -20,7 +20,11 @@ fn parse(text: &str) -> Result<Config> {
 
 /// A valid file in which one key is replaced by `value` (TOML) or removed.
 fn with(section: &str, name: &str, value: Option<&str>) -> String {
-    let mut table: toml::Table = MINIMAL.parse().expect("is TOML");
+    // The keys of this section are valid only together.
+    let with_peers = MINIMAL.replace("[token]", "advertise = 'a.internal:7400'\n[token]")
+        + "[formation]\npeers = ['a.internal:7400', 'b:1']\nsecret_env = 'S'";
+    let base = if section == "formation" { &with_peers } else { MINIMAL };
+    let mut table: toml::Table = base.parse().expect("is TOML");
     let inner = section.split('.').fold(&mut table, |outer, name| {
         let entry = outer.entry(name).or_insert_with(|| toml::Value::Table(toml::Table::new()));
         entry.as_table_mut().expect("is a section")

@@ -29,11 +29,19 @@ fn keyraft_toml() {
 
 #[test]
 fn declared_state() {
-    let status = GroupStatus { feature_level: Release::BUILT.newest_level, ..crate::samples::status() };
+    let status = GroupStatus {
+        feature_level: Release::BUILT.newest_level,
+        members: Vec::new(),
+        ..crate::samples::status()
+    };
     let (options, members, host_configs, bindings) = Default::default();
     let settings = GroupSettings { group: status.group, options, members, host_configs, bindings };
     let group = Present::new(status, settings, Vec::new());
     let sample = include_str!("../../../node/tests/commands/declared.toml").replace("[\"a\"]", "['a:1']");
+    // This group has neither members nor partitions.
+    let sample = sample.replace("\"default\"", "'empty'");
+    plan(&Source::new("f", sample.as_bytes()).parse().expect("is TOML"), &group, &Context::default())
+        .expect("fits");
     fuzz(vec![sample.into()], |bytes| {
         let source = Source::new("f", bytes);
         let compare = |file| plan(&file, &group, &Context::default()).map_err(|fault| source.locate(fault));
