@@ -42,11 +42,13 @@ impl Life<'_> {
         self.erase(machine);
         self.install_newest(machine);
         let line = format!("init {NEW_TOKEN} --timeout 120");
-        let mut joined = self.command(machine, &line);
-        if is_locked && joined.is_err() {
-            self.attempt(others[0], &format!("token accept {}", self.site.name(machine)))?;
-            joined = self.command(machine, &line);
-        }
+        let accept = format!("token accept {}", self.site.name(machine));
+        let mut join = || {
+            is_locked.then(|| self.attempt(others[0], &accept));
+            self.command(machine, &line)
+        };
+        // The removal of the namesake ends the first acceptance, which only a token with ways out needs.
+        let joined = join().or_else(|refusal| if is_locked { join() } else { Err(refusal) });
         (0..MACHINES).for_each(|one| self.act(one, Action::SetPeers(None)));
         self.machines[machine].member =
             joined.or_else(|error| Check::Recovery.fails(error))?["member"].as_str().map(Into::into);
