@@ -102,6 +102,10 @@ pub(super) fn update_files(
     let mut options = options.clone();
     options.token_initialize_args_file.take_if(|path| respects_edits && !path.is_file());
     let (old, earlier) = (Config::load(&installation.config)?, installation.earlier_options());
+    // Its client and its places go by its name, and with that of another member it would not start.
+    if let Some(name) = options.name.take_if(|name| *name != old.name) {
+        eprintln!("warning: the member keeps its name '{}', and does not become '{name}'", old.name);
+    }
     options.listen =
         options.listen.or_else(|| earlier.as_ref()?.contains_key("member.listen").then_some(old.listen));
     let (given, (_, config)) = (settings::given(&options)?, Config::read(&installation.config)?);
