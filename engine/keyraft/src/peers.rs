@@ -15,12 +15,17 @@ pub struct Peers {
     addresses: Vec<String>,
     secret: Zeroizing<String>,
     rejoin: bool,
+    only_join: bool,
 }
 
 /// Without the secret.
 impl fmt::Debug for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Peers").field("addresses", &self.addresses).finish_non_exhaustive()
+        f.debug_struct("Peers")
+            .field("addresses", &self.addresses)
+            .field("rejoin", &self.rejoin)
+            .field("only_join", &self.only_join)
+            .finish_non_exhaustive()
     }
 }
 
@@ -37,7 +42,7 @@ impl Peers {
         join_secret: impl Into<String>,
     ) -> Self {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        Self { addresses, secret: Zeroizing::new(join_secret.into()), rejoin: false }
+        Self { addresses, secret: Zeroizing::new(join_secret.into()), rejoin: false, only_join: false }
     }
 
     /// Lets a member with an empty data directory take the place of a dead member with its name. A removed member joins
@@ -45,11 +50,23 @@ impl Peers {
     ///
     /// ```
     /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
-    /// assert!(format!("{:?}", peers.rejoin()).contains("b:7400"));
+    /// assert!(format!("{:?}", peers.rejoin()).contains("rejoin: true"));
     /// ```
     #[must_use]
     pub fn rejoin(self) -> Self {
         Self { rejoin: true, ..self }
+    }
+
+    /// Never creates a group. Set this once the group exists: peers that have all lost their disks then wait for a
+    /// restore, instead of forming a new, empty group.
+    ///
+    /// ```
+    /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
+    /// assert!(format!("{:?}", peers.only_join()).contains("only_join: true"));
+    /// ```
+    #[must_use]
+    pub fn only_join(self) -> Self {
+        Self { only_join: true, ..self }
     }
 }
 
@@ -80,13 +97,13 @@ impl MemberOptions {
     /// An option is missing or wrong, the group refuses this member's domain or token, or it has another label,
     /// recovery key or locking than a new member expects.
     pub async fn form_group(&self, label: impl Into<String>, peers: &Peers) -> Result<Member, Error> {
-        let Peers { addresses, secret, rejoin } = peers.clone();
+        let Peers { addresses, secret, rejoin, only_join } = peers.clone();
         let secret = spawn_blocking(move || JoinSecret::new(secret.as_bytes())).await;
         let secret = secret.map_err(|error| Error::Refused(format!("Peers::new: {error}")))?;
         let (config, token) = (self.clone().or_domain_of(&secret).config()?, self.new_token()?);
         let peers = check_peers(&addresses, &config.advertise);
         let peers = peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?;
-        let formation = Formation { peers, secret, rejoin, operators: Vec::new() };
+        let formation = Formation { peers, secret, rejoin, only_join, operators: Vec::new() };
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
         let expects_recovery_key = group.recovery_key.is_some();
         spawn_cancellable(async move {

@@ -19,7 +19,7 @@ pub enum Decision {
     Refused(String),
 }
 
-/// `new_group` is None if this machine is known to have had a group.
+/// `new_group` is None if the group is known to exist.
 pub fn decide(
     own: &str,
     peers: &BTreeSet<String>,
@@ -54,11 +54,9 @@ pub fn decide(
             Err(failure) => format!("{peer}: {}", failure.message),
         });
     }
+    obstacles.extend(new_group.is_none().then(|| "this machine may only join an existing group".into()));
     match peers.first().filter(|founder| *founder != own) {
         _ if !obstacles.is_empty() => Decision::Wait(obstacles.join("; ")),
-        _ if new_group.is_none() => {
-            Decision::Wait("no peer has the group that this machine belonged to".into())
-        }
         Some(founder) => Decision::Wait(format!("{founder} has to create the group")),
         None => Decision::Create,
     }

@@ -28,6 +28,8 @@ pub struct Formation {
     pub secret: JoinSecret,
     /// True if an empty member replaces its dead namesake, and a removed one joins again.
     pub rejoin: bool,
+    /// True if the group is known to exist, so that empty peers wait for it instead of creating one.
+    pub only_join: bool,
     /// The operators whose certificates a holder of the secret may get.
     pub operators: Vec<Name>,
 }

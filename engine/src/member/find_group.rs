@@ -56,7 +56,7 @@ pub async fn find_group(
             is_locked: group.locked,
         }),
     };
-    let is_new = group.is_some() && !data_dir::removed::exists(&config.dir)?;
+    let is_new = group.is_some() && !formation.only_join && !data_dir::removed::exists(&config.dir)?;
     let (address, peers) = (config.advertise.clone(), formation.peers.clone());
     let answer = PeerAnswer::Empty { address, peers, expects: applicant.expects.clone() };
     let empty = Arc::new(EmptyPeer(Responder::new(formation.secret.clone())?, answer));

@@ -291,6 +291,7 @@ impl Machine {
             peers: (0..count).map(address).collect(),
             secret: JoinSecret::new(format!("{number:032}").as_bytes()).expect("is long enough"),
             rejoin: true,
+            only_join: false,
             operators: Vec::new(),
         });
     }

@@ -88,6 +88,19 @@ fn group_that_only_its_founder_knows_accepts_no_key() {
 }
 
 #[test]
+fn any_peer_that_only_joins_prevents_a_new_group() {
+    for cautious in [0, 2] {
+        scenario(0, move |group| {
+            add_peers(group, 3);
+            group.machine(cautious).formation.as_mut().expect("has peers").only_join = true;
+            (0..3).for_each(|peer| group.start(peer));
+            group.advance(LONG);
+            assert_eq!([0, 1, 2].map(|peer| group_on(group, peer)), [None; 3]);
+        });
+    }
+}
+
+#[test]
 fn last_disk_prevents_a_new_group_and_continues_the_old_one() {
     scenario(0, |group| {
         let key = form_three(group);

@@ -122,5 +122,6 @@ pub(super) struct FormationFile {
     pub secret_env: Option<String>,
     pub secret_credential: Option<String>,
     pub rejoin: bool,
+    pub only_join: bool,
     pub operators: Vec<String>,
 }

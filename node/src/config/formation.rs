@@ -16,6 +16,7 @@ pub struct FormationSection {
     secret: SecretSource,
     /// See [`Formation::rejoin`].
     pub rejoin: bool,
+    only_join: bool,
     operators: Vec<Name>,
 }
 
@@ -50,11 +51,17 @@ impl FormationSection {
             name.parse()
                 .map_err(|why| config_error(path, "formation.operators", format!("has '{name}'"), why))
         });
-        Ok(Some(Self { peers, secret, rejoin: file.rejoin, operators: operators.collect::<Result<_>>()? }))
+        Ok(Some(Self {
+            peers,
+            secret,
+            rejoin: file.rejoin,
+            only_join: file.only_join,
+            operators: operators.collect::<Result<_>>()?,
+        }))
     }
 
     pub(super) fn read(&self) -> Result<Formation> {
-        let Self { peers, secret, rejoin, operators } = self.clone();
-        Ok(Formation { peers, secret: secret.read_join_secret()?.1, rejoin, operators })
+        let Self { peers, secret, rejoin, only_join, operators } = self.clone();
+        Ok(Formation { peers, secret: secret.read_join_secret()?.1, rejoin, only_join, operators })
     }
 }

@@ -466,6 +466,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key(
         "formation",
+        "only_join",
+        ValueKind::Flag,
+        OPTIONAL,
+        "true",
+        "Never creates a group, even if all peers are empty. Set it once the group exists.",
+    ),
+    key(
+        "formation",
         "operators",
         ValueKind::Texts,
         OPTIONAL,

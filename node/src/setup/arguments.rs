@@ -38,6 +38,9 @@ pub struct Setup {
     /// With --peers: replace the dead member with this name after the loss of a disk, and join again after a removal
     #[arg(long, env = "KEYRAFT_REJOIN", value_parser = BoolishValueParser::new())]
     pub rejoin: bool,
+    /// With --peers: never create a group, even if all peers are empty. Add it once the group exists
+    #[arg(long, env = "KEYRAFT_ONLY_JOIN", value_parser = BoolishValueParser::new())]
+    pub only_join: bool,
     /// With --peers: the operators that 'keyraft operator enroll' may create, separated by commas
     #[arg(long, env = "KEYRAFT_ENROLL_OPERATORS", value_name = "NAME", value_delimiter = ',')]
     pub enroll_operators: Vec<String>,

@@ -120,7 +120,7 @@ pub(super) fn rejoin(installation: &Installation, config: &Config) -> Result<()>
     let _ = std::fs::remove_dir_all(installation.staged_client());
     installation.prepare_data(&config.data)?;
     let mut command = keyraft(installation)?;
-    command.args(["init", "--only-join"]).stdin(Stdio::null());
+    command.args(["init", "--again"]).stdin(Stdio::null());
     // Only the embedded token is a part of the data directory.
     if config.token.module.is_none() {
         let so_pin = installation.read(files::TOKEN_SO_PIN).or_else(|_| random_pin())?;

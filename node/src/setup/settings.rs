@@ -48,6 +48,7 @@ pub(super) fn given(options: &Setup) -> Result<Settings> {
         ("formation.peers", list(&address::of_peers(&options.peers, options.listen))),
         ("formation.secret_file", text(options.join_secret_file.as_ref().and(Some(files::JOIN_SECRET)))),
         ("formation.rejoin", flag(options.rejoin)),
+        ("formation.only_join", flag(options.only_join)),
         ("formation.operators", list(&options.enroll_operators)),
         ("log.format", text(options.log_format.as_ref())),
         ("log.filter", text(options.log_filter.as_ref())),

@@ -89,8 +89,9 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     peers.start(0, &format!("{options} --label other"));
     peers.expect_log(0, "the group has the label 'keyraft'");
     assert_eq!(peers.machines[0].child.take().expect("ran").wait().expect("ends").code(), Some(4));
-    peers.start(0, options);
+    peers.start(0, &format!("{options} --only-join"));
     peers.expect_log(0, "is set up as m4");
+    assert!(peers.machines[0].text_of("keyraft.toml").contains("only_join = true"));
     peers.sign_at(0);
     assert!(peers.clients(0).len() == 3 && peers.clients(0)[0] == "p0-m4");
 

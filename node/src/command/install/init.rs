@@ -35,7 +35,7 @@ pub struct Init {
     pub pins: GroupPins,
     /// Internal: this machine has had a group, so it only joins that of its peers
     #[arg(long, hide = true)]
-    pub only_join: bool,
+    pub again: bool,
     /// Internal: exit when the parent process, which has this id, exits
     #[arg(long, hide = true, value_name = "PID")]
     pub end_with_parent: Option<u32>,
@@ -138,9 +138,9 @@ impl Action for Init {
         };
         let member = member.ok_or_else(secrets_not_read)?;
         if let Some(peers) = peers {
-            return form(global, &config, member.form(&peers, Some(group).filter(|_| !self.only_join)));
+            return form(global, &config, member.form(&peers, Some(group).filter(|_| !self.again)));
         }
-        if self.only_join {
+        if self.again {
             return Err(CommandError::usage("the configuration has no peers to join", "add formation.peers"));
         }
         let created = runtime(true)?.block_on(member.init(group))?;

@@ -9,8 +9,8 @@ metadata:
   name: {{ include "keyraft.name" . }}
   {{- include "keyraft.metadata" . | nindent 2 }}
 data:
-  # A new group needs an answer from every peer, so a name without a pod prevents one.
-  peers: {{ include "keyraft.peers" . }}{{ if .Values.groupExists }},existing-group.{{ include "keyraft.domain" . }}{{ end }}
+  peers: {{ include "keyraft.peers" . }}
+  only-join: {{ quote .Values.groupExists }}
   label: {{ quote .Values.label }}
   recovery.pem: {{ include "keyraft.recoveryKey" . | quote }}
   {{- with .Values.apply.state }}
