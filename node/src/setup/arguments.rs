@@ -1,10 +1,13 @@
 //! The arguments of `setup`. Each has an environment variable, for containers.
 
 use crate::cli::values;
+use crate::exit::{CommandError, Result};
+use crate::recovery_key::read_public;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 /// Make this machine a member of a new, an existing or a restored group. Writes the member's configuration and
 /// secrets, starts the member, and configures the machine's applications. If none of --new-group, --join, --peers and
@@ -149,4 +152,26 @@ pub struct Setup {
     /// Run the member in the foreground instead of starting keyraft.service
     #[arg(long)]
     pub serve: bool,
+    /// The content of --recovery-key, which may be a pipe that can be read only once.
+    #[arg(skip)]
+    public_key: Arc<OnceLock<Vec<u8>>>,
+}
+
+impl Setup {
+    /// The public recovery key in the options. None for a restore, which is given the private one.
+    pub(super) fn public_recovery_key(&self) -> Result<Option<&Vec<u8>>> {
+        let path = match &self.recovery_key[..] {
+            _ if self.restore.is_some() => return Ok(None),
+            [] => return Ok(None),
+            [path] => path,
+            _ => {
+                return Err(CommandError::usage(
+                    "a new group has one --recovery-key",
+                    "give only the public key",
+                ));
+            }
+        };
+        let key = self.public_key.get().cloned().map_or_else(|| read_public(path), Ok)?;
+        Ok(Some(self.public_key.get_or_init(|| key)))
+    }
 }

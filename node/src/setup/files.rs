@@ -242,9 +242,7 @@ impl Installation {
     /// Replaces the copy of a secret. The old one may be the only one, so it is kept.
     pub fn write_secret(&self, name: &str, secret: &str) -> Result<()> {
         if let Some(old) = self.read(name).ok().filter(|_| name != JOIN_SECRET) {
-            let mut names = (1u32..).map(|number| format!("{name}.replaced-{number}"));
-            let aside = names.find(|name| !self.path(name).exists()).expect("the numbers do not end");
-            self.write_file(&aside, &old, Access::PRIVATE)?;
+            self.write_file(&self.unused_name(&format!("{name}.replaced")), &old, Access::PRIVATE)?;
         }
         self.write_file(
             name,
@@ -295,8 +293,7 @@ impl Installation {
         if is_used || !path.exists() {
             return Ok(());
         }
-        let mut names = (1u32..).map(|number| self.path(&format!("{RECOVERY_KEY}.unused-{number}")));
-        let aside = names.find(|name| !name.exists()).expect("the numbers do not end");
+        let aside = self.path(&self.unused_name(&format!("{RECOVERY_KEY}.unused")));
         fs::rename(&path, &aside).map_err(|e| file_error("renaming", &path, &e))?;
         eprintln!("note: this group does not use the recovery key that is now in {}", aside.display());
         Ok(())
@@ -350,6 +347,12 @@ impl Installation {
     pub fn client_key(&self) -> Option<Fingerprint> {
         let pem = fs::read(self.path(CLIENT_FOLDER).join(CERTIFICATE)).ok()?;
         pki::fingerprint(&keyraft_core::text::pem_content(&pem, "CERTIFICATE").ok()?).ok()
+    }
+
+    /// `stem` with the first number that no file has.
+    fn unused_name(&self, stem: &str) -> String {
+        let mut names = (1u32..).map(|number| format!("{stem}-{number}"));
+        names.find(|name| !self.path(name).exists()).expect("the numbers do not end")
     }
 
     fn for_member(&self) -> Access {

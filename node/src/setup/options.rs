@@ -12,8 +12,8 @@ use crate::command::install::init::InitLock;
 use crate::config::Config;
 use crate::encoding::to_pem;
 use crate::exit::{CommandError, Result};
+use crate::recovery_key::PrivateKeySource;
 use crate::recovery_key::files::{check_absent, generate};
-use crate::recovery_key::{PrivateKeySource, read_public};
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_custody::admission::JoinSecret;
 use std::io::IsTerminal;
@@ -165,23 +165,18 @@ fn check_peer_options(options: &Setup, installation: &Installation) -> Result<()
 }
 
 fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>> {
-    match (&options.recovery_key[..], options.no_recovery_key) {
-        ([_, ..], true) => Err(CommandError::usage(
-            "--recovery-key and --no-recovery-key exclude each other",
-            "use one of them",
-        )),
-        ([], true) => Ok(None),
-        ([path], false) => {
-            Ok(Some(RecoveryKey { public: to_pem("PUBLIC KEY", &read_public(path)?), private: None }))
-        }
-        ([], false) => {
+    if options.no_recovery_key && !options.recovery_key.is_empty() {
+        let what = "--recovery-key and --no-recovery-key exclude each other";
+        return Err(CommandError::usage(what, "use one of them"));
+    }
+    match options.public_recovery_key()? {
+        Some(key) => Ok(Some(RecoveryKey { public: to_pem("PUBLIC KEY", key), private: None })),
+        None if options.no_recovery_key => Ok(None),
+        None => {
             let key = generate()?;
             let private = Some(Zeroizing::new(to_pem("PRIVATE KEY", &key)));
             let public = to_pem("PUBLIC KEY", PrivateKeySource::Pkcs8(key).open()?.public());
             Ok(Some(RecoveryKey { public, private }))
-        }
-        (_, false) => {
-            Err(CommandError::usage("a new group has one --recovery-key", "give only the public key"))
         }
     }
 }

@@ -18,13 +18,6 @@ fn refusal(installation: &Installation, why: impl std::fmt::Display) -> CommandE
     )
 }
 
-/// The public key in the options, unless it is in a pipe, which can be read only once.
-fn wanted_recovery_key(options: &Setup) -> Result<Option<Vec<u8>>> {
-    let is_pipe = |key: &Path| key.metadata().is_ok_and(|file| !file.is_file());
-    let key = options.recovery_key.first().filter(|key| options.restore.is_none() && !is_pipe(key));
-    key.map(|key| read_public(key)).transpose()
-}
-
 /// Refuses options that describe another member than the one in the files.
 pub(super) fn check_files(installation: &Installation, options: &Setup) -> Result<()> {
     let config = Config::load(&installation.config)?;
@@ -43,8 +36,9 @@ pub(super) fn check_files(installation: &Installation, options: &Setup) -> Resul
         "it has another data directory"
     } else if options.module.is_some() && config.token.module.is_none() {
         "it has the embedded token"
-    } else if wanted_recovery_key(options)?
-        .is_some_and(|key| read_public(&stored_key).is_ok_and(|stored| stored != key))
+    } else if options
+        .public_recovery_key()?
+        .is_some_and(|key| read_public(&stored_key).is_ok_and(|stored| stored != *key))
     {
         "it was not set up with this recovery key"
     } else {
@@ -80,8 +74,9 @@ pub(super) fn check_group(
     if options.label.as_ref().is_some_and(|label| *label != group.label) {
         return Err(refusal(installation, format!("its group has the label '{}'", group.label)));
     }
-    if wanted_recovery_key(options)?
-        .is_some_and(|key| group.recovery.iter().all(|(_, copy)| copy.recipient != key))
+    if options
+        .public_recovery_key()?
+        .is_some_and(|key| group.recovery.iter().all(|(_, copy)| copy.recipient != *key))
     {
         return Err(refusal(installation, "its group does not have this recovery key"));
     }

@@ -203,6 +203,20 @@ fn repeated_setup_applies_what_has_changed_and_refuses_another_group() {
             "{refused:?}"
         );
     }
+    for (key, code) in [("in/recovery.pem", 4), ("in/own.pem", 0)] {
+        let pipe = format!("{key}.pipe");
+        assert!(
+            Command::new("mkfifo")
+                .args(["-m", "644"])
+                .arg(machine.path(&pipe))
+                .status()
+                .expect("runs")
+                .success()
+        );
+        let (path, text) = (machine.path(&pipe), machine.text_of(key));
+        std::thread::spawn(move || fs::write(path, text));
+        assert_eq!(repeat(&format!("--recovery-key {pipe}")).status.code(), Some(code), "{key}");
+    }
     assert_eq!(repeat("--log-format yaml").status.code(), Some(2));
     let changed = [
         "--new-group --recovery-key in/own.pem",
