@@ -1,12 +1,9 @@
 //! `key-ring`: the library's versioned keys.
 
 use super::prelude::*;
+use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft::{ConnectOptions, Error, Group, KeyRing, KeySpec};
 use keyraft_client::operator_folder::OperatorFolder;
-use keyraft_core::domain::AttributeType;
-
-/// The CKA_ID of a ring's keys is this and its name, and their labels begin with that (docs/reference/ciphertexts.md).
-pub(crate) const ID_PREFIX: &str = "key-ring/";
 
 /// Manage key rings, the versioned keys of the library and of the KMS plugin
 #[derive(Debug, Subcommand)]
@@ -49,10 +46,11 @@ impl Action for KeyRingCommand {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let (Self::Create { ring: place, .. } | Self::Rotate(place) | Self::Show(place)) = self;
-        let (name, objects) = (&place.name, client.in_partition(&place.partition).await?.objects()?);
+        let name = &place.name;
+        // A missing partition gets the message and the exit code that it has in all commands.
+        client.in_partition(&place.partition).await?;
         let (ring, has_new_key) = match (self, place.connect(global)?.find_key_ring(name.clone()).await) {
             (Self::Create { protect, .. }, Err(Error::NotFound(_))) => {
-                refuse_if_deleted(&objects, name, 0).await?;
                 (place.find_or_create(global, *protect).await?, true)
             }
             (_, Err(error)) => return Err(error.into()),
@@ -62,7 +60,6 @@ impl Action for KeyRingCommand {
             }
             (Self::Create { protect, .. }, Ok(_)) => (place.find_or_create(global, *protect).await?, false),
             (Self::Rotate(_), Ok(ring)) => {
-                refuse_if_deleted(&objects, name, ring.current().await?.number()).await?;
                 ring.rotate().await?;
                 (ring, true)
             }
@@ -103,22 +100,6 @@ impl RingName {
             (None, _) => options.member(global.socket_path()?),
         })?)
     }
-}
-
-/// A new version would get the number of a deleted one after `newest`, and chance would decide between them once that
-/// one is restored.
-async fn refuse_if_deleted(objects: &Objects<'_>, name: &Name, newest: u32) -> Result<()> {
-    let prefix = format!("{ID_PREFIX}{name}/v");
-    let number = |row: &ObjectRow| -> Option<u32> {
-        let label = str::from_utf8(row.bytes(AttributeType::LABEL)?).ok()?;
-        label.strip_prefix(prefix.as_str())?.split_once('-')?.0.parse().ok()
-    };
-    let mut rows = objects.deleted().await?.into_iter().map(|kept| output::deleted_row(&kept));
-    let Some(row) = rows.find(|row| number(row) > Some(newest)) else { return Ok(()) };
-    Err(CommandError::refused(
-        format!("{} was deleted, and a new key would not decrypt its data", output::describe_object(&row)),
-        "bring it back with 'keyraft key restore', or give it up with 'keyraft key purge'",
-    ))
 }
 
 impl From<Error> for CommandError {

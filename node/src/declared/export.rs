@@ -4,9 +4,9 @@ use super::file::*;
 use super::plan::{short_name, usages};
 use super::present::{Partition, Present, has_flag, ring_of};
 use crate::command::key::selection::label_of;
-use crate::command::key_ring::ID_PREFIX;
 use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
+use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_core::domain::{
     AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, OPTIONS, OptionValue, Principal, Resource,
     Server, UNLIMITED, has_usage,

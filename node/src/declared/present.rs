@@ -2,10 +2,10 @@
 
 use super::file::{Declared, PartitionTable};
 use crate::command::key::creation::traits::parse_id;
-use crate::command::key_ring::ID_PREFIX;
 use crate::command::prelude::*;
 use crate::setup::machine_client;
 use keyraft::operations::clients::quotas_of;
+use keyraft::operations::key_rings::{ID_PREFIX, version_of};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, ObjectClass, Principal,
     Resource,
@@ -156,7 +156,5 @@ pub(super) fn has_flag(row: &ObjectRow, attribute: A) -> bool {
 
 /// The ring of which a key is a version.
 pub(super) fn ring_of(row: &ObjectRow) -> Option<Name> {
-    let id = str::from_utf8(row.bytes(A::ID)?).ok()?;
-    let is_version = row.bytes(A::LABEL)?.starts_with(format!("{id}/v").as_bytes());
-    id.strip_prefix(ID_PREFIX).filter(|_| is_version && row.class == ObjectClass::SecretKey)?.parse().ok()
+    version_of(row.algorithm, &row.attributes).map(|(ring, _)| ring)
 }

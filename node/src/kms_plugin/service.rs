@@ -3,13 +3,9 @@
 use super::KmsPlugin;
 use super::key_id::KeyId;
 use super::messages::{Data, Encrypted, Health};
-use crate::member_client::on_thread;
 use crate::output::printable;
-use keyraft::operations::request;
+use keyraft::operations::key_rings;
 use keyraft::{ConnectOptions, Error, Group, KeyRing, KeyVersion};
-use keyraft_client::failover::GroupClient;
-use keyraft_client::{Sockets, config, run_blocking};
-use keyraft_protocol::typed;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,8 +20,6 @@ const PROBE: &[u8] = b"health check";
 
 pub(super) struct Service {
     group: Group,
-    /// Asks for the epoch, which the library tells only operators.
-    members: Arc<GroupClient<Sockets>>,
     name: String,
     ring: OnceLock<KeyRing>,
     /// The newest id that the API server may know.
@@ -38,24 +32,21 @@ impl Service {
     /// Reads the client's files, and sends nothing yet.
     pub fn connect(plugin: &KmsPlugin, pin: &str, timeout: Option<Duration>) -> Result<Self, Error> {
         let path = &plugin.client_config;
-        let file = config::load(path).map_err(Error::Refused)?;
-        let [only] = &file.groups[..] else {
+        let Ok([options]) = <[_; 1]>::try_from(ConnectOptions::all_from_file(path)?) else {
             return Err(Error::Refused(format!(
                 "{} has several groups: use a file with one",
                 path.display()
             )));
         };
-        let (mut options, mut of_members) =
-            (ConnectOptions::from_file(path)?.pin(pin), only.client_options());
+        let mut options = options.pin(pin);
         if let Some(partition) = &plugin.partition {
             options = options.partition(partition.to_string());
         }
         if let Some(timeout) = timeout {
-            (options, of_members.timeout) = (options.timeout(timeout), timeout);
+            options = options.timeout(timeout);
         }
         Ok(Self {
             group: Group::connect_with(options)?,
-            members: Arc::new(GroupClient::new(Sockets::new(only.addresses(), |_| ()), of_members)),
             name: plugin.key.to_string(),
             ring: OnceLock::new(),
             newest: Mutex::default(),
@@ -104,17 +95,16 @@ impl Service {
     }
 
     async fn encrypt_with_newest(&self, plaintext: &[u8]) -> Result<(Vec<u8>, KeyId), Error> {
-        let (earlier, members) = (*self.newest.lock(), self.members.clone());
-        let status = on_thread(move || run_blocking(request(&*members, typed::status())));
+        let earlier = *self.newest.lock();
         let encrypt = async {
             let ring = self.ring().await?;
             // Otherwise the ring would notice a rotation only after some seconds.
             ring.current().await?;
             ring.encrypt(plaintext, ASSOCIATED_DATA).await
         };
-        let (ciphertext, status) = tokio::join!(encrypt, status);
+        let (ciphertext, epoch) = tokio::join!(encrypt, key_rings::epoch(&self.group));
         let ciphertext = ciphertext?;
-        let id = KeyId { version: KeyVersion::of(&ciphertext)?, epoch: status?.epoch };
+        let id = KeyId { version: KeyVersion::of(&ciphertext)?, epoch: epoch? };
         if let Some(earlier) = earlier.filter(|earlier| !id.may_follow(*earlier)) {
             return Err(Error::Unavailable(format!(
                 "the key ring has gone back from {earlier} to {id}. If 'keyraft status' shows no member that is cut \

@@ -85,7 +85,7 @@ impl Group {
     ///
     /// # Errors
     /// [`Error::Refused`] if the name or `spec` is unsuitable, or if the newest version differs from `spec` as in
-    /// [`Group::find_or_generate`].
+    /// [`Group::find_or_generate`]. An operator or a member is also refused while the ring is deleted and can be restored.
     pub fn key_ring(&self, name: &str, spec: KeySpec) -> Result<KeyRing, Error> {
         let _call = Call::begin();
         check_spec(&spec)?;
@@ -256,7 +256,8 @@ impl KeyRing {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] if the ring has 10,000 versions that are not retired, or see [`Error`].
+    /// [`Error::Refused`] if the ring has 10,000 versions that are not retired. An operator or a member is also refused
+    /// while the newest version is deleted and can be restored.
     pub fn rotate(&self) -> Result<KeyVersion, Error> {
         let _call = Call::begin();
         // Only a version after one that a quorum has confirmed as the newest is known to be later than this call.

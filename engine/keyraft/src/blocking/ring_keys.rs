@@ -5,11 +5,12 @@
 
 use super::{Group, Key};
 use crate::error::{Error, fill_random};
+use crate::operations::key_rings::{ID_PREFIX, version_of};
 use crate::{KeySpec, KeyVersion};
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::{AttributeType as A, AttributeValue, KeyAlgorithm, Name, ObjectId};
+use keyraft_client::domain::{AttributeType as A, AttributeValue, Name, ObjectId};
 use keyraft_client::objects::{NewObject, ObjectRow};
-use keyraft_client::protocol::Condition;
+use keyraft_client::protocol::{Condition, FailureKind};
 use keyraft_client::{limits, run_blocking};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ impl RingKeys {
     pub fn new(group: &Group, name: &str) -> Result<Self, Error> {
         name.parse::<Name>()
             .map_err(|why| Error::Refused(format!("the key ring's name is invalid: {why}")))?;
-        let (id, now) = (format!("key-ring/{name}"), Clock.now());
+        let (id, now) = (format!("{ID_PREFIX}{name}"), Clock.now());
         let known = Mutex::new(Known { listing: Listing::default(), since: now, until: now });
         Ok(Self { group: group.clone(), name: name.into(), id, known })
     }
@@ -131,9 +132,23 @@ impl RingKeys {
     }
 
     fn version_of(&self, row: ObjectRow) -> Option<Version> {
-        let key = self.group.keys_of(vec![row.clone()]).pop()?;
-        let name = KeyVersion::of_label(&self.id, key.label())?;
-        matches!(key.data.key_type, KeyAlgorithm::Aes { .. }).then_some(Version { name, key, row })
+        let (_, name) =
+            version_of(row.algorithm, &row.attributes).filter(|(ring, _)| ring.to_string() == self.name)?;
+        Some(Version { name, key: self.group.keys_of(vec![row.clone()]).pop()?, row })
+    }
+
+    /// The newest version that was deleted and can be restored. Only operators may list deleted keys.
+    fn newest_deleted(&self) -> Result<Option<KeyVersion>, Error> {
+        if !self.group.0.is_operator() {
+            return Ok(None);
+        }
+        let deleted = match run_blocking(self.group.0.objects()?.deleted()) {
+            Err(failure) if failure.kind == FailureKind::Unsupported => Vec::new(),
+            listed => listed?,
+        };
+        let versions =
+            deleted.iter().filter_map(|kept| version_of(kept.record.algorithm, &kept.record.attributes));
+        Ok(versions.filter(|(ring, _)| ring.to_string() == self.name).map(|(_, version)| version).max())
     }
 
     /// Works with a listing, and with a new one as long as a key is not found and the ring has changed. A key can have
@@ -174,6 +189,17 @@ impl RingKeys {
                 "the key ring '{name}' has {VERSIONS_MAX} versions, or the last number: retire some, or use a new ring"
             )));
         };
+        // Once that one is restored, it could be taken for the newest.
+        if let Some(deleted) = self.newest_deleted()?.filter(|deleted| deleted.number() >= number) {
+            if !self.search()?.has_same_versions(listing) {
+                return Ok(None);
+            }
+            return Err(Error::Refused(format!(
+                "'{}' was deleted, and a new key would not decrypt its data: bring it back with 'keyraft key restore', \
+                 or give it up with 'keyraft key purge'",
+                deleted.label(&self.id)
+            )));
+        }
         let mut random = [0; 8];
         fill_random(&mut random)?;
         let version = KeyVersion::new(number, u64::from_be_bytes(random));

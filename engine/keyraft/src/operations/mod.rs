@@ -14,6 +14,7 @@ pub mod clients; // clients, grants and quotas
 pub mod files; // writes credentials and backups
 #[cfg(feature = "hsm-member")]
 pub mod formation; // gets a group from the peers
+pub mod key_rings; // which keys belong to a ring
 pub mod members; // invites and removes members, and changes their roles
 #[cfg(feature = "hsm-member")]
 pub mod new_group; // creates a group, also after an interruption

@@ -4,11 +4,12 @@ use super::{Planned, Planner, Request, Verb};
 use crate::command::key::creation::plan::{USAGES, attributes};
 use crate::command::key::creation::traits::{KeyTraits, Usage, parse_id};
 use crate::command::key::selection::public_key_of;
-use crate::command::key_ring::{ID_PREFIX, RingName};
+use crate::command::key_ring::RingName;
 use crate::command::prelude::*;
 use crate::declared::file::{KeyPath, KeyTable, PartitionTable, decoded};
 use crate::declared::present::{Contents, has_flag, ring_of};
 use crate::output::describe_object;
+use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientId, FipsMixed, KeyAlgorithm, LogIndex, PartialKeys,
