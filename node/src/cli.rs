@@ -15,8 +15,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use global::{DEFAULT_CONFIG, Global};
 use help::Help;
-use keyraft_core::domain::KeyAlgorithm;
-use keyraft_core::{escape, limits};
+use keyraft_core::escape;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -82,12 +81,8 @@ impl Cli {
         if let (Command::Demo(demo), Some((_, own))) = (&mut cli.command, matches.subcommand()) {
             demo.note_given(own);
         }
-        // The search for such primes can take minutes.
-        if let Command::Key(KeyCommand { action: Key::Create(key), .. }) = &cli.command
-            && matches!(key.algorithm, KeyAlgorithm::Rsa { bits: 4097.. })
-            && !cli.global.has_explicit_deadline
-        {
-            cli.global.deadline = limits::CALLER_WAITS_MAX.as_secs();
+        if let Command::Key(KeyCommand { action: Key::Create(key), .. }) = &cli.command {
+            cli.global.deadline = cli.global.deadline_to_generate(key.algorithm).as_secs();
         }
         let words = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
         cli.global.is_query = words.last().is_some_and(|(verb, _)| QUERIES.contains(&verb));

@@ -49,12 +49,14 @@ pub struct CommandOutput {
     pub text: String,
     /// The JSON value.
     pub json: Value,
+    /// The warnings in both, for a command that runs this one as a step.
+    pub warnings: Vec<String>,
 }
 
 impl CommandOutput {
     /// A text, and a struct with the same facts.
     pub fn new(text: impl Into<String>, fields: impl Serialize) -> Self {
-        Self { text: text.into(), json: to_json(fields) }
+        Self { text: text.into(), json: to_json(fields), warnings: Vec::new() }
     }
 
     /// Adds the fields of another struct.
@@ -68,6 +70,7 @@ impl CommandOutput {
         if !warnings.is_empty() {
             self.text.extend(warnings.iter().map(|warning| format!("\nwarning: {}", printable(warning))));
             add_fields(&mut self.json, Warnings { warnings: warnings.into() });
+            self.warnings = warnings.into();
         }
         self
     }

@@ -87,7 +87,12 @@ impl OperatorFolder {
 
 /// The content of the file [`MEMBERS`] for a group.
 pub fn format_members(group: &GroupSettings) -> String {
-    group.members.values().map(|member| format!("{} {}\n", member.address, member.tls)).collect()
+    group.members.values().map(|member| format_member(&member.address, member.tls)).collect()
+}
+
+/// One line of [`MEMBERS`].
+pub fn format_member(address: &str, tls: Fingerprint) -> String {
+    format!("{address} {tls}\n")
 }
 
 fn parse_members(text: &str) -> Option<Vec<(String, Fingerprint)>> {

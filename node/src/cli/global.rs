@@ -9,7 +9,7 @@ use crate::member_client::MemberClient;
 use crate::operator_client::connect_as_operator;
 use crate::process;
 use clap::Args;
-use keyraft_core::domain::{Name, PartitionId};
+use keyraft_core::domain::{KeyAlgorithm, Name, PartitionId};
 use keyraft_core::limits;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -66,6 +66,15 @@ impl Global {
     /// The timeout.
     pub fn deadline(&self) -> Duration {
         Duration::from_secs(self.deadline)
+    }
+
+    /// The timeout for the generation of a key.
+    pub(crate) fn deadline_to_generate(&self, algorithm: KeyAlgorithm) -> Duration {
+        match algorithm {
+            // The search for such primes can take minutes.
+            KeyAlgorithm::Rsa { bits: 4097.. } if !self.has_explicit_deadline => limits::CALLER_WAITS_MAX,
+            _ => self.deadline(),
+        }
     }
 
     /// The partition of the keys.

@@ -15,7 +15,7 @@ use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft::operations::{clients, partitions};
 use keyraft_client::objects::NewObject;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
-use keyraft_core::domain::{CertificateUse, KeyAlgorithm};
+use keyraft_core::domain::CertificateUse;
 use keyraft_protocol::{Enrollment, EnrollmentPurpose, SecretBytes};
 
 /// The public files of the clients that have their own TLS keys, by their names.
@@ -70,22 +70,19 @@ impl Executor<'_> {
             }
             Request::CreateKey { partition, algorithm, traits } => {
                 let mut client = client.in_partition(partition).await?;
-                if matches!(algorithm, KeyAlgorithm::Rsa { bits: 4097.. })
-                    && !self.global.has_explicit_deadline
-                {
-                    client.limit = limits::CALLER_WAITS_MAX;
-                }
+                client.limit = self.global.deadline_to_generate(*algorithm);
                 let entry = Entry::single(NewObject::Generated(*algorithm), traits);
-                self.keep_warnings(
-                    &Creation::new(client.objects()?, traits, Vec::new(), false).run(&[entry]).await?,
-                );
+                let created =
+                    Creation::new(client.objects()?, traits, Vec::new(), false).run(&[entry]).await?;
+                self.warnings.extend(created.warnings);
             }
             Request::CreateRing { ring, protect } => drop(ring.find_or_create(self.global, *protect).await?),
             Request::Enroll(enrollment) => self.enroll(enrollment).await?,
             Request::AddClient { name, new, is_for_kmip } => {
                 let (out, options) = (&self.folder(name)?, &CertificateOptions::default());
                 let folder = Folder { name, out, is_for_kmip: *is_for_kmip, options };
-                self.keep_warnings(&folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?);
+                self.warnings
+                    .extend(folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?.warnings);
             }
             Request::RemoveClient(name) => clients::remove(&client, name).await?,
         }
@@ -140,11 +137,5 @@ impl Executor<'_> {
         tempfile::tempfile_in(&folder)
             .map(drop)
             .map_err(|error| io_error("writing to", &folder, &error).into())
-    }
-
-    fn keep_warnings(&mut self, of_command: &CommandOutput) {
-        let several = of_command.json["warnings"].as_array().into_iter().flatten();
-        let all = several.chain([&of_command.json["warning"]]);
-        self.warnings.extend(all.filter_map(|warning| warning.as_str().map(String::from)));
     }
 }

@@ -281,7 +281,7 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
         text.push_str(&format!("\nwarning: {warning}"));
         json.warning = Some(warning);
     }
-    CommandOutput::new(text, json)
+    CommandOutput { warnings: output::names(json.warning), ..CommandOutput::new(text, json) }
 }
 
 fields! {

@@ -4,7 +4,7 @@ use crate::command::credentials::NewCredentials;
 use crate::command::prelude::*;
 use crate::secret::SecretSource;
 use crate::setup::peer_addresses;
-use keyraft_client::operator_folder::MEMBERS;
+use keyraft_client::operator_folder::{MEMBERS, format_member};
 use keyraft_engine::formation::ask;
 use keyraft_engine::transport::Pinned;
 use keyraft_protocol::{PeerAnswer, PeerRequest};
@@ -42,7 +42,7 @@ impl Enroll {
             let failure = match answer {
                 Ok(PeerAnswer::Enrolled(certificate, topology)) => {
                     let lines =
-                        topology.members.iter().map(|member| format!("{} {}\n", member.address, member.tls));
+                        topology.members.iter().map(|member| format_member(&member.address, member.tls));
                     let members: String = lines.collect();
                     return new.finish(Ok((certificate, topology)), &members, &[]);
                 }

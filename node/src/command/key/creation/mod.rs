@@ -259,6 +259,7 @@ impl Creation<'_> {
             let warning =
                 format!("{conflict}, so applications may get either. --if-absent and --unique prevent this");
             eprintln!("warning: {}", printable(&warning));
+            view.warnings.push(warning.clone());
             self.warnings.push(warning);
             view = view.with(output::Warnings { warnings: self.warnings.clone() });
         }
