@@ -3,7 +3,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use Coverage::{Drawn, Missing, Neutral};
+use Coverage::{Drawn, DrawnIfReal, Missing, Neutral};
 use keyraft_core::domain::{ManagementChange, PartitionChange, ServingRole};
 use keyraft_protocol::{
     BackupRequest, ClientRequest, KeyAdoptionRequest, KeyCopyRequest, KeyManagement, KeyRestoreRequest,
@@ -15,6 +15,8 @@ use keyraft_protocol::{
 pub enum Coverage {
     /// Steps execute it. A test requires that of every such command.
     Drawn,
+    /// The same, but only with real members.
+    DrawnIfReal,
     /// It changes nothing that the model knows, for this reason.
     Neutral(&'static str),
     /// It changes what the model knows, but no step executes it, for this reason.
@@ -64,10 +66,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (USES, &["key csr", "kms-plugin"]),
     (READS, &["key-ring show"]),
     (NO_GROUP, &["copy-module"]),
-    (
-        Missing("it calls the functions of the library that the step 'ring' calls"),
-        &["key-ring create", "key-ring rotate"],
-    ),
+    (DrawnIfReal, &["key-ring create", "key-ring rotate"]),
     (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),
     (
         ROUTES,
@@ -93,13 +92,17 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     ),
 ];
 
-/// The commands that steps execute.
-pub fn drawn_commands() -> impl Iterator<Item = &'static str> {
-    COMMANDS.iter().filter(|(coverage, _)| *coverage == Drawn).flat_map(|(_, names)| names.iter().copied())
+/// The commands with this coverage.
+pub fn commands(wanted: Coverage) -> impl Iterator<Item = &'static str> {
+    COMMANDS
+        .iter()
+        .filter(move |(coverage, _)| *coverage == wanted)
+        .flat_map(|(_, names)| names.iter().copied())
 }
 
 pub(super) fn drawn_command(line: &str) -> Option<&'static str> {
-    drawn_commands()
+    commands(Drawn)
+        .chain(commands(DrawnIfReal))
         .find(|name| line.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' ')))
 }
 

@@ -15,6 +15,13 @@ impl Life<'_> {
             "[partitions.{partition}.keys.{}]\ntype = 'aes:256'\nprotected = {protected}",
             place.label
         );
+        let file = self.new_file();
+        self.write(&file, format!("{text}\ngenerate = false").as_bytes());
+        match self.is_ok.then(|| self.command(at, &format!("apply {file}"))) {
+            Some(Ok(_)) => return Check::Effects.fails(format!("'apply' succeeds without {place:?}")),
+            Some(Err(error)) if error.message.contains("lacks this key") => self.count("keys not generated"),
+            _ => {}
+        }
         let is_new = !state.partitions.contains_key(partition);
         let mut changes = Vec::from_iter(is_new.then(|| Change::CreatePartition(partition.into())));
         changes.push(Change::Create(Key { place, value, protected, permits: Permissions::USUAL }));

@@ -75,7 +75,7 @@ impl Generator {
         topics.dedup();
         topics.retain(|topic| match topic {
             Topic::Keys => true,
-            Topic::Values | Topic::Declared | Topic::Ring => false,
+            Topic::Values | Topic::Declared | Topic::Real => false,
             Topic::SimulatedFaults if !is_simulated => false,
             Topic::Locking => rng.below(3) == 0,
             _ => !is_simulated || rng.below(3) > 0,
@@ -87,7 +87,11 @@ impl Generator {
         let release =
             sometimes(Topic::Upgrades, if is_simulated { "previous" } else { "current" }, "current");
         let members = rng.choose(&[1, 2, 3, 3, 3, 3, 3, 4]).copied().unwrap_or(3);
-        let mut planned = VecDeque::from([format!("init {members} {kind} {release}")]);
+        let mut planned =
+            VecDeque::from([match is_simulated && members > 1 && release == "current" && seed % 4 == 3 {
+                true => format!("form {members} {kind}"),
+                false => format!("init {members} {kind} {release}"),
+            }]);
         planned.extend((rng.below(2) == 0).then(|| "keep-deleted m0 default 30d".into()));
         planned.extend((rng.below(3) == 0).then(|| "set-pin m0 default".into()));
         planned.extend(topics.contains(&Topic::Backups).then(|| "backup".into()));
@@ -113,7 +117,7 @@ impl Generator {
             topics: if life.site.is_simulated() {
                 vec![Topic::Values, Topic::Declared]
             } else {
-                vec![Topic::Values, Topic::Declared, Topic::Ring]
+                vec![Topic::Values, Topic::Declared, Topic::Real]
             },
             planned: VecDeque::new(),
             serial: self.serial,

@@ -92,6 +92,10 @@ impl Life<'_> {
         if self.site.is_simulated() {
             self.act(machine, Action::Isolate(false));
         }
+        self.forget_member(machine);
+    }
+
+    pub fn forget_member(&mut self, machine: usize) {
         self.machines[machine] = Machine { level: self.machines[machine].level, ..Machine::default() };
         self.model.disks[machine] = Disk::default();
         self.snapshots.values_mut().for_each(|snapshot| drop(snapshot.remove(&machine)));

@@ -28,6 +28,6 @@ pub use site::{Action, MACHINES, Site, block_on};
 
 /// The names of the operations that the simulation executes.
 pub fn operation_names() -> impl Iterator<Item = &'static str> {
-    let simulated = operations::OPERATIONS.iter().filter(|one| one.topic != operations::Topic::Ring);
+    let simulated = operations::OPERATIONS.iter().filter(|one| one.topic != operations::Topic::Real);
     simulated.map(|operation| operation.name)
 }

@@ -1,6 +1,7 @@
 //! All operations of a life. A new feature adds a row here and, if it changes what the model knows, a
 //! [`Change`](super::state::Change).
 
+use super::peers::Loss;
 use super::run::{Checked, Life};
 use super::script::Argument::{self, *};
 use super::script::Step;
@@ -28,7 +29,7 @@ pub enum Topic {
     /// The same for `apply`, `export`, and the members of a group with peers.
     Declared,
     /// The same, but only with real members, because the library blocks on real sockets.
-    Ring,
+    Real,
 }
 
 pub struct Operation {
@@ -159,6 +160,9 @@ operations! {
         2 "step-down" [Running] |life, s| life.attempt(s.machine(0), "step-down");
     }
     SimulatedFaults {
+        // In the place of `init`.
+        0 "form" [OneOf(&["2", "3", "4"]), OneOf(&["ordinary", "locked"])]
+            |life, s| life.form(s.number(0) as usize, s.word(1) == "locked");
         1 "cut-power" [Members] |life, s| life.act_on(&s.machines(0), Action::CutPower);
         2 "isolate" [Member] |life, s| life.act_on(&[s.machine(0)], Action::Isolate(true));
         1 "reconnect" [Members] |life, s| life.act_on(&s.machines(0), Action::Isolate(false));
@@ -208,9 +212,10 @@ operations! {
         1 "prune" [Running] |life, s| life.prune(s.machine(0));
         2 "export" [Running] |life, s| life.export(s.machine(0));
         1 "leave" [Member, Running] |life, s| life.leave(s.machine(0), s.machine(1));
-        2 "replace-by-peers" [Member, Serial] |life, s| life.replace_by_peers(s.machine(0), s.number(1));
+        2 "replace-by-peers" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Disk);
     }
-    Ring {
+    Real {
+        2 "leave-and-return" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Membership);
         25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "use"]), Serial]
             |life, s| life.ring_step(s.machine(0), s.word(1), s.number(2));
     }

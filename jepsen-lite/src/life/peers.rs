@@ -1,9 +1,47 @@
-//! Members that leave, and empty machines that take their places with a join secret.
+//! Machines that form a group with a join secret, leave it, and come back.
 
+use super::model::Model;
 use super::run::{Check, Checked, Life, NEW_TOKEN};
 use super::site::{Action, MACHINES};
+use keyraft_core::domain::Release;
+use std::time::Duration;
+
+/// What a machine loses before it joins again.
+#[derive(Clone, Copy)]
+pub enum Loss {
+    Disk,
+    Membership,
+}
 
 impl Life<'_> {
+    /// Begins a life with machines that all start at once.
+    pub fn form(&mut self, peers: usize, is_locked: bool) -> Checked {
+        if self.model.state().is_some() {
+            return Ok(());
+        }
+        (0..MACHINES).for_each(|machine| self.act(machine, Action::Install(Release::BUILT.newest_level)));
+        for machine in 0..peers {
+            self.act(machine, Action::ExpectGroup { peers, is_locked });
+            self.act(machine, Action::Start);
+        }
+        let end = self.site.now() + self.patience(60);
+        while self.members().len() < peers {
+            if self.site.now() > end {
+                return Check::Recovery.fails("the peers do not form a group");
+            }
+            self.pause(Duration::from_millis(200))?;
+            let found = Vec::from_iter((0..peers).filter_map(|at| Some((at, self.latest_status(at)?))));
+            // The process that has found the group ends, which that of a member must not.
+            self.check_processes()?;
+            for (at, status) in found {
+                self.machines[at].member = Some(status.answered_by.to_string());
+                self.act(at, Action::SetPeers(None));
+            }
+        }
+        self.model.begin_epoch(Model::initial());
+        self.bring_to_ok(peers).map(drop)
+    }
+
     /// `member leave`, after which the others must have a quorum.
     pub fn leave(&mut self, machine: usize, at: usize) -> Checked {
         let is_listed = self.statuses.get(&at).is_some_and(|status| self.listed(status).contains(&machine));
@@ -24,8 +62,8 @@ impl Life<'_> {
         self.check_gone(&member, at)
     }
 
-    /// Restarts the others with a new join secret, takes a member's disk, and lets its machine join by itself.
-    pub fn replace_by_peers(&mut self, machine: usize, secret: u32) -> Checked {
+    /// Restarts the others with a new join secret, and lets a machine join by itself after a loss.
+    pub fn rejoin(&mut self, machine: usize, secret: u32, loss: Loss) -> Checked {
         let others = Vec::from_iter(self.members().into_iter().filter(|other| *other != machine));
         // A group that was never used would wait for all machines.
         let has_keys = self.confirmed.get(&machine).is_some_and(|view| !view.state.values().is_empty());
@@ -39,7 +77,16 @@ impl Life<'_> {
             self.act(*other, Action::Stop);
             self.start(&[*other])?;
         }
-        self.erase(machine);
+        match loss {
+            Loss::Disk => self.erase(machine),
+            Loss::Membership => {
+                self.bring_to_ok(others.len() + 1)?;
+                let line = format!("member leave {} --timeout 60", self.site.name(machine));
+                self.command(others[0], &line).or_else(|error| Check::Effects.fails(error))?;
+                self.act(machine, Action::Kill);
+                self.forget_member(machine);
+            }
+        }
         self.install_newest(machine);
         let line = format!("init {NEW_TOKEN} --timeout 120");
         let accept = format!("token accept {}", self.site.name(machine));
@@ -52,10 +99,13 @@ impl Life<'_> {
         (0..MACHINES).for_each(|one| self.act(one, Action::SetPeers(None)));
         self.machines[machine].member =
             joined.or_else(|error| Check::Recovery.fails(error))?["member"].as_str().map(Into::into);
-        self.count(if is_locked {
-            "members of a locked group replaced by peers"
-        } else {
-            "members replaced by peers"
+        if self.machines[machine].member == old {
+            return Check::Effects.fails(format!("m{machine} has kept the id of its removed member"));
+        }
+        self.count(match loss {
+            Loss::Membership => "removed members that have returned",
+            Loss::Disk if is_locked => "members of a locked group replaced by peers",
+            Loss::Disk => "members replaced by peers",
         });
         self.start(&[machine])?;
         self.check_gone(&old.unwrap_or_default(), others[0])

@@ -75,7 +75,12 @@ impl Life<'_> {
                 self.values.next_version = serial;
                 let place = place_of(numbers.last().map_or(1, |newest| newest + 1));
                 let key = Key { place, value: serial, protected: false, permits: Permissions::USUAL };
-                let rotate = |life: &mut Self| life.ring.rotate(&sockets).map_err(as_command_error);
+                let line =
+                    format!("key-ring {} {NAME}", if numbers.is_empty() { "create" } else { "rotate" });
+                let rotate = |life: &mut Self| match serial % 2 {
+                    0 => life.ring.rotate(&sockets).map_err(as_command_error),
+                    _ => life.command(at, &line).map(drop),
+                };
                 self.change_by(at, &Change::Create(key), true, rotate)?;
             }
             // A call that retires several versions may stop between them, which the model cannot express.

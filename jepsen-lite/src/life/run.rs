@@ -199,7 +199,7 @@ impl Life<'_> {
             Argument::Empty => self.machines[step.machine(at)].member.is_none(),
             _ => true,
         };
-        let impossible = if self.site.is_simulated() { Topic::Ring } else { Topic::SimulatedFaults };
+        let impossible = if self.site.is_simulated() { Topic::Real } else { Topic::SimulatedFaults };
         step.operation.topic != impossible && step.operation.arguments.iter().enumerate().all(fits)
     }
 

@@ -19,6 +19,13 @@ pub enum Action<'a> {
     Install(FeatureLevel),
     /// Its configuration gets all machines as peers, with the join secret of this number. None removes them.
     SetPeers(Option<u32>),
+    /// Until [`Action::SetPeers`], a start without a member is `keyraft setup --serve --peers`. Only simulated.
+    ExpectGroup {
+        /// The number of peers, which are the first machines.
+        peers: usize,
+        /// True for a locked group.
+        is_locked: bool,
+    },
     /// `keyraft serve`.
     Start,
     /// SIGTERM.

@@ -64,6 +64,16 @@ impl JoinConnector for RunningMembers {
     }
 }
 
+fn new_group(label: &str, locked: bool, accepted_tokens: impl IntoIterator<Item = String>) -> InitGroup {
+    InitGroup {
+        label: label.into(),
+        recovery_key: recovery_key().ok().map(|key| key.public().to_vec()),
+        locked,
+        accepted_tokens: accepted_tokens.into_iter().collect(),
+        ..InitGroup::default()
+    }
+}
+
 fn refused(why: impl std::fmt::Display) -> CommandError {
     CommandError::new(Exit::Refused, why, "")
 }
@@ -90,13 +100,7 @@ impl SimulatedSite {
         Some(match command {
             Command::Init(_) if machine.formation.is_some() => machine.form_task().map(plain).boxed(),
             Command::Init(options) => {
-                let group = InitGroup {
-                    label: options.label.clone(),
-                    recovery_key: recovery_key().ok().map(|key| key.public().to_vec()),
-                    locked: options.lock.locked,
-                    accepted_tokens: options.lock.accept_token.iter().cloned().collect(),
-                    ..InitGroup::default()
-                };
+                let group = new_group(&options.label, options.lock.locked, options.lock.accept_token.clone());
                 machine.init_task(group).map(plain).boxed()
             }
             Command::Join(options) => machine
@@ -238,7 +242,15 @@ impl Site for SimulatedSite {
                 let version = [0, newest_level.0, 0];
                 machine.host.release = Some(Release { version, newest_level, ..Release::BUILT });
             }
-            Action::SetPeers(secret) => machine.set_peers(MACHINES, secret),
+            Action::SetPeers(secret) => {
+                machine.set_peers(MACHINES, secret);
+                machine.new_group = None;
+            }
+            Action::ExpectGroup { peers, is_locked } => {
+                machine.set_peers(peers, Some(0));
+                let accepted = (0..peers).filter(|_| is_locked).map(|peer| self.name(peer));
+                self.simulation.machines[index].new_group = Some(new_group("keyraft", is_locked, accepted));
+            }
             Action::Start => machine.start(now).expect(RUNTIME),
             Action::Stop => {
                 machine.shut_down();

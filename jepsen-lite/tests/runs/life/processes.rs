@@ -3,6 +3,7 @@
 use futures::future::{LocalBoxFuture, join_all};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::Release;
+use keyraft_jepsen_lite::life::coverage::{Coverage, commands};
 use keyraft_jepsen_lite::life::{Action, Counts, MACHINES, Progress, Script, Site, Steps, live};
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::{CommandError, Exit};
@@ -148,7 +149,11 @@ impl Site for Processes {
             }
             Action::LoseToken => drop(remove(&token)),
             Action::Erase => drop(remove(&data)),
-            Action::KillAfter(_) | Action::CutPower | Action::Isolate(_) | Action::Compact => {
+            Action::KillAfter(_)
+            | Action::CutPower
+            | Action::Isolate(_)
+            | Action::Compact
+            | Action::ExpectGroup { .. } => {
                 panic!("{action:?} is only simulated")
             }
         }
@@ -185,6 +190,20 @@ fn key_ring_decrypts_exactly_with_the_versions_that_exist() {
     {
         assert!(counts.contains_key(name), "no '{name}' in {counts:?}");
     }
+    assert!(
+        commands(Coverage::DrawnIfReal).all(|name| counts.contains_key(&format!("keyraft {name}"))),
+        "{counts:?}"
+    );
+}
+
+#[test]
+fn peers_return_after_a_removal_and_after_the_loss_of_a_disk() {
+    let script: Script = include_str!("peers.life").parse().expect("is a script");
+    let counts = assert_passes(script.seed, &Steps::Given(&script.steps));
+    assert_eq!(
+        ["removed members that have returned", "members replaced by peers"].map(|name| counts[name]),
+        [2, 1]
+    );
 }
 
 #[test]

@@ -52,6 +52,7 @@ fn scripts_pass_and_have_every_operation() {
         "keys got back",
         "checks of erased versions",
         "files without a difference",
+        "keys not generated",
         "values written",
         "values read",
         "earlier revisions refused",
@@ -61,7 +62,7 @@ fn scripts_pass_and_have_every_operation() {
         "watches that were too old",
         "watches from an earlier epoch refused",
     ];
-    let commands = coverage::drawn_commands().map(|name| format!("keyraft {name}"));
+    let commands = coverage::commands(coverage::Coverage::Drawn).map(|name| format!("keyraft {name}"));
     assert_counted(&outputs, operation_names().chain(situations).map(String::from).chain(commands));
 }
 
