@@ -88,6 +88,7 @@ test-packages:
 # With CARGO_PROFILE=release, it tests the binaries of `make dist`. Requires root.
 test-platforms: CARGO_PROFILE := unoptimized
 test-platforms:
+	@command -v micromamba >/dev/null || { echo "The old C libraries come from conda-forge: install micromamba." >&2; false; }
 	@dev/deps.sh test-platforms
 	$(cross-build)
 	packaging/test/platforms.sh $(CROSS_BUILT)

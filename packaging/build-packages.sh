@@ -54,7 +54,7 @@ nfpm() {
 build_archive() {
     local name=$1 crate=$2 binary=$3 base=$1-$version-$platform
     shift 2
-    "$cpu-linux-gnu-strip" --strip-unneeded --remove-section .comment -o "$stage/$binary" "${directories[$platform]}/$binary"
+    strip_binary "$platform" "${directories[$platform]}/$binary" "$stage/$binary"
     chmod 755 "$stage/$binary"
     tar --create --gzip --file "$dest/$base.tar.gz" --directory "$stage" --transform "s,^\(packaging/\)\?,$base/," \
         --sort name --mtime "@$SOURCE_DATE_EPOCH" --numeric-owner --owner 0 --group 0 LICENSE "$@"
@@ -95,6 +95,6 @@ done
 
 cd "$stage/out"
 find . -name 'keyraft*' -printf '%P\n' | LC_ALL=C sort | xargs sha256sum >SHA256SUMS
-rm -f "$out"/{,amd64/,arm64/}keyraft*.{deb,ddeb,rpm,tar.gz,cdx.json}
+rm -f "$out"/{,amd64/,arm64/}keyraft*.{deb,ddeb,rpm,tar,tar.gz,cdx.json}
 cp -rf --link . "$out"
 while read -r _ file; do echo "$out/$file"; done <SHA256SUMS

@@ -26,11 +26,13 @@ has_std() {
 choose_toolchain() {
     local release
     release=$(rustc --version | cut -d ' ' -f 2)
-    local rust=$tools/rust-$release
+    # Inside the workspace, Cargo would give the library's source relative paths, which get into the binaries.
+    local rust=${CARGO_HOME:-$HOME/.cargo}/keyraft-rust-$release
     # Once chosen, it stays: another toolchain would give other bytes.
     if [[ ! -x $rust/bin/cargo ]]; then
         if has_std "${triples[@]}" || rustup target add "${triples[@]}"; then return; fi
-        command -v micromamba >/dev/null || fail "rustup cannot add ${triples[*]}: repair it, or install micromamba"
+        command -v micromamba >/dev/null || fail "Rust lacks one of ${triples[*]}, which needs rustup or micromamba." \
+            "'make packages PLATFORMS=$(dpkg --print-architecture)-glibc' needs neither."
         micromamba create --quiet --yes --prefix "$rust" --override-channels --channel conda-forge --no-deps \
             {rust,rust-src,"rust-std-$(rustc --print host-tuple)"}="$release"
     fi
@@ -55,6 +57,15 @@ export CARGO_ZIGBUILD_CACHE_DIR=$build/zig ZIG_GLOBAL_CACHE_DIR=$build/zig ZIG_L
 zig=("$tools"/packaging/lib/python*/site-packages/ziglang/zig)
 export CARGO_ZIGBUILD_ZIG_PATH=${zig[0]} CARGO_ZIGBUILD_PYTHON_PATH=/nonexistent
 
+# The linker's build id covers the debug information, where Zig's own libraries have paths of this machine.
+set_build_id() {
+    local platform=$1 file=$2 section=.note.gnu.build-id hash
+    strip_binary "$platform" "$file" "$build/stripped" --remove-section $section
+    hash=$(sha1sum <"$build/stripped")
+    perl -e 'print pack "V3 Z4 H40", 4, 20, 3, "GNU", @ARGV' "$hash" >"$build/note"
+    "$(cpu_of "$platform")-linux-gnu-objcopy" --update-section "$section=$build/note" "$file"
+}
+
 # compile PLATFORM FILE OPTION...
 compile() {
     local platform=$1 file=$2 triple
@@ -63,8 +74,9 @@ compile() {
     has_std "$triple" || set -- -Zbuild-std "$@"
     # The program is linked with the module's glibc too, or each build would discard the dependencies of the other.
     "$tools/packaging/bin/cargo-zigbuild" rustc --locked --profile "$profile" --target-dir "$build" \
-        --target "${triple/%gnu/gnu.$module_glibc}" "$@" -- -C link-arg=-Wl,--build-id=sha1
+        --target "${triple/%gnu/gnu.$module_glibc}" "$@" -- -C strip=none -C link-arg=-Wl,--build-id=sha1
     install -D --target-directory "$out/$platform" "$build/$triple/${profile/#dev/debug}/$file"
+    set_build_id "$platform" "$out/$platform/$file"
 }
 
 for platform; do

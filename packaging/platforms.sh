@@ -28,6 +28,11 @@ cpu_of() {
     triple_of "$1" | cut -d - -f 1
 }
 
+# strip_binary PLATFORM FILE OUT OPTION...: writes the binary as it is shipped.
+strip_binary() {
+    "$(cpu_of "$1")-linux-gnu-strip" --strip-unneeded --remove-section .comment "${@:4}" -o "$3" "$2"
+}
+
 # The newest version of glibc of which this file needs a symbol, or the second argument if that is newer.
 needed_glibc() {
     { readelf --version-info "$1" | grep -oP 'Name: GLIBC_\K[0-9.]+' && echo "$2"; } | sort --version-sort | tail -n 1

@@ -48,7 +48,6 @@ create_root() {
 
 # What needs the network comes first. The rest runs in namespaces, so that its processes and mounts end with it.
 if [[ $$ -ne 1 ]]; then
-    command -v micromamba >/dev/null || fail "the old C libraries come from conda-forge: install micromamba"
     for platform in "${platforms[@]}"; do [[ -d $binaries/$platform ]] || fail "$binaries has no directory $platform"; done
     work=$(mktemp -d)
     trap 'rm -rf --one-file-system "$work"' EXIT

@@ -17,6 +17,8 @@ mkdir "$work/source"
 tar --create --exclude ./.git --exclude ./target --exclude-caches-all . | tar --extract --touch --directory "$work/source"
 CARGO_TARGET_DIR=$target BUILD_DIR=$work/build MODULE_ONLY=1 "$work/source/packaging/cross-build.sh" "$profile" "$work/out" "$@"
 for platform; do
-    cmp {"$binaries","$work/out"}/"$platform/libkeyraft_pkcs11.so"
+    strip_binary "$platform" "$binaries/$platform/libkeyraft_pkcs11.so" "$work/first"
+    strip_binary "$platform" "$work/out/$platform/libkeyraft_pkcs11.so" "$work/second"
+    cmp "$work"/{first,second}
     echo "two builds of the module for $platform are the same ... ok"
 done
