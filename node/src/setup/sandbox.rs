@@ -23,8 +23,8 @@ const RUN_ONCE: &str = "[Unit]\nStartLimitIntervalSec=0\n\
     ExecStart=\nExecStartPost=\nExecStop=\nExecStopPost=\n";
 const OUTPUT_MAX_BYTES: u64 = 64 * 1024;
 
-/// The groups that give access to SoftHSM, openCryptoki, nShield and Luna.
-const VENDOR_GROUPS: [&str; 4] = ["softhsm", "pkcs11", "nfast", "hsmusers"];
+/// The groups that give access to SoftHSM on Debian and on RHEL, openCryptoki, nShield and Luna.
+const VENDOR_GROUPS: [&str; 5] = ["softhsm", "ods", "pkcs11", "nfast", "hsmusers"];
 /// The daemons of openCryptoki, nShield, AWS, Azure and smart cards.
 const VENDOR_UNITS: [&str; 5] = [
     "pkcsslotd.service",
