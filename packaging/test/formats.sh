@@ -32,5 +32,15 @@ rpms_install_upgrade_and_keep_the_keys() {
     prints '^$' on b 'find /usr /etc/systemd -name "*keyraft*"'
     on b "$rpm --install ./*.rpm && systemctl enable --now keyraft"
     sign b PKCS11_MODULE_PATH=$path
+    on b "$rpm --erase keyraft keyraft-pkcs11"
+}
+
+archives_install_as_the_manual_says() {
+    cp "$packages"/*-glibc.tar.gz "$work/b/root/root/"
+    on b 'rm -r /etc/keyraft /var/lib/keyraft && userdel keyraft && groupdel keyraft-pkcs11'
+    on b "$(sed -n '/^for archive/,/^systemd-sysusers/p' docs/how-to/install-by-hand.md)"
+    on b 'keyraft setup --new-group && keyraft key create ec:p256 --label web'
+    on b keyraft key show web --pem >"$work/web.pem"
+    sign b
     shut_down b
 }

@@ -69,6 +69,7 @@ step setup_opens_the_sandbox_for_the_token
 step peers_form_a_group
 step upgrade_restarts_the_member
 step rpms_install_upgrade_and_keep_the_keys
+step archives_install_as_the_manual_says
 step build_image
 step image_has_the_modules
 step containers_form_a_group
