@@ -66,6 +66,9 @@ set_build_id() {
     "$(cpu_of "$platform")-linux-gnu-objcopy" --update-section "$section=$build/note" "$file"
 }
 
+# Zig names headers below the working directory by relative paths, which bindgen would look for in a crate's directory.
+cd packaging
+
 # compile PLATFORM FILE OPTION...
 compile() {
     local platform=$1 file=$2 triple
