@@ -33,6 +33,7 @@ pub use restore::SetupRestore;
 use crate::command::prelude::*;
 use crate::{engine, process};
 use files::{Installation, Progress};
+use keyraft_core::events::Event;
 use plan::Mode;
 use processes::StartedMember;
 use summary::summary;
@@ -205,6 +206,10 @@ fn complete(
     match running {
         Some(member) => {
             drop(installation);
+            // Scripts wait for this code after the summary, as where the member is started again.
+            if options.log_format.as_deref() != Some("json") {
+                eprintln!("the member is ready, and keeps running ({})", Event::MemberReady.code());
+            }
             member.wait()
         }
         None if options.serve => processes::serve_as_child(installation),
