@@ -15,8 +15,9 @@ bills_name_the_cryptographic_libraries() {
 
 # Debian's rpm runs the scripts, but knows none of the installed packages.
 rpms_install_upgrade_and_keep_the_keys() {
-    local before rpm='rpm --force-debian --nodeps' main_pid='systemctl show --property MainPID --value keyraft'
+    local before rpm='rpm --nodeps' main_pid='systemctl show --property MainPID --value keyraft'
     local path=/usr/lib64/pkcs11/libkeyraft_pkcs11.so
+    [[ ${suite:?} != bookworm ]] || rpm+=' --force-debian'
     boot b
     cp "$packages"/*.rpm "${work:?}/b/root/root/"
     on b 'apt install -y --no-install-recommends rpm && rm -r /etc/keyraft /var/lib/keyraft && userdel keyraft && groupdel keyraft-pkcs11'
