@@ -119,7 +119,9 @@ prepare_namespaces() {
 
 # start NUMBER OPTION...
 start() {
-    exec_in "m$1" /opt/keyraft --timeout 2m setup --serve --name "host$1" --advertise "localhost:740$1" "${@:2}" >"$work/m$1/log" 2>&1 &
+    # An emulated primary misses the default election timeout of 150 ms.
+    exec_in "m$1" /opt/keyraft --timeout 2m setup --serve --name "host$1" --advertise "localhost:740$1" "${@:2}" \
+        --heartbeat-ms 300 --election-min-ms 1500 --election-max-ms 3000 >"$work/m$1/log" 2>&1 &
     pids[$1]=$!
 }
 
