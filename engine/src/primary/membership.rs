@@ -63,6 +63,7 @@ impl Primary {
             return Err(ApiError::new(FailureKind::Refused, text));
         }
         let _voter_change = self.voter_change.lock().await;
+        self.cx.record_formed().await?;
         // Members that were removed a moment ago may still be voters. Together with this one, they could leave the
         // others without a quorum.
         let view = self.cluster_view();
@@ -113,6 +114,11 @@ impl Primary {
                         break;
                     }
                 }
+            }
+            if self.cx.leads()
+                && let Err(error) = self.cx.record_formed().await
+            {
+                debug!(%error, "the end of the formation could not be recorded now; it will be tried again");
             }
         }
     }

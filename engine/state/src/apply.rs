@@ -106,6 +106,10 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::ChangeKmipAuthority(change) => state.change_kmip_authority(change),
         Command::Lock(change) => state.change_lock(*change),
         Command::MarkTerm(_) => Ok(Effects::default()),
+        Command::MarkFormed => {
+            state.is_marked_formed = true;
+            Ok(Effects::default())
+        }
         Command::Upgrade(level) => state.upgrade(level),
         Command::RecordBackup(point) => state.record_backup(point),
         Command::RecordOrigins(origins) => Ok(state.record_origins(origins)),

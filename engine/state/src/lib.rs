@@ -191,6 +191,7 @@ pub struct State {
     invites: OrdMap<InviteId, Invite>,
     fence: Option<Fence>,
     vacancies: Arc<Places>,
+    is_marked_formed: bool,
 
     objects: OrdMap<ObjectId, Object>,
     pending: OrdSet<RequestId>,
@@ -293,9 +294,15 @@ impl State {
         self.members.get(&id)
     }
 
-    /// True if the group has ever had an object, or has a client or an operator.
-    pub fn has_been_used(&self) -> bool {
-        self.next_object > 1
+    /// True if [`Command::MarkFormed`] was applied.
+    pub fn is_marked_formed(&self) -> bool {
+        self.is_marked_formed
+    }
+
+    /// True if the group no longer waits for peers. One that was in use before it got peers never does.
+    pub fn has_formed(&self) -> bool {
+        self.is_marked_formed
+            || self.next_object > 1
             || self.applications().all().next().is_some()
             || self.access().operators().next().is_some()
     }

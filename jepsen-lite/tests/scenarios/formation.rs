@@ -122,6 +122,24 @@ fn last_disk_prevents_a_new_group_and_continues_the_old_one() {
 }
 
 #[test]
+fn unused_group_that_has_formed_does_not_wait_for_a_further_peer() {
+    scenario(0, |group| {
+        add_peers(group, 3);
+        (0..3).for_each(|peer| group.start(peer));
+        group.wait_in_sync();
+        group.advance(LONG);
+        group.add_machine();
+        for peer in 0..3 {
+            group.kill(peer);
+            group.machine(peer).set_peers(4, Some(0));
+            group.start(peer);
+        }
+        group.advance(LONG);
+        assert_eq!(group.run(try_create(group.socket(2))).err(), None);
+    });
+}
+
+#[test]
 fn namesake_is_replaced_only_if_dead_with_the_setting_and_with_the_domain() {
     scenario(0, |group| {
         form_three(group);

@@ -70,6 +70,10 @@ pub fn responses() -> [Response; 5] {
     ]
 }
 
-pub fn commands() -> [Command; 2] {
-    [Command::MarkTerm([7; 16]), Command::LeaveInSync { member: MEMBER, reason: LeaveReason::HistoryDiffers }]
+pub fn commands() -> [Command; 3] {
+    [
+        Command::MarkFormed,
+        Command::MarkTerm([7; 16]),
+        Command::LeaveInSync { member: MEMBER, reason: LeaveReason::HistoryDiffers },
+    ]
 }

@@ -45,6 +45,8 @@ pub enum Command {
     Upgrade(FeatureLevel),
     /// Random bytes, with which a primary begins its term. They change only the digest of the history.
     MarkTerm([u8; 16]),
+    /// All peers have joined a group that forms itself.
+    MarkFormed,
 
     /// Creates an invitation.
     Invite {

@@ -62,6 +62,7 @@ impl fmt::Display for Command {
             Self::ChangeKmipAuthority(change) => write!(f, "ChangeKmipAuthority {change}"),
             Self::Lock(change) => write!(f, "Lock {change}"),
             Self::MarkTerm(_) => f.write_str("MarkTerm"),
+            Self::MarkFormed => f.write_str("MarkFormed"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
             Self::SetPriority { member, priority } => write!(f, "SetPriority {member} {priority}"),
             Self::ConfirmFence { member, since } => write!(f, "ConfirmFence {member} since {since}"),

@@ -21,17 +21,30 @@ struct NewerParts {
     history: History,
     erasure: Erasure,
     values: Values,
+    is_marked_formed: bool,
 }
 
-keyraft_core::numbered_fields!(stored NewerParts {} optional { 1 => history, 2 => erasure, 3 => values });
+keyraft_core::numbered_fields!(stored NewerParts {} optional {
+    1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed
+});
 
 impl NewerParts {
     fn of(state: &State) -> Self {
-        Self { history: state.history.clone(), erasure: state.erasure.clone(), values: state.values.clone() }
+        Self {
+            history: state.history.clone(),
+            erasure: state.erasure.clone(),
+            values: state.values.clone(),
+            is_marked_formed: state.is_marked_formed,
+        }
     }
 
     fn move_into(self, state: &mut State) {
-        Self { history: state.history, erasure: state.erasure, values: state.values } = self;
+        Self {
+            history: state.history,
+            erasure: state.erasure,
+            values: state.values,
+            is_marked_formed: state.is_marked_formed,
+        } = self;
     }
 }
 
@@ -59,7 +72,7 @@ macro_rules! released_parts {
 
 released_parts! {
     State {
-        feature_level: _, history: _, erasure: _, values: _,
+        feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         access: Access {

@@ -21,7 +21,7 @@ use std::fmt;
 /// The fields of a row, however it lists them.
 macro_rules! fields {
     (($($field:ident),+)) => { ($($field,)+) };
-    ({ $($field:ident),+ }) => { ($($field,)+) };
+    ({ $($field:ident),* }) => { ($($field,)*) };
 }
 
 /// The command of a row, as a pattern or as an expression.
@@ -157,6 +157,7 @@ log_format! {
     40 ChangeKmipAuthority(change) needs KmipAuthority;
     41 Lock(change) needs change.feature();
     42 MarkTerm(random) needs Histories;
+    43 MarkFormed {} needs Formation;
 }
 
 keyraft_core::released_variants! {
