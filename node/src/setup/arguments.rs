@@ -174,4 +174,10 @@ impl Setup {
         let key = self.public_key.get().cloned().map_or_else(|| read_public(path), Ok)?;
         Ok(Some(self.public_key.get_or_init(|| key)))
     }
+
+    /// A restore that was chosen on the terminal has no `--restore`, but its `--recovery-key` is private too.
+    pub(super) fn without_private_keys(&self, is_restore: bool) -> Self {
+        let recovery_key = if is_restore { Vec::new() } else { self.recovery_key.clone() };
+        Self { recovery_key, ..self.clone() }
+    }
 }

@@ -132,7 +132,10 @@ fn prepare(
                 return Err(CommandError::refused(what, "run 'keyraft setup' to finish it"));
             }
             if earlier != Mode::Rejoin {
-                repetition::check_files(installation, options)?;
+                repetition::check_files(
+                    installation,
+                    &options.without_private_keys(earlier == Mode::Restore),
+                )?;
             }
             eprintln!("continuing with the member in {}", installation.config.display());
             repetition::update_files(installation, options, true).map(|_| (Some(earlier), true))
@@ -179,7 +182,7 @@ fn complete(
     let steps = group::Steps {
         installation: &installation,
         config: &config,
-        options,
+        options: &options.without_private_keys(mode == Some(Mode::Restore)),
         mode,
         limit: global.deadline(),
     };

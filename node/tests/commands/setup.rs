@@ -27,9 +27,12 @@ impl Member {
 
     pub(super) fn setup_command(&self, options: &str) -> Command {
         let mut command = Command::new(self.path("keyraft"));
-        command
-            .args(format!("--config keyraft.toml setup --data data {options}").split(' '))
-            .env("KEYRAFT_NAME", "a");
+        command.args(format!("--config keyraft.toml setup --data data {options}").split(' '));
+        self.without_root(command)
+    }
+
+    fn without_root(&self, mut command: Command) -> Command {
+        command.env("KEYRAFT_NAME", "a");
         command.current_dir(self.dir.path()).env_remove("KEYRAFT_SOCKET").env_remove("NOTIFY_SOCKET");
         if rustix::process::geteuid().is_root() {
             succeed(Command::new("chown").args(["-R", &NOBODY.to_string()]).arg(self.dir.path()));
@@ -112,6 +115,29 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
         let refused = new.run(&format!("--deadline 2 --operator {} key list", folder.display()), b"");
         assert!(String::from_utf8_lossy(&refused.stderr).contains("--replace"), "{refused:?}");
     }
+}
+
+#[test]
+fn restore_that_is_chosen_on_the_terminal_takes_the_private_key_from_the_option() {
+    let (mut old, mut new, port) = (Member::bare(), Member::bare(), ports::free_port());
+    old.set_up(port, "--new-group", 0, "");
+    old.json("key create ec:p256 --label kept");
+    old.json("backup create keys.backup");
+    assert_eq!(old.stop(), Some(0));
+    for name in ["keys.backup", "recovery.key"] {
+        fs::copy(old.path(name), new.path("in").join(name)).expect("copies");
+    }
+    fs::write(new.path("typed"), "restore\nin/keys.backup\n\n\n\n").expect("writes");
+    let line = format!(
+        "./keyraft --config keyraft.toml setup --data data --recovery-key in/recovery.key \
+         --listen 127.0.0.1:{port} --advertise 127.0.0.1:{port}"
+    );
+    let mut script = new.without_root(Command::new("script"));
+    succeed(
+        script.args(["-qec", &line, "/dev/null"]).stdin(fs::File::open(new.path("typed")).expect("opens")),
+    );
+    new.serve_with(new.setup_command("--serve"));
+    new.sign_as("client", &fs::read_to_string(old.path("user-pin")).expect("was written")).expect("signs");
 }
 
 fn check_partitions(member: &Member) {
