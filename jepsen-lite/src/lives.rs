@@ -5,7 +5,7 @@ use crate::terminal::print_line;
 use keyraft_core::clock::Clock;
 use keyraft_jepsen_lite::life::{Check, Counts, Progress, Script, Steps, Violation, live, shrink};
 use keyraft_jepsen_lite::sim::parts::{in_simulation, start_logging};
-use keyraft_jepsen_lite::sim::{SeedRange, SimulatedSite};
+use keyraft_jepsen_lite::sim::{SeedRange, SimulatedSite, Watchdog};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -138,9 +138,10 @@ fn simulate(
     command.env("OPENSSL_CONF", "/dev/null").env_remove("KRYOPTIC_EC_POINT_ENCODING");
     let output = File::create(&output_file).map_err(failed)?;
     command.stdin(Stdio::null()).stderr(output.try_clone().map_err(failed)?).stdout(output);
-    let (mut child, end) = (command.spawn().map_err(failed)?, Clock.now() + TIMEOUT);
+    let mut child = command.spawn().map_err(failed)?;
+    let mut watchdog = Watchdog::start(&child, TIMEOUT);
     while child.try_wait().map_err(failed)?.is_none() {
-        if Clock.now() > end {
+        if watchdog.has_expired(Clock.now()) {
             child.kill().map_err(failed)?;
         }
         std::thread::sleep(Duration::from_millis(5));

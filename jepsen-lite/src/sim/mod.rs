@@ -30,12 +30,14 @@ mod shared; // what all parts use
 mod simulation; // all machines and their time
 mod tenant_sockets; // connects the workers in tenants
 mod tokens; // inspects the members' tokens
+mod watchdog; // the timeout of a simulating process
 mod year; // the availability during a year
 
 pub use access::Access;
 pub use life_site::SimulatedSite;
 pub use run::{BY_VALUE, Options, commits_by_fault, simulate, value_write_under};
 pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, simulate_seeds};
+pub use watchdog::Watchdog;
 pub use year::{Availability, Incident, YearOptions, simulate_year};
 
 /// What the scenarios in `tests/scenarios` are built from.

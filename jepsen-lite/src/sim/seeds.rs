@@ -4,6 +4,7 @@
 use super::counts::Counts;
 use super::member_logs;
 use super::run::{Options, answered_calls, commits_by_fault, simulate};
+use super::watchdog::Watchdog;
 use crate::checker::{NOTHING_CHECKED, check_all};
 use crate::history::Function;
 use crate::linearizability::BUDGET;
@@ -142,7 +143,7 @@ pub struct Plan {
     pub out: PathBuf,
     /// Stop after the first seed that violates a property.
     pub first_failure: bool,
-    /// The timeout of a seed in real time.
+    /// The timeout of a seed, as a [`Watchdog`] counts it.
     pub timeout: Duration,
 }
 
@@ -186,7 +187,7 @@ struct Worker {
     /// The files with its output.
     stdout: PathBuf,
     stderr: PathBuf,
-    started: std::time::Instant,
+    watchdog: Watchdog,
 }
 
 impl Drop for Worker {
@@ -215,7 +216,8 @@ fn start(plan: &Plan, scratch: &Path, seed: u64) -> Result<Worker, String> {
     // This program handles Ctrl-C and ends its child processes.
     command.process_group(0).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
     let child = command.spawn().map_err(|error| format!("{}: {error}", plan.program.display()))?;
-    Ok(Worker { seed, child, stdout: stdout_path, stderr: stderr_path, started: Clock.now() })
+    let watchdog = Watchdog::start(&child, plan.timeout);
+    Ok(Worker { seed, child, stdout: stdout_path, stderr: stderr_path, watchdog })
 }
 
 /// The result of a process that has ended. If the seed could not be simulated, it counts as failed.
@@ -259,7 +261,7 @@ pub fn simulate_seeds(
             let has_ended = worker.child.try_wait().map_err(|error| error.to_string())?.is_some();
             let result = if has_ended {
                 read_result(worker)
-            } else if Clock.now().saturating_duration_since(worker.started) > plan.timeout {
+            } else if worker.watchdog.has_expired(Clock.now()) {
                 failed_result(worker.seed, &format!("it has not finished after {} s", plan.timeout.as_secs()))
             } else {
                 index += 1;

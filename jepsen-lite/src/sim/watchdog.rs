@@ -1,0 +1,62 @@
+//! Tells a simulation that hangs from one that gets little of a busy machine.
+
+use keyraft_core::clock::Clock;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+/// Linux forgets how long a thread has waited when it ends, so that is read this often.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A timeout for a process, which does not count the time in which it waits for a processor.
+#[derive(Debug)]
+pub struct Watchdog {
+    threads: PathBuf,
+    end: Instant,
+    next_reading: Instant,
+    waited: BTreeMap<PathBuf, Duration>,
+}
+
+impl Watchdog {
+    /// Begins the timeout now.
+    pub fn start(child: &Child, timeout: Duration) -> Self {
+        let (threads, now) = (format!("/proc/{}/task", child.id()).into(), Clock.now());
+        Self { threads, end: now + timeout, next_reading: now, waited: BTreeMap::new() }
+    }
+
+    /// True if the process has used up its time. On a kernel without these statistics, all time counts.
+    pub fn has_expired(&mut self, now: Instant) -> bool {
+        if now >= self.next_reading {
+            self.next_reading = now + INTERVAL;
+            let threads = std::fs::read_dir(&self.threads).into_iter().flatten().flatten();
+            self.waited.extend(threads.filter_map(|thread| {
+                let numbers = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+                Some((thread.path(), Duration::from_nanos(numbers.split(' ').nth(1)?.parse().ok()?)))
+            }));
+        }
+        // With the sum, threads that spin and wait for each other could put the end off forever.
+        now > self.end + self.waited.values().max().copied().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_for_a_processor_does_not_count_even_after_the_thread_has_ended() {
+        let (dir, end) = (tempfile::tempdir().expect("creates a directory"), Clock.now());
+        let thread = dir.path().join("7");
+        std::fs::create_dir(&thread).expect("creates a directory");
+        std::fs::write(thread.join("schedstat"), "9000000000 5000000000 12\n").expect("writes");
+        let mut watchdog =
+            Watchdog { threads: dir.path().into(), end, next_reading: end, waited: BTreeMap::new() };
+        assert!(!watchdog.has_expired(end + Duration::from_secs(1)));
+        std::fs::remove_dir_all(thread).expect("removes");
+        assert_eq!(
+            [5, 6].map(|seconds| watchdog.has_expired(end + Duration::from_secs(seconds))),
+            [false, true]
+        );
+    }
+}
