@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// The real time after which a life counts as hanging.
+/// The time after which the watchdog takes a life to hang.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The progress is printed after this number of lives.
 const PROGRESS_EVERY: u64 = 100;

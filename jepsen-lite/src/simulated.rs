@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Default duration of a seed, seconds of simulated time.
 const DEFAULT_SECONDS: u64 = 20;
-/// Timeout of a seed in real time, in addition to a multiple of its simulated time, for every three members.
+/// The watchdog's timeout for a seed, in addition to a multiple of its simulated time, for every three members.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const TIMEOUT_FACTOR: u32 = 10;
 /// With at least this number of seeds, changes must have been executed under each fault.

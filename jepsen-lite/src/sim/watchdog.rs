@@ -1,7 +1,6 @@
 //! Tells a simulation that hangs from one that gets little of a busy machine.
 
 use keyraft_core::clock::Clock;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -15,14 +14,15 @@ pub struct Watchdog {
     threads: PathBuf,
     end: Instant,
     next_reading: Instant,
-    waited: BTreeMap<PathBuf, Duration>,
+    /// Of one thread. With the sum, threads that spin and wait for each other could put the end off forever.
+    longest_wait: Duration,
 }
 
 impl Watchdog {
     /// Begins the timeout now.
     pub fn start(child: &Child, timeout: Duration) -> Self {
         let (threads, now) = (format!("/proc/{}/task", child.id()).into(), Clock.now());
-        Self { threads, end: now + timeout, next_reading: now, waited: BTreeMap::new() }
+        Self { threads, end: now + timeout, next_reading: now, longest_wait: Duration::ZERO }
     }
 
     /// True if the process has used up its time. On a kernel without these statistics, all time counts.
@@ -30,13 +30,13 @@ impl Watchdog {
         if now >= self.next_reading {
             self.next_reading = now + INTERVAL;
             let threads = std::fs::read_dir(&self.threads).into_iter().flatten().flatten();
-            self.waited.extend(threads.filter_map(|thread| {
+            let waits = threads.filter_map(|thread| {
                 let numbers = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-                Some((thread.path(), Duration::from_nanos(numbers.split(' ').nth(1)?.parse().ok()?)))
-            }));
+                numbers.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
+            });
+            self.longest_wait = waits.fold(self.longest_wait, Duration::max);
         }
-        // With the sum, threads that spin and wait for each other could put the end off forever.
-        now > self.end + self.waited.values().max().copied().unwrap_or_default()
+        now > self.end + self.longest_wait
     }
 }
 
@@ -51,7 +51,7 @@ mod tests {
         std::fs::create_dir(&thread).expect("creates a directory");
         std::fs::write(thread.join("schedstat"), "9000000000 5000000000 12\n").expect("writes");
         let mut watchdog =
-            Watchdog { threads: dir.path().into(), end, next_reading: end, waited: BTreeMap::new() };
+            Watchdog { threads: dir.path().into(), end, next_reading: end, longest_wait: Duration::ZERO };
         assert!(!watchdog.has_expired(end + Duration::from_secs(1)));
         std::fs::remove_dir_all(thread).expect("removes");
         assert_eq!(
