@@ -76,8 +76,9 @@ pub(crate) fn token(module: &Module, id: CK_SLOT_ID) -> Result<CK_TOKEN_INFO> {
         (true, CKF_RNG | CKF_LOGIN_REQUIRED | CKF_TOKEN_INITIALIZED | CKF_DUAL_CRYPTO_OPERATIONS),
     ];
     let (sessions, read_write) = module.session_counts(id);
+    let label = group_info.label();
     Ok(CK_TOKEN_INFO {
-        label: padded(&group_info.label()),
+        label: padded(slot.token_labels.get(&label).unwrap_or(&label)),
         manufacturerID: padded("keyraft"),
         model: padded(if slot.member_slot.is_some() { "member" } else { "virtual slot" }),
         serialNumber: padded(&group_info.serial(slot.name.partition())),

@@ -22,6 +22,7 @@ use keyraft_client::run_blocking;
 use keyraft_client::session::{CallResult, Reply, SendRequest, Session};
 
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -44,6 +45,8 @@ pub(crate) struct Slot {
     pub generate_ivs: bool,
     /// See [`GroupConfig::list_rsa_and_ec_only`].
     pub list_rsa_and_ec_only: bool,
+    /// See [`GroupConfig::token_labels`].
+    pub token_labels: Arc<BTreeMap<String, String>>,
     /// The application's session objects.
     pub session_objects: SessionObjects,
     /// Additional state if this is the slot of a single member.
@@ -131,6 +134,7 @@ impl Slot {
         Self {
             generate_ivs,
             list_rsa_and_ec_only,
+            token_labels: config.token_labels.clone(),
             ..Self::build(config.slot, Arc::new(BlockingGroupClient::new(config)))
         }
     }
@@ -151,6 +155,7 @@ impl Slot {
             name: partition.into(),
             generate_ivs: self.generate_ivs,
             list_rsa_and_ec_only: self.list_rsa_and_ec_only,
+            token_labels: self.token_labels.clone(),
             last_info_timeout: self.last_info_timeout.clone(),
             info_waited: self.info_waited.clone(),
             ..slot
@@ -163,6 +168,7 @@ impl Slot {
             name: SlotName::Default,
             generate_ivs: false,
             list_rsa_and_ec_only: false,
+            token_labels: Arc::default(),
             session_objects: SessionObjects::default(),
             member_slot: None,
             group,

@@ -27,6 +27,7 @@ fn group(members: &[SimulatedMember]) -> GroupConfig {
         ha_only: true,
         generate_ivs: false,
         list_rsa_and_ec_only: false,
+        token_labels: Default::default(),
     }
 }
 

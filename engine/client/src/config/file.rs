@@ -64,6 +64,10 @@ pub(super) struct GroupTable {
     /// 0.4.12, which finds no key at all if the search returns a key of another type. Searches by label, id or type still
     /// find every key. The default is `false`.
     pub list_rsa_and_ec_only: Option<bool>,
+    /// Other labels for the group's tokens, for programs that expect the label of an earlier token. With
+    /// `{ dns = "OpenDNSSEC" }`, the token `dns` is shown as `OpenDNSSEC`. A label has 1 to 32 bytes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub token_labels: BTreeMap<String, String>,
     /// With `true`, only the members in this file are used, and none that the group or a host configuration
     /// names. The default is `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

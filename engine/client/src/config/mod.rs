@@ -69,6 +69,8 @@ pub struct GroupConfig {
     pub generate_ivs: bool,
     /// True if a search by class alone leaves out the keys of other types.
     pub list_rsa_and_ec_only: bool,
+    /// The labels that programs see in place of those of the tokens.
+    pub token_labels: Arc<BTreeMap<String, String>>,
 }
 
 impl GroupConfig {
@@ -261,12 +263,26 @@ pub fn parse(text: &str, dir: &Path) -> Result<Config, String> {
             ha_only,
             generate_ivs: table.generate_ivs.unwrap_or(false),
             list_rsa_and_ec_only: table.list_rsa_and_ec_only.unwrap_or(false),
+            token_labels: token_labels(table.token_labels)?,
         };
         check_weights(&group)?;
         groups.push(group);
     }
     let members = member_slots(&groups)?;
     Ok(Config { groups, members, path: None })
+}
+
+fn token_labels(labels: BTreeMap<String, String>) -> Result<Arc<BTreeMap<String, String>>, String> {
+    let (mut seen, max) = (BTreeSet::new(), limits::PARTITION_NAME_MAX_BYTES);
+    // PKCS#11 pads labels with blanks.
+    for label in labels.values().map(|label| label.trim_end_matches(' ')) {
+        if !(1..=max).contains(&label.len()) || !seen.insert(label) {
+            return Err(format!(
+                "group.token_labels: {label:?} must have 1 to {max} bytes, and be used only once"
+            ));
+        }
+    }
+    Ok(Arc::new(labels))
 }
 
 /// The default slot id of a group. It is derived from the first member in the file, so that it does not

@@ -135,3 +135,13 @@ fn world_readable_private_key_is_refused() {
     std::fs::remove_dir_all(&dir).expect("is removed");
     assert!(error.contains("604") && error.contains("chmod"), "{error}");
 }
+
+#[test]
+fn token_labels_fit_a_token_and_differ() {
+    let read =
+        |labels: &str| read_text(&format!("[[group]]\nsockets = ['/run/a']\ntoken_labels = {{ {labels} }}"));
+    assert_eq!(read("ca = 'My Token 1'").expect("good").groups[0].token_labels["ca"], "My Token 1");
+    for labels in ["ca = ' '", "ca = 'A', dns = 'A '", &format!("ca = '{}'", "ä".repeat(17))] {
+        assert!(read(labels).expect_err(labels).starts_with("group.token_labels"));
+    }
+}
