@@ -21,6 +21,7 @@ use keyraft_token::Token;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
@@ -87,7 +88,9 @@ impl Backups {
             BackupRequest::Open { .. } => {
                 Ok(Answer::Backup(BackupAnswer::Opened(self.open_backup().await?.into())))
             }
-            BackupRequest::LeftOut => Ok(Answer::Backup(BackupAnswer::LeftOut(self.own_objects()))),
+            BackupRequest::LeftOut => {
+                Ok(Answer::Backup(BackupAnswer::LeftOut(own_objects(&self.local_changes))))
+            }
             BackupRequest::Status => {
                 Ok(Answer::Backup(BackupAnswer::Status(self.cx.state.read(backup_status))))
             }
@@ -138,30 +141,7 @@ impl Backups {
     }
 
     async fn left_out_of(&self, member: MemberId) -> Option<Vec<LeftOutObject>> {
-        if member == self.cx.me {
-            return Some(self.own_objects());
-        }
-        let call = calls::forward(ClientRequest::Backup(BackupRequest::LeftOut));
-        match self.cx.call_member(member, call, limits::ATTEMPT).await {
-            Ok(Answer::Backup(BackupAnswer::LeftOut(objects))) => Some(objects),
-            _ => None,
-        }
-    }
-
-    fn own_objects(&self) -> Vec<LeftOutObject> {
-        let list = self.local_changes.list();
-        let opened = list.objects().filter_map(|entry| self.local_changes.get(entry.content.object));
-        let rows = opened.map(|(name, opened)| LeftOutObject {
-            object: name.object,
-            class: opened.content.record.class,
-            label: opened.content.record.label().chars().take(limits::LEFT_OUT_LABEL_CHARS).collect(),
-            is_member_only: opened
-                .content
-                .wrapped
-                .as_ref()
-                .is_some_and(|key| key.algorithm == WrapAlgorithm::InToken),
-        });
-        rows.collect()
+        own_objects_of(&self.cx, &self.local_changes, member, limits::ATTEMPT).await
     }
 
     async fn begin_backup(&self, has_quorum: bool) -> ApiResult<OpenedBackup> {
@@ -230,4 +210,37 @@ pub(crate) fn backup_status(state: &State) -> BackupStatus {
         last: state.last_backup(),
         newer_keys: state.keys_newer_than_backup(),
     }
+}
+
+/// The objects in a member's own slot. None if it does not answer.
+pub(crate) async fn own_objects_of(
+    cx: &Context,
+    local_changes: &LocalChanges,
+    member: MemberId,
+    limit: Duration,
+) -> Option<Vec<LeftOutObject>> {
+    if member == cx.me {
+        return Some(own_objects(local_changes));
+    }
+    let call = calls::forward(ClientRequest::Backup(BackupRequest::LeftOut));
+    match cx.call_member(member, call, limit).await {
+        Ok(Answer::Backup(BackupAnswer::LeftOut(objects))) => Some(objects),
+        _ => None,
+    }
+}
+
+fn own_objects(local_changes: &LocalChanges) -> Vec<LeftOutObject> {
+    let list = local_changes.list();
+    let opened = list.objects().filter_map(|entry| local_changes.get(entry.content.object));
+    let rows = opened.map(|(name, opened)| LeftOutObject {
+        object: name.object,
+        class: opened.content.record.class,
+        label: opened.content.record.label().chars().take(limits::LEFT_OUT_LABEL_CHARS).collect(),
+        is_member_only: opened
+            .content
+            .wrapped
+            .as_ref()
+            .is_some_and(|key| key.algorithm == WrapAlgorithm::InToken),
+    });
+    rows.collect()
 }

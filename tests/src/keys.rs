@@ -212,7 +212,8 @@ pub async fn coverage(client: &MemberClient) -> Vec<CoverageRow> {
 /// number of objects. A member that has just returned may not be counted yet.
 pub async fn wait_replicated(client: &MemberClient, members: usize) -> usize {
     eventually(async || {
-        let rows = coverage(client).await;
+        let mut rows = coverage(client).await;
+        rows.retain(|row| !keyraft_engine::local_changes::is_direct(row.object));
         let present = |row: &CoverageRow| row.members.iter().all(|cell| cell.state == CoverageState::Present);
         match rows.iter().find(|row| row.members.len() != members || !present(row)) {
             None => Ok(rows.len()),

@@ -39,6 +39,8 @@ pub enum DependencyKind {
     Mechanisms,
     /// Creating and rewrapping keys of the types that exist.
     Creation,
+    /// Keys in a member's own slot, which are neither replicated nor in backups.
+    OwnKeys,
     /// Mechanisms, parameters and key types that no existing key needs.
     #[serde(other)]
     Unused,

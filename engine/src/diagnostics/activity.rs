@@ -66,7 +66,9 @@ impl Diagnostics {
         let ask = |member| async move {
             (member, self.reconcile_failures_of(member, limits::HEALTH_REPORT_TIMEOUT).await)
         };
-        let failures = BTreeMap::from_iter(join_all(self.cx.members().into_iter().map(ask)).await);
+        let failures = join_all(self.cx.members().into_iter().map(ask));
+        let (failures, own_keys) = tokio::join!(biased; failures, Box::pin(self.own_keys()));
+        let failures = BTreeMap::from_iter(failures);
         let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
         // Otherwise a member's health report counts the keys that it lacks.
         let is_allowed = state.options().partial_keys == PartialKeys::Allow;
@@ -76,7 +78,9 @@ impl Diagnostics {
             self.progress.may_have_partial_keys() || failures.values().flatten().any(|all| !all.is_empty());
         let has_failed = move |member, object| matches!(failures.get(&member), Some(Some(all)) if all.contains_key(&object));
         let search = spawn_blocking(move || find_dependencies(&state, &index, may_lack, has_failed));
-        Ok(Answer::Dependencies(Dependencies { silent, ..search.await.map_err(internal)? }))
+        let found = search.await.map_err(internal)?;
+        let rows = own_keys.dependencies().chain(found.rows).collect();
+        Ok(Answer::Dependencies(Dependencies { rows, silent, ..found }))
     }
 
     async fn progress_of(&self, member: MemberId, in_sync: bool) -> MemberProgress {

@@ -7,6 +7,7 @@ mod conflicts; // members with another history
 mod health; // the health of all members, and recent operations
 mod leader_monitor; // metrics and log messages about the primary
 pub(crate) mod operation_log; // records the requests of clients
+mod own_keys; // keys that only one member has
 mod own_objects; // the objects that a member without a quorum knows
 mod standing; // whether a primary confirms this member
 mod status; // `status` and `coverage`

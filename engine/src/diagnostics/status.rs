@@ -111,8 +111,8 @@ impl Diagnostics {
         let reconcile_failures = futures::future::join_all(requests).await;
         let reached = self.reached_by().await;
         let entries = self.index.page(after, limits::ROWS_MAX + 1);
-        let more = entries.len() > limits::ROWS_MAX;
-        let rows = self.cx.state.read(|state| {
+        let mut more = entries.len() > limits::ROWS_MAX;
+        let mut rows: Vec<CoverageRow> = self.cx.state.read(|state| {
             let row = |(object, entry): (ObjectId, std::sync::Arc<crate::virtual_slot::Entry>)| {
                 let replicated = state.object(object).filter(|o| !matches!(o.phase, Phase::Deleting(_)))?;
                 let cells = members.iter().zip(&reconcile_failures).map(|(member, reconcile_failures)| {
@@ -137,6 +137,11 @@ impl Diagnostics {
             };
             entries.into_iter().take(limits::ROWS_MAX).filter_map(row).collect()
         });
+        if !more {
+            rows.extend(Box::pin(self.own_keys()).await.coverage(&members, after));
+            more = rows.len() > limits::ROWS_MAX;
+            rows.truncate(limits::ROWS_MAX);
+        }
         Ok(Answer::Coverage { rows, more })
     }
 

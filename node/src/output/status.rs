@@ -180,7 +180,7 @@ fn members_to_spare(
     };
     MembersToSpare {
         changes: limited(both, &[DependencyKind::Creation]),
-        uses: limited(uses, &[DependencyKind::Keys, DependencyKind::Mechanisms]),
+        uses: limited(uses, &[DependencyKind::Keys, DependencyKind::OwnKeys, DependencyKind::Mechanisms]),
     }
 }
 

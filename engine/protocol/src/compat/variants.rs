@@ -19,7 +19,7 @@ keyraft_core::released_variants! {
     CoverageState: Present | Pending | Excluded | Failed | Unknown;
     DamagedPart: Envelope | TokenCopy | File;
     Dependence: OneSocket | FixedList | OlderRelease;
-    DependencyKind: Keys | Mechanisms | Creation | Unused;
+    DependencyKind: Keys | Mechanisms | Creation | OwnKeys | Unused;
     DomainChange: Add | Remove;
     EnrollmentPurpose: Add | Renew;
     EventLevel: Info | Warning | Error;

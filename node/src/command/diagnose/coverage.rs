@@ -2,6 +2,7 @@
 
 use crate::command::prelude::*;
 use crate::command::report::spinner;
+use keyraft_engine::local_changes::is_direct;
 use keyraft_protocol::{CoverageRow, CoverageState};
 
 /// Show which members have which objects
@@ -102,7 +103,10 @@ fn show_coverage(rows: &[CoverageRow]) -> CommandOutput {
     let complete =
         rows.iter().filter(|r| r.members.iter().all(|c| c.state == CoverageState::Present)).count();
     let text = coverage_table(rows);
-    let text = format!("{text}\n\n{complete} of {} objects are on every member", rows.len());
+    let mut text = format!("{text}\n\n{complete} of {} objects are on every member", rows.len());
+    if let own @ 1.. = rows.iter().filter(|row| is_direct(row.object)).count() {
+        text += &format!("\nmember-only keys, which are neither replicated nor in backups: {own}");
+    }
     CommandOutput::new(text, Vec::from_iter(rows.iter().map(ObjectCoverage::new)))
 }
 

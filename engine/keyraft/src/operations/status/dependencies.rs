@@ -32,7 +32,7 @@ impl<'a> DependencyView<'a> {
         let sentence = |row: &Dependency| {
             let (what, names) = (counted_noun(row), examples(row.names.iter(), row.count));
             let verb = if row.kind == Kind::Creation { "wrap" } else { "use" };
-            let rotation = if row.kind == Kind::Mechanisms {
+            let rotation = if matches!(row.kind, Kind::Mechanisms | Kind::OwnKeys) {
                 ""
             } else {
                 ". Without it, no rotation of the SMK can finish"
@@ -148,6 +148,7 @@ fn note(row: &Dependency, serving: usize) -> String {
 fn counted_noun(row: &Dependency) -> String {
     let noun = match row.kind {
         Kind::Keys => "key",
+        Kind::OwnKeys => "member-only key",
         Kind::Mechanisms | Kind::Unused => "mechanism",
         Kind::Creation => "key type",
     };
