@@ -8,7 +8,8 @@ PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine kmip policy
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh \
 	$(wildcard packaging/*.sh packaging/rpm/*) $(patsubst %,packaging/test/%.sh,formats manual platforms reproducible steps) \
-	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh
+	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh \
+	tests/tests/clients/migration/programs.sh
 CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
 	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
 	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py)) $(wildcard tests/kubernetes/*.py)

@@ -82,11 +82,6 @@ pub fn authority_pem(topology: &keyraft_protocol::Topology) -> String {
     authority_pem_with(topology, &[])
 }
 
-/// True if a file has a private key in PEM, of any kind.
-pub fn has_pem_private_key(file: &[u8]) -> bool {
-    text::decode(file).lines().any(|line| line.contains("-----BEGIN ") && line.contains("PRIVATE KEY"))
-}
-
 /// The first block of a PEM file: its label and content. None if it is not PEM.
 pub fn from_pem(file: &[u8]) -> Option<(String, Vec<u8>)> {
     let text = text::normalize(file);

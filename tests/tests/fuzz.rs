@@ -39,6 +39,8 @@ mod samples; // valid values
 mod scrubs; // samples of messages about scrubs
 #[path = "fuzz/socket.rs"]
 mod socket; // the socket of a running member
+#[path = "fuzz/softhsm.rs"]
+mod softhsm; // the files of a SoftHSM token
 #[path = "fuzz/standing.rs"]
 mod standing; // samples of messages about histories
 mod support;

@@ -30,6 +30,13 @@ pub struct Item {
     pub content: Content,
 }
 
+impl Item {
+    /// True for a private or secret key.
+    pub fn is_confidential(&self) -> bool {
+        matches!(self.content, Content::PrivateKey { .. } | Content::Secret { .. })
+    }
+}
+
 /// An object in a form that does not depend on the format of its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {

@@ -12,16 +12,20 @@
 mod asn1; // what a binary object is
 mod binary; // DER objects, PKCS#7
 mod contents; // what has been found in a file
+mod dnssec; // BIND's key files
 mod jwk; // JSON Web Keys
 mod kdf; // keys from passwords
 mod keys; // checks keys, and gives them one form
+mod other_formats; // formats that are refused by name
 mod password; // the password and its encodings
 mod pbe; // password-based encryption
 mod pfx; // PKCS#12
 mod problem; // why a file is refused
+pub mod softhsm; // the files of a SoftHSM token
 mod ssh; // OpenSSH
 
 pub use contents::{Content, Item, KeyFile, OBJECTS_MAX};
+pub use dnssec::dnskey;
 
 use asn1::{Element, Kind};
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -85,6 +89,29 @@ pub fn is_recognized(bytes: &[u8]) -> bool {
     read_any(bytes, &mut Passwords::none(), &mut file).is_err() || file.count() > 0
 }
 
+/// True if the bytes seem to have a private or secret key, even one that is encrypted, damaged or not supported.
+pub fn may_hold_key(bytes: &[u8]) -> bool {
+    const MARKS: [&str; 5] =
+        ["PRIVATE KEY--", "PRIVATE KEY BLOCK--", dnssec::PRIVATE_MARK, "AGE-SECRET-KEY-1", "<InverseQ>"];
+    let (mut file, bytes) = (KeyFile::default(), &bytes[..bytes.len().min(FILE_MAX_BYTES)]);
+    // A damaged PEM block still has its label.
+    let is_unreadable = read_any(bytes, &mut Passwords::none(), &mut file)
+        .is_err_and(|it| !matches!(it, Problem::Mislabelled(..) | Problem::Pem(_) | Problem::Certificate(_)));
+    let text = text::normalize(bytes);
+    // A Kubernetes secret has a whole file as one word. The lines of a PEM block are only parts of one.
+    let values =
+        text.lines().filter_map(|line| line.split_once([':', '='])).flat_map(|(_, rest)| words(rest));
+    is_unreadable
+        || file.items.iter().any(Item::is_confidential)
+        || MARKS.iter().any(|mark| text.contains(mark))
+        || values.filter(|word| encodes_an_object(word)).filter_map(text::base64).any(|it| may_hold_key(&it))
+}
+
+/// The parts of a line that may be base64.
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c))
+}
+
 /// Adds nothing if the bytes are in no known format.
 fn read_any(bytes: &[u8], passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {
     keyraft_token::key_math::init();
@@ -97,10 +124,7 @@ fn read_any(bytes: &[u8], passwords: &mut Passwords<'_>, file: &mut KeyFile) -> 
     if asn1::begins_like_an_object(rest) {
         return Err(Problem::Damaged("the DER object"));
     }
-    if matches!(rest, [0xFE, 0xED, 0xFE, 0xED, 0, ..] | [0xCE, 0xCE, 0xCE, 0xCE, 0, ..]) {
-        let advice = "convert it: keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12";
-        return Err(Problem::Format("a Java keystore (JKS or JCEKS)", advice));
-    }
+    other_formats::refuse(rest)?;
     let before = file.count();
     read_text(&text::normalize(rest), passwords, file)?;
     let is_padding = rest.iter().all(|byte| matches!(byte, 0 | 0x1A) || byte.is_ascii_whitespace());
@@ -149,6 +173,7 @@ fn read_outside_blocks(text: &str, passwords: &mut Passwords<'_>, file: &mut Key
     if file.count() > before {
         return Ok(());
     }
+    dnssec::read(text, file)?;
     jwk::read(text, file)?;
     // A JWK has its certificates in base64.
     let has_jwk = file.count() > before;
@@ -161,8 +186,7 @@ fn read_outside_blocks(text: &str, passwords: &mut Passwords<'_>, file: &mut Key
         if encodes_an_object(line) {
             return Err(text::PemError::NoBegin.into());
         }
-        let mut words = line.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c));
-        if words.any(|word| ssh::encodes_a_public_key(word) || (!has_jwk && encodes_an_object(word))) {
+        if words(line).any(|word| ssh::encodes_a_public_key(word) || (!has_jwk && encodes_an_object(word))) {
             file.skip("a key or certificate in base64 within other text. It needs a file of its own")?;
         }
     }

@@ -74,6 +74,9 @@ impl<'a> Passwords<'a> {
         for reading in [line.as_bytes(), line.trim().as_bytes(), text.trim().as_bytes(), raw_line, given] {
             self.add_encodings(reading);
         }
+        if line.is_empty() {
+            self.allow_empty();
+        }
     }
 
     /// OpenSSL before 1.1 took each byte for a character.

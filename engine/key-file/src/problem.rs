@@ -38,6 +38,8 @@ pub(super) enum Problem {
     NoPassword,
     #[error("{0} is damaged or cut off")]
     Damaged(&'static str),
+    #[error("the file is damaged: {0}")]
+    TokenFile(&'static str),
     #[error("the key is invalid: {0}")]
     InvalidKey(&'static str),
     #[error("the PEM block {0} contains {1}")]
@@ -67,11 +69,15 @@ impl Problem {
             Problem::Format(_, advice) => advice,
             Problem::TooLarge(_) | Problem::TooMany(_) => "check that it is the right file, or split it",
             Problem::Empty | Problem::Unrecognized | Problem::NothingToImport(_) => {
-                "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, or a JWK"
+                "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, a JWK, or a key file of BIND"
             }
             Problem::KeyType(_) => "use another key: 'keyraft key create --help' lists the types",
             Problem::Encryption(_) | Problem::TooExpensive | Problem::SecondPassword => {
                 "export it again with one password and the default settings, for example with 'openssl pkey -aes256'"
+            }
+            Problem::TokenFile(_) => {
+                "stop the programs that use the token, and try again. If the file stays damaged, restore it from a \
+                 backup. To do without one object, import a copy of the directory that lacks its file"
             }
             Problem::WrongPassword => "use the password with which the file was written",
             _ => "copy or export the file again, and check it with the tool that wrote it, such as openssl",

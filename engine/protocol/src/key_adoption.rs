@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub enum KeyAdoptionRequest {
-    /// Lists the keys and certificates in the token that keyraft did not create.
+    /// Lists the objects in the token that keyraft did not create.
     List {
         /// Only those with this CKA_LABEL.
         label: Option<String>,

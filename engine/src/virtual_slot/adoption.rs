@@ -1,11 +1,12 @@
-//! The attributes that a foreign object gets from `key adopt`, and which objects cannot be adopted. An adopted
-//! key never permits more than its original.
+//! The attributes that a foreign object gets from `key adopt` or `key import`, and which objects cannot be adopted.
+//! An adopted key never permits more than its original.
 
-use super::attribute_rules::{has_attribute, is_value_part};
+use super::attribute_rules::{READ_ONLY, has_attribute, is_value_part};
 use super::template::{self, ImportedObject, KeyPlan, Provenance};
+use cryptoki_sys::{CKA_VENDOR_DEFINED, CKO_DATA};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
-    WrapAlgorithm, WrappedKey, usages_of,
+    ObjectClass, WrapAlgorithm, WrappedKey, usages_of,
 };
 use keyraft_custody::key_value;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
@@ -18,6 +19,12 @@ fn refuse(reason: impl std::fmt::Display) -> ApiError {
 /// Refuses an object whose attributes forbid a copy.
 pub fn check_copyable(foreign: &ForeignRecord) -> ApiResult<()> {
     let record = &foreign.record;
+    if record.class == ObjectClass::Data {
+        return Err(match key_value::number(&record.attributes, A::CLASS).unwrap_or(CKO_DATA) {
+            CKO_DATA => refuse("data objects are not adopted: export it, and use 'keyraft key import data'"),
+            other => refuse(format!("groups have no objects of its CKA_CLASS, {other:#x}")),
+        });
+    }
     if record.class.is_resident() && !record.flag(A::EXTRACTABLE) {
         return Err(refuse("it cannot leave the token (CKA_EXTRACTABLE = false)"));
     }
@@ -65,6 +72,28 @@ pub fn reference(original: &AttributeRecord, name: Fingerprint) -> ApiResult<Env
     Ok(EnvelopeContent { record: template::key_record(plan, &public, Provenance::Imported), wrapped })
 }
 
+/// The template that creates a copy of an object from all of its attributes, and those that the copy will lack.
+pub fn import_template(class: ObjectClass, original: &Attributes) -> (Attributes, Vec<A>) {
+    let usages = usages_of(class, key_value::number(original, A::KEY_TYPE).unwrap_or_default());
+    let (mut template, mut left_out) =
+        (Attributes::from_iter(usages.map(|it| (it, V::Bool(false)))), Vec::new());
+    for (&attribute, value) in original {
+        let is_empty = *value == V::Bytes(Vec::new()) || *value == V::Template(Attributes::new());
+        // Tokens round these, or do not set them for an unwrapped key. The group computes them from the value.
+        let is_computed = matches!(attribute, A::VALUE_LEN | A::MODULUS_BITS)
+            || attribute == A::CHECK_VALUE && class == ObjectClass::SecretKey;
+        if is_empty || is_computed || READ_ONLY.contains(&attribute) {
+            continue;
+        }
+        if has_attribute(class, attribute) && attribute != A::TRUSTED && attribute.0 < CKA_VENDOR_DEFINED {
+            template.insert(attribute, value.clone());
+        } else if !matches!(value, V::Bool(false) | V::Number(0)) {
+            left_out.push(attribute);
+        }
+    }
+    (template, left_out)
+}
+
 /// The template by which applications find an object: its class, label and id.
 pub fn search_template(record: &AttributeRecord) -> Attributes {
     let mut template = select(record, &[A::LABEL, A::ID]);
@@ -90,7 +119,7 @@ fn template_of(original: &AttributeRecord) -> Attributes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::{KeyAlgorithm, ObjectClass};
+    use keyraft_core::domain::KeyAlgorithm;
 
     fn key(flags: &[A]) -> AttributeRecord {
         let algorithm = KeyAlgorithm::Aes { bits: 256 };

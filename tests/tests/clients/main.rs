@@ -11,6 +11,7 @@ mod host; // what the module uses of its host
 mod import; // `key import`
 mod java; // Java
 mod key_formats; // the key files that these programs write
+mod migration; // SoftHSM tokens and the key files of BIND
 mod monitoring; // the dashboard, Prometheus and Grafana
 mod nss; // NSS
 mod openssl; // OpenSSL

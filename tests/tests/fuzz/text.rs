@@ -88,9 +88,15 @@ fn key_files() {
     let pkcs8 = [&b"\x30\x2E\x02\x01\x00\x30\x05\x06\x03\x2B\x65\x70\x04\x22\x04\x20"[..], &[7; 32]].concat();
     let ssh = format!("no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} me", "B".repeat(43));
     let jwk = br#"{"keys": [{"kty": "oct", "k": "AQID", "alg": "HS256", "x5c": []}]}"#;
-    fuzz(vec![to_pem("PRIVATE KEY", &pkcs8).into(), pkcs8, ssh.into(), jwk.into()], |bytes| {
-        keyraft_key_file::read::<keyraft_custody::FileError>(bytes, &mut || Ok(Vec::new().into())).is_ok()
-    });
+    let bind = format!("Private-key-format: v1.3\nAlgorithm: 13\nPrivateKey: {}A=", "B".repeat(42));
+    let dnskey = format!("zone.test. IN DNSKEY 257 3 8 AwEAAf//{}", "/".repeat(344));
+    fuzz(
+        vec![to_pem("PRIVATE KEY", &pkcs8).into(), pkcs8, ssh.into(), jwk.into(), bind.into(), dnskey.into()],
+        |bytes| {
+            keyraft_key_file::may_hold_key(bytes);
+            keyraft_key_file::read::<keyraft_custody::FileError>(bytes, &mut || Ok(Vec::new().into())).is_ok()
+        },
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Foreign objects: keys and certificates in the token that keyraft did not create. They are read, copied and
+//! Foreign objects: the objects in the token that keyraft did not create. They are read, copied and
 //! used here, but never changed or destroyed.
 //!
 //! Here a request names a handle, which could be that of an SMK. So every use first checks that the object has no tag
@@ -18,7 +18,10 @@ use crate::token_state::TokenInner;
 use crate::workers::watchdog::Work;
 use crate::{Result, Token, TokenError, TokenErrorCause, TransferMode, WrappedNewKey};
 use aws_lc_rs::digest;
-use cryptoki_sys::{CKR_ATTRIBUTE_SENSITIVE, CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR};
+use cryptoki_sys::{
+    CKO_HW_FEATURE, CKO_MECHANISM, CKO_PROFILE, CKO_VALIDATION, CKR_ATTRIBUTE_SENSITIVE,
+    CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR,
+};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Fingerprint,
     ForeignObject, Generation, KeyAlgorithm, Mechanism, ObjectClass, usages_of,
@@ -38,7 +41,7 @@ const FLAGS: [A; 8] = [
     A::WRAP_WITH_TRUSTED,
     A::ALWAYS_AUTHENTICATE,
 ];
-const NUMBERS: [A; 3] = [A::KEY_TYPE, A::CERTIFICATE_TYPE, A::CERTIFICATE_CATEGORY];
+const NUMBERS: [A; 4] = [A::CLASS, A::KEY_TYPE, A::CERTIFICATE_TYPE, A::CERTIFICATE_CATEGORY];
 const BYTES: [A; 12] = [
     A::LABEL,
     A::ID,
@@ -67,7 +70,7 @@ pub struct ForeignRecord {
 }
 
 impl Token {
-    /// The keys and certificates that keyraft did not create, with their labels. Searches the whole token.
+    /// The objects that keyraft did not create, with their labels. Searches the whole token.
     ///
     /// # Errors
     /// The token fails.
@@ -232,11 +235,15 @@ impl TokenInner {
 const CHANGED: TokenError =
     TokenError::Foreign("the object in the token was changed or removed: run 'keyraft key adopt' again");
 
-/// The class and the name of a foreign key or certificate. None for any other object, so that no request can
+/// The class and the name of a foreign object. None for any other, so that no request can
 /// reach the SMK or a key of a group through its handle.
 fn identify(session: &Session, handle: Handle) -> Result<Option<(ObjectClass, Fingerprint)>> {
-    let class = session.read_number_if_present(handle, A::CLASS)?.and_then(ObjectClass::of_number);
-    let Some(class) = class.filter(|class| *class != ObjectClass::Data) else { return Ok(None) };
+    let class = match session.read_number_if_present(handle, A::CLASS)? {
+        // These describe the token, and nobody has stored them.
+        None | Some(CKO_HW_FEATURE | CKO_MECHANISM | CKO_PROFILE | CKO_VALIDATION) => return Ok(None),
+        // Like a data object, one of an unknown class is only listed, and its value is never read.
+        Some(number) => ObjectClass::of_number(number).unwrap_or(ObjectClass::Data),
+    };
     let is_tagged = read_optional(session, handle, A::ID)?.is_some_and(|id| Tag::parse(&id).is_some());
     if is_tagged || session.read_flag_if_present(handle, A::TOKEN)? != Some(true) {
         return Ok(None);

@@ -55,6 +55,16 @@ fn adopted(rows: &[AdoptionRow]) -> CommandOutput {
         vec![printable(&row.label), hex(&row.id), row.class.to_string(), key_type, result.into(), reason]
     });
     let mut text = table(&["LABEL", "ID", "CLASS", "TYPE", "RESULT", "REASON"], cells);
+    let is_left = |row: &&AdoptionRow| {
+        matches!(row.outcome, AdoptionOutcome::MemberOnly(_) | AdoptionOutcome::Skipped(_))
+    };
+    if let left @ 1.. = rows.iter().filter(is_left).count() {
+        text += &format!(
+            "\n\n{left} of {} objects were NOT copied. From a SoftHSM token, 'keyraft key import DIRECTORY' also copies \
+             data objects, and keys that are not extractable",
+            rows.len()
+        );
+    }
     if rows.iter().any(|row| matches!(row.outcome, AdoptionOutcome::MemberOnly(_))) {
         text.push_str(
             "\nmember-only keys are neither replicated nor in backups. Applications find them in this member's \

@@ -3,6 +3,7 @@
 use super::creation::Creation;
 use super::creation::entries::{self, Entry};
 use super::creation::traits::KeyTraits;
+use super::token_import;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::{self, Encoding};
@@ -15,11 +16,12 @@ use keyraft_protocol::SecretBytes;
 use std::collections::BTreeSet;
 use zeroize::Zeroizing;
 
-/// Import the keys and certificates of a file, completely or not at all
+/// Import the keys and certificates of a file, completely or not at all, or the objects of a SoftHSM token
 #[derive(Debug, Args)]
 pub struct KeyImport {
-    /// The file, or - for standard input: PKCS#8, PKCS#1, SEC1, PKCS#12, OpenSSH, JWK, public keys, certificates or
-    /// PKCS#7, at most 1 MiB. Instead of using --type, you may write the type before the file
+    /// The file, or - for standard input: PKCS#8, PKCS#1, SEC1, PKCS#12, OpenSSH, JWK, BIND, public keys, certificates or
+    /// PKCS#7, at most 1 MiB. Or the directory of a SoftHSM 2 token. Instead of using --type, you may write the type
+    /// before the file
     #[arg(value_name = "FILE|TYPE", value_parser = PathBufValueParser::new().try_map(file_or_kind), required_unless_present_any = ["input", "kind"])]
     first: Option<FileOrKind>,
     /// The file, if the first argument is a type. Standard input by default
@@ -28,9 +30,13 @@ pub struct KeyImport {
     /// data and for the bare bytes of a secret key
     #[arg(long = "type", value_name = "TYPE", value_parser = import_kind)]
     kind: Option<ImportKind>,
-    /// File with the password of an encrypted key. By default $KEYRAFT_KEY_PASSWORD, or else the terminal is asked
+    /// File with the password of an encrypted key, or the user PIN of a SoftHSM token. By default
+    /// $KEYRAFT_KEY_PASSWORD, or else the terminal is asked
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
+    /// The label or serial number of the SoftHSM token, if the directory has several
+    #[arg(long, value_name = "LABEL")]
+    pub token: Option<String>,
     /// The file must contain a public key, and no private key is imported
     #[arg(long)]
     pub public: bool,
@@ -58,6 +64,23 @@ impl KeyImport {
                 "import one file after the other, or together with 'cat A B | keyraft key import -'",
             )),
         }
+    }
+
+    /// True if an option selects objects or sets their attributes.
+    fn changes_objects(&self) -> bool {
+        let KeyTraits {
+            label,
+            id,
+            extractable,
+            no_sensitive,
+            no_modifiable,
+            only,
+            unique,
+            protect: _,
+            if_absent: _,
+        } = &self.traits;
+        let has_value = label.is_some() || id.is_some() || !only.is_empty() || self.encoding.is_some();
+        has_value || self.public || *extractable || *no_sensitive || *no_modifiable || *unique
     }
 
     /// True for `key import TYPE [--in FILE]`, which scripts of earlier releases use. It chooses no label.
@@ -103,11 +126,53 @@ fn file_or_kind(path: PathBuf) -> Result<FileOrKind, String> {
 
 impl Action for KeyImport {
     const TASK: Task = Task::Everyday(4);
-    const EXAMPLES: &[&str] = &["key import web.p12 --label web --password-file password"];
+    const EXAMPLES: &[&str] = &[
+        "key import web.p12 --label web --password-file password",
+        "key import /var/lib/softhsm/tokens --token OpenDNSSEC",
+    ];
 
-    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let (kind, path) = self.kind_and_file()?;
+        if let Some(directory) = streams::file(path).filter(|path| path.is_dir()) {
+            if kind.is_some() || self.changes_objects() {
+                return Err(CommandError::usage(
+                    "a directory is read as a SoftHSM token, whose objects keep their names and attributes",
+                    "name a file, or use only --token, --password-file, --partition and --protect",
+                ));
+            }
+            return token_import::run(self, directory, client, global).await;
+        }
+        if self.token.is_some() {
+            return Err(CommandError::usage("--token needs a directory of SoftHSM tokens", "check the path"));
+        }
         let (entries, warnings) = read(self)?;
-        Creation::new(client.objects()?, &self.traits, warnings, self.has_first_form()).run(&entries).await
+        let key_tag = path.map_or(Ok(None), |path| key_tag(path, &entries))?;
+        let creation = Creation::new(client.objects()?, &self.traits, warnings, self.has_first_form());
+        let mut view = creation.run(&entries).await?;
+        if let Some(key_tag) = key_tag {
+            view.text += &format!("\nthe DNSSEC key tag is {key_tag}");
+            view = view.with(DnssecKey { key_tag });
+        }
+        Ok(view)
+    }
+}
+
+fields! {
+    struct DnssecKey { key_tag: u16 }
+}
+
+/// Compares a key of BIND with the `.key` file beside it. Only that has the flags, on which the key tag depends.
+fn key_tag(path: &Path, entries: &[Entry]) -> Result<Option<u16>> {
+    let record = path.with_extension("key");
+    let has_record = (record == path || path.with_extension("private") == path) && record.is_file();
+    let (true, [Entry { public_key: Some(imported), .. }]) = (has_record, entries) else { return Ok(None) };
+    let found = key_file::dnskey(&streams::read_key_file(Some(&record), key_file::FILE_MAX_BYTES)?);
+    match found.map_err(|error| CommandError::from(error).about(record.display()))? {
+        Some((published, _)) if published.spki() != imported.as_slice() => Err(CommandError::usage(
+            format!("{} has another key than the DNSKEY record in {}", path.display(), record.display()),
+            "one of the files is damaged: restore both from a backup",
+        )),
+        found => Ok(found.map(|(_, tag)| tag)),
     }
 }
 
@@ -163,20 +228,11 @@ fn read_bare(
     let (warning, object) = if let ImportKind::Key(key) = kind {
         (check_secret(key, import.encoding, &value)?, NewObject::Key(key, SecretBytes(value)))
     } else {
-        let warning = "the file contains a private key, and this data object can be read without a login: \
+        let warning = "the file seems to contain a private key, and this data object can be read without a login: \
                        delete it, and import the file without naming a type";
-        (has_key(&value).then(|| warning.into()), NewObject::Data(SecretBytes(value)))
+        (key_file::may_hold_key(&value).then(|| warning.into()), NewObject::Data(SecretBytes(value)))
     };
     Ok((vec![Entry::single(object, &import.traits)], Vec::from_iter(warning)))
-}
-
-fn has_key(value: &[u8]) -> bool {
-    let read = || key_file::read(value, &mut || Err(CommandError::unexpected("no password is asked for")));
-    encoding::has_pem_private_key(value) || read().is_ok_and(|file| file.items.iter().any(is_confidential))
-}
-
-fn is_confidential(item: &Item) -> bool {
-    matches!(item.content, Content::PrivateKey { .. } | Content::Secret { .. })
 }
 
 fn read_formatted(
@@ -204,7 +260,7 @@ fn read_formatted(
     check_kind(&mut items, kind, import)?;
     let is_left_out = |item: &mut Item| match kind {
         Some(ImportKind::Certificate) => !matches!(item.content, Content::Certificate(_)),
-        _ => import.public && is_confidential(item),
+        _ => import.public && item.is_confidential(),
     };
     let option = if import.public { "--public" } else { "the type 'certificate'" };
     let left_out = items
@@ -254,7 +310,7 @@ fn check_kind(items: &mut [Item], kind: Option<ImportKind>, import: &KeyImport) 
             ("a certificate", |item| matches!(item.content, Content::Certificate(_)))
         }
         Some(ImportKind::Key(key)) if key.is_pair() && import.has_first_form() => {
-            ("a private key", is_confidential)
+            ("a private key", Item::is_confidential)
         }
         Some(_) => ("a key", |item| !matches!(item.content, Content::Certificate(_))),
         None => return Ok(()),

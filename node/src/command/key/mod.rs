@@ -20,6 +20,7 @@ mod release; // `key release`
 pub(crate) mod selection; // which objects belong to one key (pure)
 mod show; // `key show`
 mod signature; // `key sign` and `key verify`
+mod token_import; // `key import` of a SoftHSM token
 
 use super::prelude::*;
 use crate::cli::help::Help;

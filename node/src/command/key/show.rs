@@ -107,7 +107,11 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
         [name.clone(), text]
     });
     let protection = is_protected.then(|| ["protected".into(), "yes".into()]);
-    let text = name_value_table(first_rows.into_iter().chain(protection).chain(shown));
+    // PKCS#11 has no attribute that tells these two apart.
+    let is_imported =
+        is_key && row.attributes.get(&AttributeType::LOCAL) == Some(&AttributeValue::Bool(false));
+    let origin = is_imported.then(|| ["origin".into(), "imported or derived".into()]);
+    let text = name_value_table(first_rows.into_iter().chain(origin).chain(protection).chain(shown));
     CommandOutput::new(text, output::KeyFields::new(row, is_protected, None)).with(Readable { attributes })
 }
 

@@ -65,8 +65,11 @@ async fn adopt(group: &Group, arguments: &[&str]) -> BTreeMap<String, (String, S
 /// Adopts everything. The objects that the group can have must have the result `copied`.
 async fn check_results(group: &Group, copied: &str) {
     let results = adopt(group, &[]).await;
-    assert_eq!(results.len(), KEYS.len() + 1, "{results:#?}");
-    for (label, _, result, reason) in KEYS.into_iter().chain([("certificate", "", "adopted", "")]) {
+    assert_eq!(results.len(), KEYS.len() + 2, "{results:#?}");
+    for (label, _, result, reason) in KEYS
+        .into_iter()
+        .chain([("certificate", "", "adopted", ""), ("settings", "", "skipped", "data objects")])
+    {
         let result = if result == "adopted" { copied } else { result };
         assert!(results[label].0 == result && results[label].1.contains(reason), "{label}: {results:#?}");
     }
@@ -89,7 +92,7 @@ async fn check_adoption_into_a_partition(group: &Group) {
     group.json(0, &["partition", "delete", "ca"]).await;
 }
 
-/// Creates the keys and a certificate in the token of the second member. Returns that token.
+/// Creates the keys, a certificate and a data object in the token of the second member. Returns that token.
 fn fill_token(group: &Group) -> Target {
     let conf = group.members[1].dir.join("softhsm2.conf").display().to_string();
     let token = Target {
@@ -106,7 +109,20 @@ fn fill_token(group: &Group) -> Target {
         format!("req -x509 -newkey ed25519 -nodes -keyout @key -subj /CN=web -outform DER -out {der}");
     StepRunner::new(&token).run_line("openssl", &request).expect("creates a certificate");
     tool(&token, &format!("--write-object {der} --type cert --label certificate")).expect("stores it");
+    tool(&token, &format!("--write-object {der} --type data --label settings")).expect("stores it");
     token
+}
+
+/// Asks the member that does not have them.
+async fn check_member_only_keys_are_counted(group: &Group, replicated: usize) {
+    let own = KEYS.iter().filter(|key| key.2 == "member-only").count();
+    for command in ["status", "check"] {
+        let text = group.run(0, &[command]).await.text();
+        assert!(text.contains(&format!("only m2 can use {own} member-only keys")), "{text}");
+    }
+    let text = group.run(0, &["coverage"]).await.text();
+    assert!(text.contains(&format!("{replicated} of {} objects", replicated + own)), "{text}");
+    assert_eq!(text.matches("excluded: member-only key of m2").count(), own, "{text}");
 }
 
 fn originals(group: &Group) -> Vec<StoredObject> {
@@ -132,6 +148,7 @@ pub(crate) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member()
     check_adoption_into_a_partition(&group).await;
     check_results(&group, "adopted").await;
     let count = wait_replicated(&group.members[0].socket, 2).await;
+    check_member_only_keys_are_counted(&group, count).await;
     let members = Target::group_as("members", &group, "members.toml", 0..2, "ha_only = false");
     let [a, b] = ["test/a", "test/b"].map(|label| Target { label: label.into(), ..members.clone() });
     assert_eq!(outputs(&a, &ADOPTED_USES), adopted, "the other token has other keys");

@@ -2,7 +2,7 @@
 //! and let the group execute it on the condition that no further such object has appeared.
 
 pub(crate) mod entries; // keys with their certificates (pure)
-mod libp11; // a warning about OpenSSL's engine
+pub(super) mod libp11; // a warning about OpenSSL's engine
 pub(crate) mod plan; // names, and what exists already (pure)
 pub(crate) mod traits; // the attributes on the command line
 
@@ -12,8 +12,8 @@ use crate::output::describe_object;
 use entries::Entry;
 use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Feature, KeyAlgorithm,
-    ObjectClass, UseKind,
+    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Feature, Fingerprint,
+    KeyAlgorithm, ObjectClass, UseKind,
 };
 use keyraft_custody::check_values::{self, encrypt_zeros};
 use keyraft_protocol::{Condition, SecretBytes};
@@ -141,7 +141,7 @@ impl Creation<'_> {
             _ => {}
         }
         for (row, wanted) in &plan.unconfirmed {
-            let (is_equal, name) = (self.has_value(row, wanted).await?, describe_object(row));
+            let (is_equal, name) = (has_value(&self.objects, row, wanted).await?, describe_object(row));
             match is_equal {
                 Some(true) => {}
                 Some(false) => {
@@ -151,43 +151,6 @@ impl Creation<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Compares an object with the value of an import. None if nothing that the object permits shows that.
-    async fn has_value(&self, row: &ObjectRow, wanted: &NewObject) -> Result<Option<bool>, ApiError> {
-        const MESSAGE: &[u8] = b"keyraft key import --if-absent";
-        let (algorithm, value) = match wanted {
-            NewObject::Key(algorithm, value) => (*algorithm, &value.0[..]),
-            NewObject::Data(value) => return Ok(Some(row.bytes(A::VALUE) == Some(&value.0))),
-            _ => return Ok(Some(true)),
-        };
-        if let KeyAlgorithm::Aes { .. } = algorithm {
-            let attributes = [(A::VALUE, V::Bytes(value.to_vec()))].into();
-            let record =
-                AttributeRecord { class: ObjectClass::SecretKey, algorithm: Some(algorithm), attributes };
-            let ours = keyraft_token::fingerprint_without_token(&EnvelopeContent { record, wrapped: None });
-            let theirs = self.objects.fingerprints(&[row.object]).await?.pop();
-            if let [Some(ours), Some(theirs)] = [ours, theirs].map(|found| found?.value().ok()) {
-                return Ok(Some(ours == theirs));
-            }
-            return Ok(row
-                .bytes(A::CHECK_VALUE)
-                .zip(encrypt_zeros(value))
-                .map(|(sum, block)| block.starts_with(sum)));
-        }
-        let Some(named) = NamedMechanism::default_for(algorithm, Purpose::Sign) else { return Ok(None) };
-        let mechanism = named.mechanism(&[], &[]);
-        let Some(expected) = check_values::mac(mechanism.number, value, MESSAGE) else { return Ok(None) };
-        let signs = row.attributes.get(&A::SIGN) == Some(&V::Bool(true));
-        let kind = if signs { UseKind::Sign } else { UseKind::Verify(expected.clone()) };
-        let data = SecretBytes(MESSAGE.to_vec().into());
-        match self.objects.use_key(row.object, kind, mechanism, data).await {
-            Ok((mac, _)) => Ok(Some(!signs || *mac.0 == expected)),
-            Err(ApiError { kind: FailureKind::Pkcs11 { code }, .. }) => {
-                Ok((code == cryptoki_sys::CKR_SIGNATURE_INVALID).then_some(false))
-            }
-            Err(failure) => Err(failure),
-        }
     }
 
     /// None if the plan is out of date.
@@ -266,6 +229,49 @@ impl Creation<'_> {
         plan.notes.iter().for_each(|note| eprintln!("note: {}", printable(note)));
         view.with(Created { notes: plan.notes.clone(), created: new })
     }
+}
+
+/// Compares an object with the value of an import. None if nothing that the object permits shows that.
+pub(super) async fn has_value(
+    objects: &Objects<'_>,
+    row: &ObjectRow,
+    wanted: &NewObject,
+) -> Result<Option<bool>, ApiError> {
+    const MESSAGE: &[u8] = b"keyraft key import --if-absent";
+    let (algorithm, value) = match wanted {
+        NewObject::Key(algorithm, value) => (*algorithm, &value.0[..]),
+        NewObject::Data(value) => return Ok(Some(row.bytes(A::VALUE) == Some(&value.0))),
+        _ => return Ok(Some(true)),
+    };
+    if let KeyAlgorithm::Aes { .. } = algorithm {
+        let theirs = objects.fingerprints(&[row.object]).await?.pop().and_then(|it| it.value().ok());
+        if let Some((ours, theirs)) = fingerprint_of_secret(algorithm, value).zip(theirs) {
+            return Ok(Some(ours == theirs));
+        }
+        return Ok(row
+            .bytes(A::CHECK_VALUE)
+            .zip(encrypt_zeros(value))
+            .map(|(sum, block)| block.starts_with(sum)));
+    }
+    let Some(named) = NamedMechanism::default_for(algorithm, Purpose::Sign) else { return Ok(None) };
+    let mechanism = named.mechanism(&[], &[]);
+    let Some(expected) = check_values::mac(mechanism.number, value, MESSAGE) else { return Ok(None) };
+    let signs = row.attributes.get(&A::SIGN) == Some(&V::Bool(true));
+    let kind = if signs { UseKind::Sign } else { UseKind::Verify(expected.clone()) };
+    let data = SecretBytes(MESSAGE.to_vec().into());
+    match objects.use_key(row.object, kind, mechanism, data).await {
+        Ok((mac, _)) => Ok(Some(!signs || *mac.0 == expected)),
+        Err(ApiError { kind: FailureKind::Pkcs11 { code }, .. }) => {
+            Ok((code == cryptoki_sys::CKR_SIGNATURE_INVALID).then_some(false))
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+pub(super) fn fingerprint_of_secret(algorithm: KeyAlgorithm, value: &[u8]) -> Option<Fingerprint> {
+    let attributes = [(A::VALUE, V::Bytes(value.to_vec()))].into();
+    let record = AttributeRecord { class: ObjectClass::SecretKey, algorithm: Some(algorithm), attributes };
+    keyraft_token::fingerprint_without_token(&EnvelopeContent { record, wrapped: None })?.value().ok()
 }
 
 fields! {

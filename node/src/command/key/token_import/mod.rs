@@ -1,0 +1,188 @@
+//! `key import` of a SoftHSM token. The whole token is read and checked first. Then each object is created on its own,
+//! so that one which the group refuses does not keep the others out.
+
+mod directory; // finds the token, and reads its files
+mod source; // what each object becomes (pure)
+mod transfer; // creates what the partition lacks
+
+use super::creation::libp11;
+use super::import::KeyImport;
+use super::selection::ids_of;
+use crate::command::prelude::*;
+use crate::command::report::spinner;
+use crate::secret::{KEY_PASSWORD_VARIABLE, ask_hidden, key_file_password};
+use directory::{Directory, Files, in_file};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock};
+use source::Source;
+use std::collections::BTreeSet;
+use transfer::{Outcome, transfer};
+use zeroize::Zeroizing;
+
+/// The objects of a token, by their [names](Source::name).
+type Sources = BTreeMap<(A, Vec<u8>), Vec<Source>>;
+
+pub(super) async fn run(
+    import: &KeyImport,
+    path: &Path,
+    client: Requests<'_>,
+    global: &Global,
+) -> Result<CommandOutput> {
+    let directory = Directory::find(path, import.token.as_deref())?;
+    let (files, sources) = read(&directory, &user_pin(import, &directory)?)?;
+    let mut warnings = directory.missing_files()?;
+    let objects = client.objects()?.protecting(import.traits.protect);
+    let progress = spinner("importing", global.json);
+    let (mut results, mut rows) = (Vec::new(), Vec::new());
+    for (name, namesakes) in &sources {
+        let done = format!("{} of {} objects are done", results.len(), files.len());
+        progress.set_message(done.clone());
+        let outcomes = transfer(&objects, name, namesakes).await.map_err(|problem| CommandError {
+            message: format!("{}. {done}, and the same command continues the import", problem.message),
+            ..problem
+        })?;
+        warnings.extend(source::warnings(namesakes));
+        results.extend(namesakes.iter().zip(&outcomes).map(|(source, it)| TokenObject::new(source, it)));
+        rows.extend(outcomes.iter().filter_map(Outcome::row).cloned());
+    }
+    progress.finish_and_clear();
+    libp11::warn(&objects, &rows).await;
+    warnings.extend(rows.iter().flat_map(|row| row.warnings.clone()));
+    // The objects exist, so their list must be printed whatever fails now.
+    match check_partition(&objects, &rows, import.traits.protect).await {
+        Ok(found) => warnings.extend(found),
+        Err(failure) => {
+            warnings.push(format!("the labels, locks and protection were not checked: {failure}"))
+        }
+    }
+    let left = results.iter().filter(|result| !result.reason.is_empty()).count();
+    let problem = if directory.read_objects().ok().as_ref() != Some(&files) {
+        let help = "stop the programs that use the token, and run the command again";
+        Some(CommandError::new(Exit::TryAgain, "the token was changed during the import", help))
+    } else {
+        let what = format!("{left} of {} objects were not imported, or not completely", files.len());
+        let help =
+            "keep the token. If you can remove a reason, run the command again: it adds what is missing";
+        (left > 0).then(|| CommandError::refused(what, help))
+    };
+    with_problem(
+        report(&directory, results, &global.partition()).with_warnings(&warnings),
+        problem,
+        global.json,
+    )
+}
+
+fn user_pin(import: &KeyImport, directory: &Directory) -> Result<Zeroizing<Vec<u8>>> {
+    if import.password_file.is_some() || std::env::var_os(KEY_PASSWORD_VARIABLE).is_some() {
+        return key_file_password(import.password_file.as_deref());
+    }
+    let what = format!("the user PIN of the token {}", directory.describe());
+    ask_hidden(&what)?.ok_or_else(|| {
+        let help = format!("add --password-file FILE, or set {KEY_PASSWORD_VARIABLE}");
+        CommandError::usage(format!("there is no terminal to ask for {what}"), help)
+    })
+}
+
+fn read(directory: &Directory, pin: &[u8]) -> Result<(Files, Sources)> {
+    keyraft_token::key_math::init();
+    let key = directory.token.unlock(pin).map_err(|error| in_file(&directory.token_file(), error))?;
+    let (files, mut sources) = (directory.read_objects()?, Sources::new());
+    if files.is_empty() {
+        let what = format!("the token {} has no objects", directory.describe());
+        return Err(CommandError::usage(what, "check that this is the right token, with all of its files"));
+    }
+    for (path, content) in &files {
+        let object = key.read(content).map_err(|error| in_file(path, error))?;
+        let source = Source::new(path, object).map_err(|error| in_file(path, error))?;
+        sources.entry(source.name()).or_default().push(source);
+    }
+    // A key comes before its public key and its certificate, as in the import of a file.
+    sources.values_mut().for_each(|all| all.sort_by_key(|it| std::cmp::Reverse(it.original.class())));
+    Ok((files, sources))
+}
+
+/// Warnings about the token's objects in their new place.
+async fn check_partition(
+    objects: &Objects<'_>,
+    rows: &[ObjectRow],
+    protect: bool,
+) -> Result<Vec<String>, ApiError> {
+    let (own, mut warnings) = (BTreeSet::from_iter(ids_of(rows)), Vec::new());
+    for label in BTreeSet::from_iter(rows.iter().filter_map(|row| row.bytes(A::LABEL))) {
+        let (found, _) = objects.find(&[(A::LABEL, V::Bytes(label.into()))].into(), None).await?;
+        warnings.extend(found.iter().find(|object| !own.contains(*object)).map(|other| {
+            let label = String::from_utf8_lossy(label);
+            format!("the label '{label}' is also in use by object {other}, so applications may get either")
+        }));
+    }
+    for (object, lock) in objects.locks(&ids_of(rows)).await?.unwrap_or_default().keys {
+        if let KeyLock::Unlocked(reason) = lock {
+            warnings.push(format!("object {object} is NOT locked, because {reason}: see 'keyraft key lock'"));
+        }
+    }
+    if protect {
+        let protected = BTreeSet::from_iter(objects.protected().await?);
+        warnings.extend(own.difference(&protected).map(|object| {
+            format!("object {object} already exists, and is NOT protected: 'keyraft key protect id:{object}'")
+        }));
+    }
+    Ok(warnings)
+}
+
+fn report(directory: &Directory, mut objects: Vec<TokenObject>, partition: &Name) -> CommandOutput {
+    objects.sort_by(|one, other| one.label.cmp(&other.label));
+    let cells = objects.iter().map(|it| {
+        let (object, kind) = (it.object.map(|id| id.to_string()).unwrap_or_default(), it.kind.clone());
+        vec![
+            object,
+            it.class.clone(),
+            kind.unwrap_or_default(),
+            printable(&it.label),
+            it.id.clone(),
+            it.result.into(),
+        ]
+    });
+    let mut text = table(&["OBJECT", "CLASS", "KIND", "LABEL", "ID", "RESULT"], cells);
+    let (all, there) = (objects.len(), objects.iter().filter(|it| it.object.is_some()).count());
+    text += &format!(
+        "\n\nthe partition '{partition}' has {there} of {all} objects of the token {}",
+        directory.describe()
+    );
+    for TokenObject { result, class, label, file, reason, .. } in
+        objects.iter().filter(|it| !it.reason.is_empty())
+    {
+        text += "\n";
+        text += &printable(&format!("{result}: '{label}' ({class}, {file}): {reason}"));
+    }
+    let (token, serial) = (directory.token.label.clone(), directory.token.serial.clone());
+    CommandOutput::new(text, ImportedToken { token, serial, objects })
+}
+
+/// The result, and its reason. That is empty if nothing stayed behind.
+fn describe(source: &Source, outcome: &Outcome) -> (&'static str, String) {
+    let (result, row) = match outcome {
+        Outcome::Imported(row) => ("imported", row),
+        Outcome::Present(row) => ("present", row),
+        Outcome::Skipped(reason) => return ("skipped", reason.clone()),
+    };
+    let lacking = source.lacking_in(row);
+    if lacking.is_empty() {
+        return (result, String::new());
+    }
+    let help =
+        if lacking.contains(&A::TRUSTED) { ". Only the security officer can set CKA_TRUSTED" } else { "" };
+    ("differs", format!("object {} differs in {}{help}", row.object, output::names(lacking).join(", ")))
+}
+
+fields! {
+    struct TokenObject(source: &Source, outcome: &Outcome) {
+        object: Option<u64> = outcome.row().map(|row| row.object.0),
+        class: String = source.original.class().map_or("other".into(), |class| class.to_string()),
+        kind: Option<String> = source.algorithm().map(|algorithm| algorithm.to_string()),
+        label: String = source.label(),
+        id: String = hex(source.original.bytes(A::ID)),
+        file: String = source.file.clone(),
+        result: &'static str = describe(source, outcome).0,
+        reason: String = describe(source, outcome).1,
+    }
+    struct ImportedToken { token: String, serial: String, objects: Vec<TokenObject> }
+}

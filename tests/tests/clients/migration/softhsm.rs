@@ -1,0 +1,167 @@
+//! Imports of SoftHSM tokens that cannot simply succeed.
+
+use super::shell;
+use keyraft_node::exit::Exit;
+use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::keys::list;
+use keyraft_tests::{Group, locked};
+use serde_json::Value;
+use std::fs;
+
+fn import_line(group: &Group, options: &str) -> String {
+    let [tokens, pin] = ["tokens", "token-pin"].map(|name| group.path(name).display().to_string());
+    format!("key import {tokens} --password-file {pin} {options}").trim_end().into()
+}
+
+/// A line for each object with its label, class, result and reason, and then the warnings.
+async fn import(group: &Group, options: &str, exit: Exit) -> String {
+    let line = format!("--json {}", import_line(group, options));
+    let output = group.run(0, &Vec::from_iter(line.split(' '))).await;
+    assert_eq!(output.code, i32::from(exit.code()), "{}", output.text());
+    let json: Value = serde_json::from_str(&output.stdout).expect("is JSON");
+    let row = |it: &Value| {
+        ["label", "class", "result", "reason"].map(|name| it[name].as_str().expect(name)).join(" ")
+    };
+    let rows = Vec::from_iter(json["objects"].as_array().expect("is a list").iter().map(row));
+    format!("{}\n{}", rows.join("\n"), json["warnings"])
+}
+
+#[track_caller]
+fn assert_counts(text: &str, expected: &[(&str, usize)]) {
+    for (part, count) in expected {
+        assert_eq!(text.matches(part).count(), *count, "{part}: {text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_stays_behind_is_listed_and_a_later_run_adds_it() {
+    let group = Group::form(&[Embedded]).await;
+    shell(
+        &group,
+        "new_token
+         tool --keypairgen --key-type rsa:1024 --label weak --id 01
+         tool --keygen --key-type des3:24 --label des --id 02
+         tool --keypairgen --key-type EC:prime256v1 --label taken --id 03
+         keyraft key create ec:p256 --label taken --id 03
+         tool --keygen --key-type aes:16 --label shared --id 04
+         keyraft key create aes:128 --label shared
+         openssl genpkey -algorithm ed25519 -out key.pem
+         tool --write-object key.pem --type data --label exposed",
+    );
+    let first = import(&group, "", Exit::Refused).await;
+    assert_counts(
+        &first,
+        &[("weak private skipped", 1), ("des secret skipped", 1), ("skipped its CKA_ID", 2)],
+    );
+    assert_counts(
+        &first,
+        &[("'shared' is also in use", 1), ("CKA_PRIVATE = false", 1), ("contain a private key", 1)],
+    );
+    shell(
+        &group,
+        "keyraft option set weak_keys allow; keyraft key delete taken --yes
+         tool --delete-object --type secrkey --id 02",
+    );
+    let second = import(&group, "--protect", Exit::Done).await;
+    assert_counts(&second, &[("private imported", 2), ("shared secret present", 1)]);
+    assert_counts(&second, &[("NOT protected", second.matches(" present").count())]);
+    assert_eq!(list(&group.members[0].socket).await.len(), 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_with_equal_names_arrive_once_each_after_a_quota_has_stopped_them() {
+    let group = Group::form(&[Embedded]).await;
+    shell(
+        &group,
+        "new_token
+         for _ in 1 2; do
+             tool --keygen --key-type aes:32 --label twin --sensitive --private
+             tool --keygen --key-type generic:32 --sensitive --private
+             tool --keypairgen --key-type EC:prime256v1 --label twin --id 01
+             tool --write-object text --type data --label twin
+         done
+         printf '\\xEF\\xBB\\xBF%s\\r\\n' $PIN >token-pin
+         keyraft partition create small --objects 1",
+    );
+    for (had, quota, exit) in
+        [(0, 3, Exit::Refused), (3, 7, Exit::Refused), (7, 10, Exit::Done), (10, 10, Exit::Done)]
+    {
+        run_json(&group, &format!("partition set small --objects {quota}")).await;
+        let rows = import(&group, "--partition small", exit).await;
+        assert_counts(&rows, &[(" present", had), (" imported", quota - had), (" skipped", 10 - quota)]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_token_is_refused_with_the_name_of_the_file() {
+    let group = Group::form(&[Embedded]).await;
+    let fill = "new_token; tool --write-object text --type secrkey --key-type aes:32 --label imported
+                tool --keygen --key-type aes:32 --private";
+    let found = shell(&group, &format!("({fill}) >&2; grep -L imported tokens/*/*-*.object"));
+    let key = group.path(found.trim());
+    let token = key.with_file_name("token.object");
+    let refuses = async |options: &str, expected: &str| {
+        let text = run(&group, 0, &import_line(&group, options), Exit::Usage).await;
+        assert!(text.contains(expected), "{expected}: {text}");
+    };
+    let [good_key, good_token] = [&key, &token].map(|file| fs::read(file).expect("reads"));
+    let header = [cryptoki_sys::CKA_VALUE, 3, 64].map(u64::to_be_bytes).concat();
+    let value =
+        good_key.windows(header.len()).position(|it| it == header).expect("has a value") + header.len();
+    let flipped = |at: usize| [&good_key[..at], &[good_key[at] ^ 0x80], &good_key[at + 1..]].concat();
+    let cuts = [0, 8, 100, good_key.len() - 48, good_key.len() - 1].map(|end| good_key[..end].to_vec());
+    // The length, the IV, and the byte that becomes the padding.
+    for damaged in cuts.into_iter().chain([value - 8, value, value + 47].map(flipped)) {
+        fs::write(&key, damaged).expect("writes");
+        refuses("", &format!("{}: the file is damaged", key.display())).await;
+    }
+    fs::remove_file(&key).expect("removes");
+    fs::remove_file(&token).expect("removes");
+    refuses("", "token.object is missing").await;
+    fs::write(&token, []).expect("writes");
+    refuses("", "token.object: the file is damaged").await;
+    fs::write(&token, good_token).expect("writes");
+    refuses("--extractable", "keep their names and attributes").await;
+    refuses("--token other", "'My Token 1'").await;
+    for (change, expected) in [
+        ("echo 4321 >token-pin", "PIN is wrong"),
+        ("echo $PIN >token-pin; cp -r tokens/* tokens/second", "--token"),
+        ("rm tokens/second/*; touch tokens/second/sqlite3.db", "SQLite"),
+    ] {
+        shell(&group, change);
+        refuses("", expected).await;
+    }
+    assert!(
+        run(&group, 0, &format!("key import {}", token.display()), Exit::Usage).await.contains("directory")
+    );
+    assert!(list(&group.members[0].socket).await.is_empty());
+    shell(&group, "rm -r tokens/second");
+    assert_counts(&import(&group, "", Exit::Done).await, &[("secret imported", 1), ("deleted or lost", 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn smk_in_the_token_of_a_member_is_never_imported() {
+    let group = Group::form(&[SoftHsm]).await;
+    std::os::unix::fs::symlink(group.members[0].token(SoftHsm), group.path("tokens")).expect("links");
+    fs::write(group.path("token-pin"), keyraft_tests::group::PIN).expect("writes");
+    let rows = import(&group, "", Exit::Refused).await;
+    assert!(rows.contains("private skipped it belongs to a keyraft member"), "{rows}");
+    assert!(list(&group.members[0].socket).await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locked_group_names_or_refuses_the_keys_that_it_cannot_lock() {
+    let group = locked::form(&[Embedded]).await;
+    shell(
+        &group,
+        "new_token
+         tool --keygen --key-type aes:32 --label fixed --sensitive --private
+         tool --keygen --key-type aes:32 --label loose --sensitive --private --extractable
+         keyraft partition set default --unlocked-keys refuse",
+    );
+    let rows = import(&group, "", Exit::Refused).await;
+    assert_counts(&rows, &[("fixed secret imported", 1), ("refuses unlocked keys", 1), ("NOT locked", 0)]);
+    run_json(&group, "partition set default --unlocked-keys allow").await;
+    assert_counts(&import(&group, "", Exit::Done).await, &[("fixed secret present", 1), ("NOT locked", 1)]);
+}
