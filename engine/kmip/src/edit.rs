@@ -94,6 +94,11 @@ impl Edit {
         let (tag, instances) = (attribute.tag, self.instances(&attributes::name(attribute)));
         let index = match attribute_table::check(attribute)? {
             Access::Multiple => instances.iter().position(|item| item.tag == GAP).unwrap_or(instances.len()),
+            Access::Single
+                if tag == Tag::NAME && instances.iter().any(|own| label(own) == label(attribute)) =>
+            {
+                return Err(Reason::NonUniqueNameAttribute.because("the object has this Name already"));
+            }
             Access::Single | Access::Lasting
                 if !instances.is_empty() && tag != Tag::OPERATION_POLICY_NAME =>
             {

@@ -172,7 +172,8 @@ fn decode_primitive(kind: u8, content: &[u8]) -> Option<Value> {
         3 => Value::LongInteger(long()?),
         4 if content.len().is_multiple_of(ALIGNMENT_BYTES) => Value::BigInteger(secret(content)),
         5 => Value::Enumeration(short()?),
-        6 => Value::Boolean(long().filter(|number| matches!(number, 0 | 1))? == 1),
+        // TTLV allows only 0 and 1, but p11kmip writes its 1 in the byte order of its host.
+        6 => Value::Boolean(long()? != 0),
         7 if std::str::from_utf8(content).is_ok() => Value::Text(secret(content)),
         8 => Value::Bytes(secret(content)),
         9 => Value::DateTime(long()?),
@@ -270,6 +271,15 @@ mod tests {
     }
 
     #[test]
+    fn every_boolean_but_zero_is_true() {
+        for (bytes, flag) in
+            [("0100000000000000", true), ("FFFFFFFFFFFFFFFF", true), ("0000000000000000", false)]
+        {
+            assert_eq!(decode(&hex(&format!("420020 06 00000008 {bytes}"))), Ok(vec![TAG.boolean(flag)]));
+        }
+    }
+
+    #[test]
     fn malformed_items_are_refused() {
         for (encoded, error) in [
             ("02 000000", DecodeError::Truncated),
@@ -277,7 +287,7 @@ mod tests {
             ("01 FFFFFFFF 0000000000000000", DecodeError::Truncated),
             ("01 00000008 420004 02 00000004 0000000100000000", DecodeError::Truncated),
             ("02 00000008 0000000000000001", DecodeError::BadValue(TAG)),
-            ("06 00000008 0000000000000002", DecodeError::BadValue(TAG)),
+            ("06 00000004 0000000100000000", DecodeError::BadValue(TAG)),
             ("07 00000001 FF00000000000000", DecodeError::BadValue(TAG)),
             ("0C 00000000", DecodeError::BadValue(TAG)),
         ] {
