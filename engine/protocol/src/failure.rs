@@ -5,7 +5,7 @@ use cryptoki_sys::{
     CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_UNWRAPPING_KEY_HANDLE_INVALID,
     CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
-use keyraft_core::domain::{MemberId, is_indeterminate};
+use keyraft_core::domain::{MemberId, Tombstone, is_indeterminate};
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -107,6 +107,8 @@ pub struct ApiError {
     pub caveat: Option<Caveat>,
     /// True if the key lacks the usage. PKCS#11 has one code for that and for a key's state, but KMIP has two.
     pub lacks_usage: bool,
+    /// What is known of a destroyed object that a KMIP client has tried to read.
+    pub tombstone: Option<Tombstone>,
 }
 
 /// The result of a request, or of one of its steps.
@@ -115,7 +117,7 @@ pub type ApiResult<T> = Result<T, ApiError>;
 impl ApiError {
     /// Creates an error with a message.
     pub fn new(kind: FailureKind, message: impl fmt::Display) -> Self {
-        Self { kind, message: message.to_string(), caveat: None, lacks_usage: false }
+        Self { kind, message: message.to_string(), caveat: None, lacks_usage: false, tombstone: None }
     }
 
     /// Creates an error with the CKR_ constant for the application.

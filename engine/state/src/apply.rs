@@ -69,6 +69,9 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
                 ObjectChange::Remove { objects, kind, at } => {
                     state.delete_objects(index, &request, &author, objects, kind, at)
                 }
+                ObjectChange::Destroy(object, kind, tombstone) => {
+                    state.destroy_object(&request, &author, object, kind, tombstone)
+                }
                 ObjectChange::Restore { deleted, objects } => {
                     state.restore_objects(&request, &author, &deleted, objects)
                 }

@@ -202,6 +202,7 @@ pub struct State {
     partitions: partitions::Partitions,
     quotas: Quotas,
     deleted: objects::deleted::Deleted,
+    tombstones: objects::tombstones::Tombstones,
     erasure: Erasure,
     backups: objects::backups::Backups,
     values: objects::values::Values,

@@ -61,6 +61,10 @@ pub enum Feature {
     ProtectedMoves,
     /// Options, errors, capabilities, status and state have numbered fields.
     NumberedFields,
+    /// KMIP's Register of wrapped keys.
+    KmipUnwrapping,
+    /// Partitions remember the destroyed objects of KMIP clients.
+    Tombstones,
     /// Values by name, with revisions and watches.
     Values,
     /// Requests with a join secret.
@@ -85,6 +89,8 @@ impl Feature {
             | Self::MemberReports
             | Self::ProtectedMoves
             | Self::NumberedFields
+            | Self::KmipUnwrapping
+            | Self::Tombstones
             | Self::Values
             | Self::Formation => 8,
         })

@@ -49,7 +49,7 @@ pub use ids::{
     Version,
 };
 pub use key_fingerprint::{KeyFingerprint, NoFingerprint};
-pub use key_state::KeyState;
+pub use key_state::{KeyState, Tombstone};
 pub use key_types::{
     Curve, HmacHash, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_MAX_BITS,
     RSA_NUMBERS, SlhDsa, WEAK_RSA_BITS,

@@ -26,5 +26,9 @@ pub const KMIP_IDLE_MAX: Duration = Duration::from_secs(3600);
 pub const KMIP_CHANGE_TRIES: u32 = 64;
 /// How long a Get waits for the change of the attribute Fresh.
 pub const KMIP_FRESH_WAIT: Duration = Duration::from_secs(2);
+/// The destroyed objects that a partition remembers. It forgets the oldest first.
+pub const KMIP_TOMBSTONES_MAX: usize = 256;
+/// The objects that a Locate with Maximum Items reads only to count them.
+pub const KMIP_COUNTED_READS_MAX: usize = 64;
 /// The Lease Time of all objects: how long a client should use its copy before it asks again.
 pub const KMIP_LEASE_SECONDS: u32 = 3600;

@@ -307,6 +307,8 @@ pub enum ObjectChange {
     },
     /// Stores or deletes a value. The change is visible and complete immediately.
     Value(crate::ValueWrite),
+    /// Like Remove, and the partition remembers the object.
+    Destroy(ObjectId, DeletionKind, keyraft_core::domain::Tombstone),
 }
 
 /// How a deletion was requested. The order of the variants is the log format.

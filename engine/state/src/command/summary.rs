@@ -22,6 +22,9 @@ impl fmt::Display for Command {
                 objects.iter().try_for_each(|o| write!(f, " {}", o.content.object))
             }
             Self::Finalize { finalizations } => write!(f, "Finalize {}", finalizations.len()),
+            Self::ChangeObjects { request, change: ObjectChange::Destroy(object, ..), .. } => {
+                write!(f, "Remove {} {object}", request.id)
+            }
             Self::ChangeObjects { request, change: ObjectChange::Remove { objects, .. }, .. } => {
                 write!(f, "Remove {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {o}"))

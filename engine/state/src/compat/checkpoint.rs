@@ -4,6 +4,7 @@
 use crate::access::clients::Clients;
 use crate::access::partition_pins::PartitionPins;
 use crate::history::History;
+use crate::objects::tombstones::Tombstones;
 use crate::objects::values::Values;
 use crate::partitions::Partitions;
 use crate::{Access, Erasure, State, shared};
@@ -20,12 +21,13 @@ use std::fmt;
 struct NewerParts {
     history: History,
     erasure: Erasure,
+    tombstones: Tombstones,
     values: Values,
     is_marked_formed: bool,
 }
 
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
-    1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed
+    1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 8 => tombstones
 });
 
 impl NewerParts {
@@ -33,6 +35,7 @@ impl NewerParts {
         Self {
             history: state.history.clone(),
             erasure: state.erasure.clone(),
+            tombstones: state.tombstones.clone(),
             values: state.values.clone(),
             is_marked_formed: state.is_marked_formed,
         }
@@ -42,6 +45,7 @@ impl NewerParts {
         Self {
             history: state.history,
             erasure: state.erasure,
+            tombstones: state.tombstones,
             values: state.values,
             is_marked_formed: state.is_marked_formed,
         } = self;
@@ -74,7 +78,7 @@ released_parts! {
     State {
         feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
-        reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
+        reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock, tombstones: _,
         access: Access {
             changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
         },

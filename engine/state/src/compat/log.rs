@@ -186,6 +186,7 @@ impl ObjectChange {
             Create { objects, .. } => batch_or(Partitions, objects),
             Replace(_) | Remove { .. } | Restore { .. } => Partitions,
             Restrict { .. } => Erasure,
+            ObjectChange::Destroy(..) => Tombstones,
             ObjectChange::Value(_) => Values,
         }
     }

@@ -6,6 +6,7 @@ pub(crate) mod erasure; // earlier versions of keys that members erase
 pub(crate) mod fips; // keys that members in FIPS mode may not hold
 pub(crate) mod kept; // the bounds of the deleted objects that are kept
 pub(crate) mod quotas; // the quotas of clients
+pub(crate) mod tombstones; // the destroyed objects that KMIP clients can ask about
 pub(crate) mod values; // puts, deletes and revisions
 
 use crate::apply::{Applied, malformed, truncate_refusal};

@@ -252,6 +252,7 @@ impl State {
                     vec![object.content.object]
                 }
                 ObjectChange::Remove { objects, .. } => objects.clone(),
+                ObjectChange::Destroy(object, ..) => vec![*object],
                 ObjectChange::Value(write) => {
                     is_value_write = true;
                     match &write.action {

@@ -399,6 +399,7 @@ impl State {
         self.partitions.all.remove(&id);
         self.pins.forget_partition(id);
         self.values.forget_partition(id);
+        self.tombstones.forget_partition(id);
         self.partitions.grants.forget_partition(id);
         Ok(())
     }

@@ -1,7 +1,24 @@
 //! The life cycle of a key (NIST SP 800-57, KMIP). PKCS#11 has no counterpart, so it is a vendor's attribute.
 
+use crate::clock::UnixMillis;
+use crate::domain::ObjectClass;
 use crate::domain::attribute::{AttributeType as A, AttributeValue as V, Attributes};
 use derive_more::Display;
+use serde::{Deserialize, Serialize};
+
+/// What KMIP clients can still learn about a destroyed object. It is not encrypted, so it has no name. The order of the
+/// fields is the log format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    /// The object's class.
+    pub class: ObjectClass,
+    /// True for an Opaque Object, which has the class of Secret Data.
+    pub is_opaque: bool,
+    /// True if its state was [`KeyState::Compromised`].
+    pub was_compromised: bool,
+    /// When the primary proposed the deletion.
+    pub at: UnixMillis,
+}
 
 /// The value of CKA_KEYRAFT_STATE: one byte, with the numbers of KMIP. It never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]

@@ -264,3 +264,26 @@ assert!(contents.iter().all(|name| state.origin(name.object) == origins[&name.ob
         }
     }
 }
+
+#[test]
+fn partition_remembers_its_last_destroyed_objects_until_it_is_deleted() {
+    let mut state = State { feature_level: Feature::Tombstones.level(), ..group() };
+    let tombstone =
+        Tombstone { class: ObjectClass::Data, is_opaque: false, was_compromised: true, at: UnixMillis(9) };
+    let destroy = |id| ObjectChange::Destroy(id, DeletionKind::Manual, tombstone);
+    assert_eq!(keyraft_core::codec::encode(&destroy(ObjectId(7))), Ok(vec![1, 6, 7, 2, 0, 0, 1, 9]));
+    let ids = Vec::from_iter((0..=limits::KMIP_TOMBSTONES_MAX).map(|_| create(&mut state, 1, 3)));
+    for id in ids.iter().rev() {
+        change(&mut state, OPERATOR, destroy(*id)).expect("is destroyed");
+        finalize(&mut state, true);
+        state.purge_objects(CA, &[*id]).expect("was kept");
+    }
+    let (first, later) = ids.split_last().expect("are many");
+    assert_eq!(change(&mut state, OPERATOR, destroy(*first)), Err(Rejection::NoSuchObject(*first)));
+    let stored = keyraft_core::codec::encode(&state).expect("encodes");
+    let mut state: State = keyraft_core::codec::decode(&stored, stored.len()).expect("decodes");
+    assert!(later.iter().all(|id| state.tombstone(CA, *id) == Some(tombstone)));
+    assert_eq!([state.tombstone(CA, *first), state.tombstone(PartitionId::DEFAULT, ids[0])], [None; 2]);
+    manage(&mut state, Delete).expect("is empty");
+    assert_eq!(state.tombstone(CA, ids[0]), None);
+}
