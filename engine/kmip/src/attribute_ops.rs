@@ -1,20 +1,20 @@
 //! The operations that read and change attributes.
 
-use crate::Tag;
 use crate::attribute_table::exists_in;
 use crate::attributes::{self, GAP, Instance};
 use crate::edit::Edit;
-use crate::failure::{Reason, Result, name_in_use};
+use crate::failure::{Failure, Reason, Result, name_in_use};
 use crate::message::Version;
 use crate::object::{Object, identifier_item, link};
 use crate::operation::Call;
 use crate::slot::Settings;
 use crate::ttlv::{Item, Value};
+use crate::{Tag, certificate_names, destroyed};
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_client::objects::pair;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass, ObjectId};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use std::collections::BTreeSet;
 
 /// True for what PyKMIP cannot decode in some release. It would lose the whole response.
@@ -34,14 +34,43 @@ fn breaks_pykmip(tag: Tag, version: Version) -> bool {
         | Tag::OPAQUE_DATA_TYPE => true,
         Tag::CERTIFICATE_TYPE => version == Version::V2_0,
         Tag::DIGEST => version == Version(1, 0),
-        _ => false,
+        _ => certificate_names::is_part(tag),
     }
+}
+
+/// Keeps the attributes with these names, in their order.
+fn keep_named(all: &mut Vec<Item>, names: &[String]) {
+    all.retain(|item| names.contains(&attributes::name(item)));
+    all.sort_by_cached_key(|item| {
+        let own = attributes::name(item);
+        names.iter().position(|name| *name == own)
+    });
 }
 
 impl Call<'_> {
     pub async fn get_attributes(&self) -> Result<Vec<Item>> {
-        let object = self.object(&[Tag::ATTRIBUTE_NAME, Tag::ATTRIBUTE_REFERENCE]).await?;
+        let id = self.object_id(&[Tag::ATTRIBUTE_NAME, Tag::ATTRIBUTE_REFERENCE])?;
         let names = attributes::requested_names(self.payload)?;
+        let all = match self.read(id).await {
+            Ok(object) => self.requested_attributes(&object, &names).await?,
+            Err(failure) => self.attributes_if_destroyed(id, failure, &names)?,
+        };
+        Ok([identifier_item(Tag::UNIQUE_IDENTIFIER, id)]
+            .into_iter()
+            .chain(attributes::write_list(self.version, all))
+            .collect())
+    }
+
+    fn attributes_if_destroyed(&self, id: ObjectId, failure: Failure, names: &[String]) -> Result<Vec<Item>> {
+        let tombstone = failure.tombstone.filter(|_| destroyed::is_answered(names, self.version));
+        let mut all = destroyed::attributes(id, tombstone.ok_or(failure)?);
+        if !names.is_empty() {
+            keep_named(&mut all, names);
+        }
+        Ok(all)
+    }
+
+    async fn requested_attributes(&self, object: &Object, names: &[String]) -> Result<Vec<Item>> {
         // PyKMIP lacks KMIP 2.1, and cannot read an object to which a client has given one of these anyway.
         let given = [Tag::ALTERNATIVE_NAME, Tag::USAGE_LIMITS, Tag::DESCRIPTION, Tag::COMMENT];
         let is_returned = |tag: &Tag| object.stored.get(*tag).is_some() && exists_in(*tag, self.version);
@@ -49,23 +78,28 @@ impl Call<'_> {
         let mut all = object.attributes(self.now);
         if names.is_empty() {
             if is_complete {
-                all.extend(self.link_within_pair(&object).await.unwrap_or_default());
+                all.extend(self.link_within_pair(object).await.unwrap_or_default());
             }
             all.retain(|item| {
                 exists_in(item.tag, self.version) && (is_complete || !breaks_pykmip(item.tag, self.version))
             });
         } else {
             if names.contains(&Tag::LINK.to_string()) {
-                all.extend(self.link_within_pair(&object).await?);
+                all.extend(self.link_within_pair(object).await?);
             }
-            all.retain(|item| names.contains(&attributes::name(item)));
-            all.sort_by_cached_key(|item| {
-                let own = attributes::name(item);
-                names.iter().position(|name| *name == own)
-            });
+            keep_named(&mut all, names);
         }
-        if let Some(at) = all.iter().position(|item| item.tag == Tag::DIGEST && object.has_secret_digest()) {
-            let digest = Object::new(self.objects.fetch(object.row.object).await?).compute_digest();
+        if let Some(at) = all.iter().position(|item| *item == Tag::DIGEST.structure([])) {
+            let digest = match self.objects.fetch(object.row.object).await {
+                // The other attributes do not depend on a token that hashes keys.
+                Err(error)
+                    if object.has_token_digest()
+                        && (names.is_empty() || error.retry_advice() == RetryAdvice::Fail) =>
+                {
+                    None
+                }
+                row => Object::new(row?).known_digest(),
+            };
             all.splice(at..=at, digest);
         }
         for item in all.iter_mut().filter(|item| item.tag == Tag::DIGEST && self.version == Version(1, 0)) {
@@ -73,31 +107,33 @@ impl Call<'_> {
                 item.fields().iter().filter(|field| field.tag != Tag::KEY_FORMAT_TYPE).cloned().collect(),
             );
         }
-        Ok([object.identifier()].into_iter().chain(attributes::write_list(self.version, all)).collect())
+        Ok(all)
     }
 
     pub async fn get_attribute_list(&self) -> Result<Vec<Item>> {
-        let object = self.object(&[]).await?;
-        let (mut all, mut seen) = (object.attributes(self.now), BTreeSet::new());
-        all.extend(self.link_within_pair(&object).await?);
+        let (id, mut seen) = (self.object_id(&[])?, BTreeSet::new());
+        let mut all = match self.read(id).await {
+            Ok(object) => {
+                let link = self.link_within_pair(&object).await?;
+                object.attributes(self.now).into_iter().chain(link).collect()
+            }
+            Err(failure) => self.attributes_if_destroyed(id, failure, &[])?,
+        };
         all.retain(|item| {
             item.tag != GAP && exists_in(item.tag, self.version) && seen.insert(attributes::name(item))
         });
-        Ok([object.identifier()]
+        Ok([identifier_item(Tag::UNIQUE_IDENTIFIER, id)]
             .into_iter()
             .chain(all.iter().map(|item| attributes::reference(self.version, item)))
             .collect())
     }
 
-    /// The keys of a pair have the same CKA_PUBLIC_KEY_INFO, wherever they were created. A stored link takes precedence.
+    /// A stored link takes precedence.
     pub async fn link_within_pair(&self, key: &Object) -> Result<Option<Item>> {
         const PUBLIC_KEY_LINK: u32 = 0x102;
         const PRIVATE_KEY_LINK: u32 = 0x103;
-        let (other, link_type, public) = match (key.row.class, key.row.bytes(A::PUBLIC_KEY_INFO)) {
-            (ObjectClass::PrivateKey, Some(public)) => (ObjectClass::PublicKey, PUBLIC_KEY_LINK, public),
-            (ObjectClass::PublicKey, Some(public)) => (ObjectClass::PrivateKey, PRIVATE_KEY_LINK, public),
-            _ => return Ok(None),
-        };
+        let link_type =
+            if key.row.class == ObjectClass::PrivateKey { PUBLIC_KEY_LINK } else { PRIVATE_KEY_LINK };
         if key
             .stored
             .all(Tag::LINK)
@@ -105,6 +141,16 @@ impl Call<'_> {
         {
             return Ok(None);
         }
+        Ok(self.other_half(key).await?.map(|id| link(link_type, id)))
+    }
+
+    /// The keys of a pair have the same CKA_PUBLIC_KEY_INFO, wherever they were created.
+    pub async fn other_half(&self, key: &Object) -> Result<Option<ObjectId>> {
+        let (other, public) = match (key.row.class, key.row.bytes(A::PUBLIC_KEY_INFO)) {
+            (ObjectClass::PrivateKey, Some(public)) => (ObjectClass::PublicKey, public),
+            (ObjectClass::PublicKey, Some(public)) => (ObjectClass::PrivateKey, public),
+            _ => return Ok(None),
+        };
         let template = Attributes::from([
             (A::CLASS, V::Number(other.number())),
             (A::PUBLIC_KEY_INFO, V::Bytes(public.to_vec())),
@@ -118,7 +164,7 @@ impl Call<'_> {
                 pair::other_half(&key.row, &rows).map(|half| half.object)
             }
         };
-        Ok(half.map(|id| link(link_type, id)))
+        Ok(half)
     }
 
     pub async fn add_attribute(&self) -> Result<Vec<Item>> {

@@ -1,9 +1,9 @@
 //! The attributes that this server knows: their types, their versions, and who sets them.
 
-use crate::Tag;
 use crate::failure::{Reason, Result};
 use crate::message::Version;
 use crate::ttlv::Item;
+use crate::{Tag, certificate_names};
 
 /// What a client may do with an attribute.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +45,7 @@ const ATTRIBUTES: &[(Tag, Type, Version, Access)] = &[
     (Tag::COMPROMISE_DATE, DATE, Version(1, 0), Server),
     (Tag::COMPROMISE_OCCURRENCE_DATE, DATE, Version(1, 0), Server),
     (Tag::REVOCATION_REASON, STRUCTURE, Version(1, 0), Server),
+    (Tag::CERTIFICATE_SUBJECT_CN, TEXT, Version(2, 0), Server),
     (Tag::ALWAYS_SENSITIVE, BOOLEAN, Version(1, 4), Server),
     (Tag::NEVER_EXTRACTABLE, BOOLEAN, Version(1, 4), Server),
     (Tag::OBJECT_TYPE, ENUMERATION, Version(1, 0), Initial),
@@ -83,6 +84,8 @@ const ATTRIBUTES: &[(Tag, Type, Version, Access)] = &[
 ];
 
 fn row(tag: Tag) -> Option<&'static (Tag, Type, Version, Access)> {
+    // All parts of a subject and an issuer share one row.
+    let tag = if certificate_names::is_part(tag) { Tag::CERTIFICATE_SUBJECT_CN } else { tag };
     ATTRIBUTES.iter().find(|(known, ..)| *known == tag)
 }
 

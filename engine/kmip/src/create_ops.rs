@@ -1,22 +1,21 @@
-//! Create, CreateKeyPair, Register and ReKey.
+//! Create, CreateKeyPair and ReKey.
 
 use crate::attribute_table::{self, Access};
 use crate::attributes::{self, COMMON, Instance, OF_OBJECT, OF_PRIVATE_KEY, OF_PUBLIC_KEY, read_list};
 use crate::dates::DATE_TAGS;
 use crate::failure::{Reason, Result, name_in_use};
-use crate::key_material::{OPAQUE, PKCS1};
+use crate::key_material::PKCS1;
 use crate::message::Version;
 use crate::object::{Object, identifier_item, is_unique_name, link};
 use crate::object_type::{self, object_type};
 use crate::operation::Call;
 use crate::slot::Settings;
-use crate::template::{new_object, relies_on_defaults, with_owner_and_defaults};
+use crate::template::{new_object, with_owner_and_defaults};
 use crate::ttlv::Item;
-use crate::{Tag, algorithm, key_block};
+use crate::{Tag, algorithm};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, KeyState, ObjectClass,
-    ObjectId,
+    AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState, ObjectClass, ObjectId,
 };
 
 use keyraft_protocol::{ApiError, Condition};
@@ -24,7 +23,7 @@ use keyraft_protocol::{ApiError, Condition};
 const REPLACEMENT_OBJECT_LINK: u32 = 0x106;
 const REPLACED_OBJECT_LINK: u32 = 0x107;
 /// The operator decides where objects are stored, so the masks are ignored.
-const FIELDS: [Tag; 3] = [OF_OBJECT[0], OF_OBJECT[1], Tag::PROTECTION_STORAGE_MASKS];
+pub(crate) const FIELDS: [Tag; 3] = [OF_OBJECT[0], OF_OBJECT[1], Tag::PROTECTION_STORAGE_MASKS];
 
 impl Call<'_> {
     pub async fn create(&mut self) -> Result<Vec<Item>> {
@@ -98,55 +97,6 @@ impl Call<'_> {
             edit.store(Tag::KEY_FORMAT_TYPE.enumeration(PKCS1));
         }
         Ok(with_owner_and_defaults(&edit.finish()?))
-    }
-
-    pub async fn register(&mut self) -> Result<Vec<Item>> {
-        let (class, tag) = object_type::read(self.payload.require(Tag::OBJECT_TYPE)?)?;
-        let value = self.payload.require(tag)?;
-        self.payload.allow_only(&[&[Tag::OBJECT_TYPE, tag], &FIELDS[..]].concat())?;
-        let in_block = |tag| value.get(Tag::KEY_BLOCK)?.get(tag);
-        let mut attributes = read_list(self.payload, OF_OBJECT)?;
-        if let Some(key_value) = in_block(Tag::KEY_VALUE) {
-            let inner: Vec<_> = attributes::read_all(key_value)?
-                .into_iter()
-                .filter(|item| !attributes.contains(item))
-                .collect();
-            attributes.extend(inner);
-        }
-        // Only the client knows the length of an opaque key.
-        let is_opaque = class != ObjectClass::Data
-            && in_block(Tag::KEY_FORMAT_TYPE) == Some(&Tag::KEY_FORMAT_TYPE.enumeration(OPAQUE));
-        attributes.retain(|item| {
-            item.tag != Tag::KEY_FORMAT_TYPE && !(is_opaque && item.tag == Tag::CRYPTOGRAPHIC_LENGTH)
-        });
-        let of_key = in_block(Tag::CRYPTOGRAPHIC_ALGORITHM).filter(|_| class != ObjectClass::Data);
-        let attributes = overriding(attributes, of_key.cloned().as_slice());
-        let number =
-            of_key.or(attributes.get(Tag::CRYPTOGRAPHIC_ALGORITHM)).map(Item::enumeration).transpose()?;
-        let object = key_block::read(class, value, number)?;
-        let settings = self.settings().await?;
-        let mut edit = new_object(class, object.algorithm(), attributes.fields(), settings, self.now)?;
-        let mut kind = value.get(Tag::SECRET_DATA_TYPE);
-        if tag == Tag::OPAQUE_OBJECT {
-            settings.require_replacing("an Opaque Object")?;
-            kind = Some(value.require(Tag::OPAQUE_DATA_TYPE)?);
-        }
-        for item in kind.into_iter().chain(in_block(Tag::KEY_FORMAT_TYPE).filter(|_| settings.is_readable()))
-        {
-            edit.store(item.tag.enumeration(item.enumeration()?));
-        }
-        let mut template = edit.finish()?;
-        if class.is_resident() && settings.level.supports(Feature::KeyOwners) {
-            template = with_owner_and_defaults(&template);
-        } else if class.is_resident() && relies_on_defaults(&template) {
-            return Err(Reason::FeatureNotSupported.because(format!(
-                "the key was not registered: only a group at feature level {} can return it to this client and \
-                 no other. Upgrade all members, or send both Sensitive and Extractable",
-                Feature::KeyOwners.level()
-            )));
-        }
-        let id = self.create_one(&object, &template, settings, None).await?;
-        Ok(vec![self.created(id)])
     }
 
     /// The new key gets the Name before the old one loses it, so Locate always finds one.
@@ -223,12 +173,12 @@ impl Call<'_> {
         Ok(self.read(newest).await?.stored.fields().contains(&to_old).then_some(newest))
     }
 
-    fn created(&mut self, id: ObjectId) -> Item {
+    pub fn created(&mut self, id: ObjectId) -> Item {
         *self.placeholder = Some(id);
         identifier_item(Tag::UNIQUE_IDENTIFIER, id)
     }
 
-    async fn create_one(
+    pub async fn create_one(
         &self,
         object: &NewObject,
         template: &Attributes,
@@ -264,7 +214,7 @@ impl Call<'_> {
 }
 
 /// `own`, and those of `others` whose names it lacks.
-fn overriding(own: Vec<Item>, others: &[Item]) -> Item {
+pub(crate) fn overriding(own: Vec<Item>, others: &[Item]) -> Item {
     let names: Vec<String> = own.iter().map(attributes::name).collect();
     let others = others.iter().filter(|attribute| !names.contains(&attributes::name(attribute)));
     Tag::ATTRIBUTES.structure(own.into_iter().chain(others.cloned()))

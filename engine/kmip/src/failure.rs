@@ -1,6 +1,8 @@
 //! Why an operation has failed, as KMIP reports it.
 
+use crate::message::Version;
 use cryptoki_sys::*;
+use keyraft_core::domain::Tombstone;
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use std::fmt;
 
@@ -44,9 +46,11 @@ pub(crate) enum Reason {
     InvalidObjectType = 0x30,
 
     NonUniqueNameAttribute = 0x35,
+    ObjectDestroyed = 0x36,
     ObjectNotFound = 0x37,
     ServerLimitExceeded = 0x3A,
     UnsupportedCryptographicParameters = 0x3E,
+    WrappingObjectDestroyed = 0x41,
     WrappingObjectNotFound = 0x42,
     WrongKeyLifecycleState = 0x43,
 }
@@ -58,13 +62,28 @@ pub(crate) struct Failure {
     pub message: String,
     /// True if the group has given no final answer, so that a change may have been executed.
     pub is_transient: bool,
+    /// Set if an object was not found because it was destroyed.
+    pub tombstone: Option<Tombstone>,
+}
+
+impl Failure {
+    /// The reason that a client of this version gets. Clients of KMIP 2.0 rely on Object Not Found after a Destroy.
+    pub fn reason_in(&self, version: Version) -> Reason {
+        let is_destroyed = self.tombstone.is_some() && version > Version::V2_0;
+        match self.reason {
+            reason if version < Version::V2_0 => reason.in_kmip_1(version.1),
+            Reason::ObjectNotFound if is_destroyed => Reason::ObjectDestroyed,
+            Reason::WrappingObjectNotFound if is_destroyed => Reason::WrappingObjectDestroyed,
+            reason => reason,
+        }
+    }
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
 impl Reason {
     /// The reason that KMIP 1.`minor` has for it.
-    pub fn in_kmip_1(self, minor: i32) -> Self {
+    fn in_kmip_1(self, minor: i32) -> Self {
         use Reason::*;
         match self {
             Sensitive | NotExtractable if minor < 4 => PermissionDenied,
@@ -92,7 +111,7 @@ impl Reason {
     }
 
     pub fn because(self, message: impl fmt::Display) -> Failure {
-        Failure { reason: self, message: message.to_string(), is_transient: false }
+        Failure { reason: self, message: message.to_string(), is_transient: false, tombstone: None }
     }
 }
 
@@ -125,7 +144,9 @@ fn in_kmip_terms(error: &ApiError) -> String {
     let text = match error.ckr() {
         CKR_KEY_FUNCTION_NOT_PERMITTED => "the key's Cryptographic Usage Mask does not permit this operation",
         CKR_KEY_NOT_WRAPPABLE | CKR_KEY_UNEXTRACTABLE => "the key may not be wrapped with this key",
-        CKR_KEY_TYPE_INCONSISTENT | CKR_WRAPPING_KEY_TYPE_INCONSISTENT => {
+        CKR_KEY_TYPE_INCONSISTENT
+        | CKR_WRAPPING_KEY_TYPE_INCONSISTENT
+        | CKR_UNWRAPPING_KEY_TYPE_INCONSISTENT => {
             "the Cryptographic Parameters do not fit the key's Cryptographic Algorithm"
         }
         CKR_KEY_SIZE_RANGE | CKR_WRAPPING_KEY_SIZE_RANGE | CKR_CURVE_NOT_SUPPORTED => {
@@ -139,6 +160,9 @@ fn in_kmip_terms(error: &ApiError) -> String {
         }
         CKR_ENCRYPTED_DATA_INVALID | CKR_AEAD_DECRYPT_FAILED => {
             "the Data was changed, or was encrypted with another key or other parameters"
+        }
+        CKR_WRAPPED_KEY_INVALID | CKR_WRAPPED_KEY_LEN_RANGE => {
+            "the Key Value was changed, is another type of key, or was wrapped with another key or other parameters"
         }
         CKR_ATTRIBUTE_READ_ONLY | CKR_ACTION_PROHIBITED => "the object does not permit this change",
         CKR_ATTRIBUTE_VALUE_INVALID | CKR_TEMPLATE_INCOMPLETE | CKR_TEMPLATE_INCONSISTENT => {
@@ -190,6 +214,7 @@ impl From<ApiError> for Failure {
             | CKR_ENCRYPTED_DATA_INVALID
             | CKR_ENCRYPTED_DATA_LEN_RANGE
             | CKR_WRAPPED_KEY_INVALID
+            | CKR_WRAPPED_KEY_LEN_RANGE
             | CKR_AEAD_DECRYPT_FAILED => Reason::CryptographicFailure,
             _ => Reason::GeneralFailure,
         };
@@ -197,6 +222,7 @@ impl From<ApiError> for Failure {
             reason,
             is_transient: error.retry_advice() != RetryAdvice::Fail,
             message: in_kmip_terms(&error),
+            tombstone: error.tombstone,
         }
     }
 }

@@ -18,6 +18,14 @@ use keyraft_protocol::SecretBytes;
 use zeroize::Zeroizing;
 
 const X509_CERTIFICATE: u32 = 1;
+pub(crate) const FIELDS: [Tag; 6] = [
+    Tag::KEY_FORMAT_TYPE,
+    Tag::KEY_COMPRESSION_TYPE,
+    Tag::KEY_VALUE,
+    Tag::CRYPTOGRAPHIC_ALGORITHM,
+    Tag::CRYPTOGRAPHIC_LENGTH,
+    Tag::KEY_WRAPPING_DATA,
+];
 
 /// Reads the object in the payload of Register. `number` is the Cryptographic Algorithm, which a secret key needs.
 pub(crate) fn read(class: ObjectClass, value: &Item, number: Option<u32>) -> Result<NewObject> {
@@ -33,13 +41,7 @@ pub(crate) fn read(class: ObjectClass, value: &Item, number: Option<u32>) -> Res
         return Ok(NewObject::Data(secret(storable(value.require(Tag::OPAQUE_DATA_VALUE)?)?)));
     }
     let block = value.require(Tag::KEY_BLOCK)?;
-    block.allow_only(&[
-        Tag::KEY_FORMAT_TYPE,
-        Tag::KEY_COMPRESSION_TYPE,
-        Tag::KEY_VALUE,
-        Tag::CRYPTOGRAPHIC_ALGORITHM,
-        Tag::CRYPTOGRAPHIC_LENGTH,
-    ])?;
+    block.allow_only(&FIELDS)?;
     let format = block.require(Tag::KEY_FORMAT_TYPE)?.enumeration()?;
     let key_value = block.require(Tag::KEY_VALUE)?;
     key_value.allow_only(&[Tag::KEY_MATERIAL, Tag::ATTRIBUTE, Tag::ATTRIBUTES])?;
@@ -162,14 +164,15 @@ pub(crate) fn write(object: &Object, format: Option<u32>) -> Result<Item> {
 }
 
 /// A key that a token has wrapped. `specification` is the request's Key Wrapping Specification.
-pub(crate) fn write_wrapped(object: &Object, wrapped: &[u8], specification: &Item) -> Item {
+pub(crate) fn write_wrapped(object: &Object, format: u32, wrapped: &[u8], specification: &Item) -> Item {
     let data = Tag::KEY_WRAPPING_DATA.with(specification.value.clone());
-    with_key_block(object, formats(object.row.class, None)[0], Tag::KEY_VALUE.bytes(wrapped), Some(data))
+    with_key_block(object, format, Tag::KEY_VALUE.bytes(wrapped), Some(data))
 }
 
-/// Refuses a format that tokens do not wrap.
-pub(crate) fn check_wrapped_format(class: ObjectClass, format: Option<u32>) -> Result<()> {
-    format.map_or(Ok(()), |format| check_format(format, &formats(class, None)[..1]))
+/// The format in which tokens wrap. Refuses a request for another one.
+pub(crate) fn wrapped_format(class: ObjectClass, requested: Option<u32>) -> Result<u32> {
+    let format = formats(class, None)[0];
+    check_format(requested.unwrap_or(format), &[format]).map(|()| format)
 }
 
 fn check_readable(object: &Object) -> Result<()> {

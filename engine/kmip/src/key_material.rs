@@ -13,7 +13,7 @@ use keyraft_protocol::SecretBytes;
 use keyraft_token::key_math;
 use zeroize::Zeroizing;
 
-const RAW: u32 = 0x01;
+pub(crate) const RAW: u32 = 0x01;
 pub(crate) const OPAQUE: u32 = 0x02;
 pub(crate) const PKCS1: u32 = 0x03;
 const PKCS8: u32 = 0x04;

@@ -9,9 +9,11 @@ mod algorithm; // key types by their KMIP numbers (pure)
 mod attribute_ops; // reads and changes attributes
 mod attribute_table; // the known attributes (pure)
 mod attributes; // attributes in the encodings of KMIP 1 and 2 (pure)
+mod certificate_names; // the subject and the issuer as attributes (pure)
 mod create_ops; // creates objects
 mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
 mod dates; // the tags of the dates of the life cycle (pure)
+mod destroyed; // what remains of a destroyed object (pure)
 mod edit; // changes of attributes (pure)
 mod failure; // result reasons
 mod fields; // reads the fields of a structure (pure)
@@ -28,6 +30,7 @@ mod object_attributes; // an object's KMIP attributes (pure)
 mod object_ops; // finds and fetches objects, and changes their state
 mod object_type; // classes by their KMIP numbers (pure)
 mod operation; // the table of operations
+mod register; // Register
 mod search; // what Locate compares (pure)
 mod session; // the requests of one connection
 mod signature; // the mechanisms of signatures (pure)
@@ -37,10 +40,13 @@ mod template; // the attributes of new objects (pure)
 pub mod ttlv; // the encoding (pure)
 mod usage_limits; // counts the uses of a key (pure)
 mod usage_mask; // the permitted uses (pure)
+mod wrapping; // wrapped keys in Get and Register
 
+pub use destroyed::tombstone;
 pub use object::is_unique_name;
-pub use object_attributes::add_digest;
+pub use object_attributes::{add_digest, add_token_digest};
 pub use operation::OPERATION_COUNT;
 pub use session::Session;
 pub use slot::{Settings, Slot};
 pub use tag::Tag;
+pub use wrapping::keeps_wrapping;

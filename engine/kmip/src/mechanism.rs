@@ -1,6 +1,6 @@
 //! The PKCS#11 mechanisms for Cryptographic Parameters.
 
-use crate::failure::{Failure, Reason, Result, unsupported};
+use crate::failure::{Failure, Reason, Result};
 use crate::hash::{Hash, SHA1};
 use crate::ttlv::Item;
 use crate::{Tag, algorithm};
@@ -234,26 +234,8 @@ pub(crate) fn for_mac(parameters: &Item, key: KeyAlgorithm, of_key: Option<u32>)
     found.map(Mechanism::plain).map(Mac::InToken).ok_or_else(|| unsupported_with("a MAC", key, parameters))
 }
 
-/// The mechanism for a Key Wrapping Specification.
-pub(crate) fn for_wrapping(specification: &Item) -> Result<Mechanism> {
-    const ENCRYPT: u32 = 1;
-    const NO_ENCODING: u32 = 1;
-    specification.allow_only(&[
-        Tag::WRAPPING_METHOD,
-        Tag::ENCRYPTION_KEY_INFORMATION,
-        Tag::ENCODING_OPTION,
-    ])?;
-    if specification.require(Tag::WRAPPING_METHOD)?.enumeration()? != ENCRYPT {
-        return Err(unsupported("a Wrapping Method other than Encrypt"));
-    }
-    // A token wraps only the key itself, and not a TTLV structure around it.
-    if specification.optional(Tag::ENCODING_OPTION, Item::enumeration)? != Some(NO_ENCODING) {
-        return Err(
-            Reason::EncodingOptionError.because("keys are wrapped only with the Encoding Option No Encoding")
-        );
-    }
-    let parameters =
-        specification.require(Tag::ENCRYPTION_KEY_INFORMATION)?.require(Tag::CRYPTOGRAPHIC_PARAMETERS)?;
+/// The mechanism that wraps and unwraps.
+pub(crate) fn for_wrapping(parameters: &Item) -> Result<Mechanism> {
     match parameters.optional(Tag::BLOCK_CIPHER_MODE, Item::enumeration)? {
         Some(KEY_WRAP) => Ok(Mechanism::plain(CKM_AES_KEY_WRAP)),
         Some(KEY_WRAP_WITH_PADDING) => Ok(Mechanism::plain(CKM_AES_KEY_WRAP_KWP)),

@@ -84,8 +84,7 @@ pub(crate) fn batch_item(version: Version, request: Option<&Item>, result: Resul
     let outcome = match result {
         Ok(payload) => vec![Tag::RESULT_STATUS.enumeration(0), Tag::RESPONSE_PAYLOAD.structure(payload)],
         Err(failure) => {
-            let reason =
-                if version < Version::V2_0 { failure.reason.in_kmip_1(version.1) } else { failure.reason };
+            let reason = failure.reason_in(version);
             vec![
                 Tag::RESULT_STATUS.enumeration(1),
                 Tag::RESULT_REASON.enumeration(reason as u32),

@@ -6,7 +6,8 @@ use crate::object_type::{OPAQUE_OBJECT, object_type};
 use crate::ttlv::{self, Item};
 use crate::{Tag, algorithm};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, KeyAlgorithm, KeyDefaults, KeyState, ObjectClass, ObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, KeyAlgorithm, KeyDefaults, KeyState,
+    ObjectClass, ObjectId,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_dates::Dates;
@@ -78,6 +79,12 @@ impl Object {
         // A PKCS#11 application can write anything there, which must not make the object unusable.
         let stored = ttlv::decode(row.bytes(A::KMIP_ATTRIBUTES).unwrap_or_default()).unwrap_or_default();
         Self { row, stored: Tag::ATTRIBUTES.structure(stored) }
+    }
+
+    /// For callers that do not need its identifier.
+    pub fn of_record(record: &AttributeRecord) -> Self {
+        let (class, algorithm, attributes) = (record.class, record.algorithm, record.attributes.clone());
+        Self::new(ObjectRow { object: ObjectId(0), class, algorithm, attributes, warnings: Vec::new() })
     }
 
     pub fn identifier(&self) -> Item {

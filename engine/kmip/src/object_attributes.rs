@@ -2,28 +2,42 @@
 
 use crate::attribute_table::{self, Access};
 use crate::attributes::GAP;
-use crate::key_material::PKCS1;
+use crate::key_material::{PKCS1, RAW};
 use crate::object::Object;
 use crate::ttlv::{self, Item, Value};
-use crate::{Tag, key_block, usage_mask};
+use crate::{Tag, certificate_names, key_block, usage_mask};
 use keyraft_core::domain::HmacHash;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, KeyAlgorithm, ObjectClass, ObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, KeyAlgorithm, ObjectClass,
 };
 use keyraft_core::limits;
-use keyraft_protocol::ObjectRow;
+use keyraft_policy::key_owner;
 use sha2::{Digest, Sha256};
 
 pub(crate) const DEFAULT_POLICY: &str = "default";
 
 /// Adds the Digest to the record of an object whose secret value is about to be removed from an answer.
 pub fn add_digest(record: &mut AttributeRecord) {
-    let (class, algorithm, attributes) = (record.class, record.algorithm, record.attributes.clone());
-    let object =
-        Object::new(ObjectRow { object: ObjectId(0), class, algorithm, attributes, warnings: Vec::new() });
-    record.attributes.extend(
-        object.compute_digest().map(|item| (A::KMIP_DIGEST, V::Bytes(ttlv::encode(&[item]).to_vec()))),
-    );
+    record.attributes.extend(Object::of_record(record).compute_digest().map(digest_attribute));
+}
+
+/// Adds the Digest to the record of a sensitive secret, whose SHA-256 hash a token has computed.
+pub fn add_token_digest(record: &mut AttributeRecord, hash: &[u8]) {
+    record.attributes.extend([digest_attribute(digest_item(hash, RAW))]);
+}
+
+fn digest_attribute(digest: Item) -> (A, V) {
+    (A::KMIP_DIGEST, V::Bytes(ttlv::encode(&[digest]).to_vec()))
+}
+
+fn digest_item(hash: &[u8], format: u32) -> Item {
+    const SHA_256: u32 = 6;
+    let algorithm = Tag::HASHING_ALGORITHM.enumeration(SHA_256);
+    Tag::DIGEST.structure([
+        algorithm,
+        Tag::DIGEST_VALUE.bytes(hash),
+        Tag::KEY_FORMAT_TYPE.enumeration(format),
+    ])
 }
 
 impl Object {
@@ -77,6 +91,7 @@ impl Object {
         items.extend((!self.flag(A::SENSITIVE)).then(|| Tag::PROTECTION_STORAGE_MASK.integer(SOFTWARE)));
         if self.row.class == ObjectClass::Certificate {
             let length = self.row.bytes(A::VALUE).and_then(|der| der.len().try_into().ok());
+            items.extend(certificate_names::attributes(self.row.bytes(A::VALUE).unwrap_or_default()));
             items.push(Tag::CERTIFICATE_TYPE.enumeration(X509));
             items.extend(length.map(|length| Tag::CERTIFICATE_LENGTH.integer(length)));
         }
@@ -98,25 +113,33 @@ impl Object {
     }
 
     /// True if its Digest computes its MACs. This client may have it, but only as the value itself: with an audit record.
-    pub fn has_secret_digest(&self) -> bool {
+    fn has_secret_digest(&self) -> bool {
         let is = |attribute, value| self.row.attributes.get(&attribute) == Some(&V::Bool(value));
         self.row.algorithm.is_some_and(|kind| kind.equals_its_digest(HmacHash::Sha256))
             && is(A::SENSITIVE, false)
             && is(A::EXTRACTABLE, true)
     }
 
-    /// None if this client cannot get the value. Empty if it is secret.
+    pub fn has_token_digest(&self) -> bool {
+        key_owner::has_token_digest(self.row.algorithm, &self.row.attributes)
+    }
+
+    /// None if this client cannot get the value. Empty if the object has to be fetched for it.
     fn digest(&self) -> Option<Item> {
+        let is_fetched = self.has_secret_digest() || self.has_token_digest();
+        if is_fetched { Some(Tag::DIGEST.structure([])) } else { self.known_digest() }
+    }
+
+    /// The Digest that the slot has added, or that of the value that it has sent.
+    pub fn known_digest(&self) -> Option<Item> {
         match self.row.bytes(A::KMIP_DIGEST) {
             Some(added) => ttlv::decode(added).ok()?.pop(),
-            None if self.has_secret_digest() => Some(Tag::DIGEST.structure([])),
-            None if self.row.class.is_resident() => None,
+            None if self.row.class.is_resident() && self.row.bytes(A::VALUE).is_none() => None,
             None => self.compute_digest(),
         }
     }
 
-    pub fn compute_digest(&self) -> Option<Item> {
-        const SHA_256: u32 = 6;
+    fn compute_digest(&self) -> Option<Item> {
         let format = match (self.row.algorithm, self.stored.get(Tag::KEY_FORMAT_TYPE)) {
             (Some(KeyAlgorithm::Rsa { .. }), None) => PKCS1,
             _ => key_block::format_of(self),
@@ -130,11 +153,6 @@ impl Object {
             Ok(bytes) => Sha256::digest(bytes),
             Err(_) => Sha256::digest(ttlv::encode(std::slice::from_ref(material))),
         };
-        let hash = Tag::HASHING_ALGORITHM.enumeration(SHA_256);
-        Some(Tag::DIGEST.structure([
-            hash,
-            Tag::DIGEST_VALUE.bytes(&digest),
-            Tag::KEY_FORMAT_TYPE.enumeration(format),
-        ]))
+        Some(digest_item(&digest, format))
     }
 }

@@ -1,13 +1,13 @@
 //! The operations that find and fetch objects, and those of their life cycle.
 
 use crate::edit::Edit;
-use crate::failure::{Failure, Reason, Result};
+use crate::failure::{Reason, Result};
 use crate::message::Version;
-use crate::object::{Object, identifier, identifier_item};
+use crate::object::{Object, identifier_item};
 use crate::operation::Call;
 use crate::search::Search;
 use crate::ttlv::{Item, Value};
-use crate::{Tag, key_block, mechanism, usage_limits, usage_mask};
+use crate::{Tag, key_block, usage_limits, usage_mask};
 use keyraft_client::objects::Found;
 use keyraft_core::domain::{AttributeType as A, KeyState, ObjectId};
 use keyraft_core::limits;
@@ -28,7 +28,7 @@ impl Call<'_> {
             Tag::ATTRIBUTES,
             Tag::TEMPLATE_ATTRIBUTE,
         ])?;
-        // Nothing is archived, and nothing remains of destroyed objects.
+        // Nothing is archived, and destroyed objects are only known by their identifiers.
         if payload
             .optional(Tag::STORAGE_STATUS_MASK, Item::integer)?
             .is_some_and(|mask| mask != 0 && mask & ONLINE == 0)
@@ -37,7 +37,7 @@ impl Call<'_> {
         }
         let offset = payload.optional(Tag::OFFSET_ITEMS, Item::count)?;
         let maximum = payload.optional(Tag::MAXIMUM_ITEMS, Item::count)?.unwrap_or(usize::MAX);
-        // Counting reads every object, so only clients that page or count get Located Items.
+        // Counting reads every object, which only clients that page or count wait for.
         let counts = self.version >= Version(1, 3) && (offset.is_some() || maximum == 0);
         let (offset, search) = (offset.unwrap_or(0), Search::read(payload)?);
         let Found { objects: candidates, more, is_confirmed } =
@@ -47,16 +47,18 @@ impl Call<'_> {
                 format!("Locate compares at most {} objects: add a Name or Object Type", limits::FOUND_MAX);
             return Err(Reason::ResponseTooLarge.because(text));
         }
-        let mut found = Vec::new();
         // KMIP returns the newest first.
-        for id in candidates.into_iter().rev() {
-            if !counts && found.len() == offset.saturating_add(maximum) {
-                break;
-            }
-            found.extend(self.is_found(id, &search).await?.then_some(id));
+        let (mut found, mut rest) = (Vec::new(), &candidates[..]);
+        while let [older @ .., id] = rest
+            && (counts || found.len() < offset.saturating_add(maximum))
+        {
+            found.extend(self.is_found(*id, &search).await?.then_some(*id));
+            rest = older;
         }
-        let total =
-            found.len().try_into().ok().filter(|_| counts).map(|total| Tag::LOCATED_ITEMS.integer(total));
+        let has_total = counts || self.version >= Version(1, 3) && maximum != usize::MAX;
+        let further = if has_total { self.count_if_cheap(rest, &search).await } else { None };
+        let total = further
+            .and_then(|further| Some(Tag::LOCATED_ITEMS.integer((found.len() + further).try_into().ok()?)));
         let found: Vec<_> = found.into_iter().skip(offset).take(maximum).collect();
         // Clients take the result as complete, and ask no other server.
         if !is_confirmed && (found.is_empty() || !search.template.contains_key(&A::LABEL)) {
@@ -68,6 +70,18 @@ impl Call<'_> {
             .into_iter()
             .chain(found.iter().map(|id| identifier_item(Tag::UNIQUE_IDENTIFIER, *id)))
             .collect())
+    }
+
+    /// The count is optional, so it must neither delay the result for long nor make it fail.
+    async fn count_if_cheap(&self, candidates: &[ObjectId], search: &Search) -> Option<usize> {
+        if candidates.len() > limits::KMIP_COUNTED_READS_MAX && !search.others.fields().is_empty() {
+            return None;
+        }
+        let mut count = 0;
+        for id in candidates {
+            count += usize::from(self.is_found(*id, search).await.ok()?);
+        }
+        Some(count)
     }
 
     async fn is_found(&self, id: ObjectId, search: &Search) -> Result<bool> {
@@ -86,7 +100,7 @@ impl Call<'_> {
     }
 
     pub async fn get(&self) -> Result<Vec<Item>> {
-        // No key is registered wrapped, so both values of Key Wrap Type mean the same.
+        const NOT_WRAPPED: u32 = 1;
         let id = self.object_id(&[
             Tag::KEY_FORMAT_TYPE,
             Tag::KEY_WRAP_TYPE,
@@ -94,14 +108,18 @@ impl Call<'_> {
             Tag::KEY_WRAPPING_SPECIFICATION,
         ])?;
         let format = self.payload.optional(Tag::KEY_FORMAT_TYPE, Item::enumeration)?;
-        let specification = self.payload.get(Tag::KEY_WRAPPING_SPECIFICATION);
-        let row =
-            if specification.is_some() { self.objects.read(id).await } else { self.objects.fetch(id).await };
-        let object = Object::new(row?);
+        let object = self.read(id).await?;
         key_block::check_compression(&object, self.payload)?;
-        let value = match specification {
-            None => key_block::write(&object, format)?,
-            Some(specification) => self.wrap(&object, format, specification).await?,
+        let wrap_type = self.payload.optional(Tag::KEY_WRAP_TYPE, Item::enumeration)?;
+        let registered = object.stored.get(Tag::KEY_WRAPPING_DATA).filter(|_| wrap_type != Some(NOT_WRAPPED));
+        let value = match (self.payload.get(Tag::KEY_WRAPPING_SPECIFICATION), registered) {
+            (Some(specification), _) => self.wrap(&object, format, specification).await?,
+            (None, Some(data)) => self.wrap(&object, format, data).await.map_err(|mut failure| {
+                failure.message =
+                    format!("object {id} cannot be wrapped as it was registered: {}", failure.message);
+                failure
+            })?,
+            (None, None) => self.value_in_clear(&object, format).await?,
         };
         self.clear_fresh(&object).await;
         Ok(vec![object.object_type(), object.identifier(), value])
@@ -127,18 +145,12 @@ impl Call<'_> {
         slot.run_within(limits::KMIP_FRESH_WAIT, Box::pin(change)).await;
     }
 
-    async fn wrap(&self, object: &Object, format: Option<u32>, specification: &Item) -> Result<Item> {
-        key_block::check_wrapped_format(object.row.class, format)?;
-        let mechanism = mechanism::for_wrapping(specification)?;
-        let id = specification.require(Tag::ENCRYPTION_KEY_INFORMATION)?.require(Tag::UNIQUE_IDENTIFIER)?;
-        let of_wrapping = |failure: Failure| match failure.reason {
-            Reason::ObjectNotFound => Reason::WrappingObjectNotFound.because(failure.message),
-            _ => failure,
-        };
-        let wrapping = self.read(identifier(id).map_err(of_wrapping)?).await.map_err(of_wrapping)?;
-        let wrapped = self.objects.wrap(object.row.object, wrapping.row.object, mechanism).await?;
-        self.charge_usage(&wrapping, wrapped.0.len()).await?;
-        Ok(key_block::write_wrapped(object, &wrapped.0, specification))
+    pub async fn value_in_clear(&self, object: &Object, format: Option<u32>) -> Result<Item> {
+        // This refuses the key. Fetching it would only make a token compute its Digest.
+        if object.has_token_digest() {
+            return key_block::write(object, format);
+        }
+        key_block::write(&Object::new(self.objects.fetch(object.row.object).await?), format)
     }
 
     /// Counts a use against the key's Usage Limits. Its result must be withheld if this fails.

@@ -48,13 +48,14 @@ pub(crate) enum ObjectOperation {
     MacVerify,
     RngRetrieve,
     Hash,
+    Log,
 }
 
 use ObjectOperation as O;
 use Operation::OnObjects;
 
 /// The number of supported operations. The test of roles and partitions needs a row for each.
-pub const OPERATION_COUNT: usize = 27;
+pub const OPERATION_COUNT: usize = 28;
 
 const OPERATIONS: [(u32, Operation); OPERATION_COUNT] = [
     (0x01, OnObjects(O::Create)),
@@ -84,6 +85,7 @@ const OPERATIONS: [(u32, Operation); OPERATION_COUNT] = [
     (0x24, OnObjects(O::MacVerify)),
     (0x25, OnObjects(O::RngRetrieve)),
     (0x27, OnObjects(O::Hash)),
+    (0x2C, OnObjects(O::Log)),
 ];
 
 impl Operation {
@@ -180,8 +182,20 @@ impl Call<'_> {
             O::MacVerify => self.mac_verify().boxed(),
             O::RngRetrieve => self.rng_retrieve().boxed(),
             O::Hash => self.hash().boxed(),
+            O::Log => self.log().boxed(),
         };
         execution.await
+    }
+
+    /// A message that the audit log would shorten is refused.
+    async fn log(&self) -> Result<Vec<Item>> {
+        self.payload.allow_only(&[Tag::LOG_MESSAGE])?;
+        let (text, max) = (self.payload.require(Tag::LOG_MESSAGE)?.text()?, limits::AUDIT_TEXT_MAX_BYTES);
+        if text.len() > max {
+            return Err(Reason::InvalidField.because(format!("a Log Message has at most {max} bytes")));
+        }
+        self.objects.check_access().await?;
+        self.objects.requests().log(self.objects.partition(), text).await.map(|()| Vec::new())
     }
 
     /// The object that the payload names. `fields` are all others that the payload may have.

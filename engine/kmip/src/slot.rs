@@ -4,8 +4,8 @@ use crate::failure::{self, Reason};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending, select};
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{Feature, FeatureLevel, KeyDefaults};
-use keyraft_protocol::{Answer, ApiError, ClientRequest};
+use keyraft_core::domain::{Feature, FeatureLevel, KeyDefaults, PartitionId};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,10 +32,14 @@ impl Settings {
     }
 
     pub(crate) fn require_replacing(self, what: impl std::fmt::Display) -> failure::Result<()> {
+        self.require(Feature::KmipAttributes, what)
+    }
+
+    pub(crate) fn require(self, feature: Feature, what: impl std::fmt::Display) -> failure::Result<()> {
         let refusal = |missing| {
             Reason::FeatureNotSupported.because(format!("{what} needs {missing}: upgrade all members"))
         };
-        self.level.require(Feature::KmipAttributes).map_err(refusal)
+        self.level.require(feature).map_err(refusal)
     }
 }
 
@@ -44,6 +48,7 @@ impl Settings {
 pub struct Slot {
     send: AsyncFunction<ClientRequest, SlotResult>,
     settings: AsyncFunction<Duration, Option<Settings>>,
+    log: Option<AsyncFunction<(PartitionId, String), ApiResult<()>>>,
     sleep: fn(Duration) -> BoxFuture<'static, ()>,
 }
 
@@ -53,7 +58,12 @@ impl Slot {
         send: impl Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync + 'static,
     ) -> Self {
         let settings = |_| async { Some(Settings { level: Feature::Batches.level(), keys: None }) }.boxed();
-        Self { send: Arc::new(send), settings: Arc::new(settings), sleep: |_| pending::<()>().boxed() }
+        Self {
+            send: Arc::new(send),
+            settings: Arc::new(settings),
+            log: None,
+            sleep: |_| pending::<()>().boxed(),
+        }
     }
 
     /// Enables what needs feature level 6. `settings` reads them at the read index, and keeps trying for the given
@@ -70,6 +80,20 @@ impl Slot {
     #[must_use]
     pub fn with_timer(self, sleep: fn(Duration) -> BoxFuture<'static, ()>) -> Self {
         Self { sleep, ..self }
+    }
+
+    /// Enables the operation Log. `log` writes a client's message to the audit log.
+    #[must_use]
+    pub fn with_log(
+        self,
+        log: impl Fn((PartitionId, String)) -> BoxFuture<'static, ApiResult<()>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { log: Some(Arc::new(log)), ..self }
+    }
+
+    pub(crate) async fn log(&self, partition: PartitionId, text: &str) -> failure::Result<()> {
+        let log = self.log.as_ref().ok_or_else(|| failure::unsupported("Log"))?;
+        Ok(log((partition, text.into())).await?)
     }
 
     /// Cancels `work` after this time.

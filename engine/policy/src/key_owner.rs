@@ -11,7 +11,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature,
-    Fingerprint, ObjectClass, ObjectId, Principal,
+    Fingerprint, HmacHash, KeyAlgorithm, ObjectClass, ObjectId, Principal,
 };
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::State;
@@ -90,14 +90,23 @@ pub fn check_derive(base: &AttributeRecord, certificate: Option<Fingerprint>) ->
     check_caller(base, certificate, CKR_KEY_FUNCTION_NOT_PERMITTED)
 }
 
+/// True if a token hashes this sensitive secret for its owner. A hash can be a derived key, so the owner must be able to
+/// wrap the secret with a key of its own choice anyway. The hash of a long secret would be an HMAC key in clear.
+pub fn has_token_digest(algorithm: Option<KeyAlgorithm>, key: &Attributes) -> bool {
+    let is_set = |flag| key.get(&flag) == Some(&V::Bool(true));
+    algorithm.is_some_and(|kind| !kind.is_pair() && !kind.equals_its_digest(HmacHash::Sha256))
+        && key.contains_key(&A::OWNER)
+        && [A::SENSITIVE, A::EXTRACTABLE, A::WRAP_WITH_TRUSTED].map(is_set) == [true, true, false]
+}
+
 /// Refuses an unwrapped, derived or encapsulated key that pretends to be registered. Its value was never outside of the
-/// tokens, so no operator may release it.
+/// tokens, so no operator may release it. A key with an owner is exempt, because a release only changes that owner.
 ///
 /// # Errors
 /// ATTRIBUTE_READ_ONLY.
 pub fn check_not_registered(attributes: &Attributes) -> ApiResult<()> {
     match attributes.get(&A::KMIP_ATTRIBUTES) {
-        Some(V::Bytes(stored)) if is_created_by_kmip(stored) => {
+        Some(V::Bytes(stored)) if is_created_by_kmip(stored) && !attributes.contains_key(&A::OWNER) => {
             let text = format!("{} of this key cannot begin with an Initial Date", A::KMIP_ATTRIBUTES);
             Err(ApiError::pkcs11(CKR_ATTRIBUTE_READ_ONLY, text))
         }

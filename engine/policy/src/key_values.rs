@@ -11,7 +11,7 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, HmacHash, ObjectClass, ObjectId,
 };
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, InDoubt, KeyRef, SlotAnswer, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, InDoubt, KeyRef, Persistence, SlotAnswer, SlotRequest,
 };
 use zeroize::Zeroize;
 
@@ -48,6 +48,10 @@ impl ValueRequest {
         };
         let purpose = match request {
             SlotRequest::ReadValue(_) if by_kmip => Purpose::Get,
+            // A key with TTLV Encoding is unwrapped into a session object, which the port has to read.
+            SlotRequest::Create { keep: Persistence::Session, by, .. } if by_kmip && !by.is_import() => {
+                Purpose::Get
+            }
             _ if by_kmip => Purpose::Unused,
             SlotRequest::Create { by, .. } if by.is_import() => Purpose::Import,
             _ => Purpose::Attributes,

@@ -262,6 +262,14 @@ impl AuditLog {
         self.check_may_record().and(result)
     }
 
+    /// Records the message of KMIP's Log. The record is all that the client asks for, so it has to be on disk.
+    pub async fn record_message(&self, who: Principal, partition: PartitionId, text: &str) -> ApiResult<()> {
+        let record = Record::new("client message").with_detail(text);
+        let record = Record { who: who.0, partition: self.shown_partition(partition), ..record };
+        let is_written = self.wait_until_synced(self.enqueue_record(Class::Change, record)).await;
+        if is_written { Ok(()) } else { Err(self.not_written()) }
+    }
+
     /// Records what this member has done without a request.
     pub fn audit_event(&self, action: &str, detail: impl std::fmt::Display) {
         self.record_own(Record::new(action).with_detail(detail));

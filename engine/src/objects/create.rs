@@ -2,6 +2,7 @@
 //! objects are encrypted and returned to the module, which keeps them.
 
 use super::batch::{check_form, public_key_of};
+use super::kmip::plan_unwrapped_key;
 use super::source::{ObjectSource, PartSource, set_storage_attributes, templates_of};
 use super::{Destination, Objects, OpenedObject, SlotError};
 use crate::context::{internal, token_failure};
@@ -55,6 +56,8 @@ impl Objects {
                     ),
                     _ => (self.cx.run_until(until, Box::pin(self.plan_create(by, permit))).await?, None),
                 };
+                let unique_name = self.unique_name_of_unwrapped(by, permit);
+                let condition = condition.or(unique_name.as_ref());
                 let to = Destination { permit, protected: keep == Persistence::Protected, condition };
                 let created = match self.check_own_abilities(call) {
                     Ok(()) => self.create_and_replicate(context, &source, &to, until).await,
@@ -236,8 +239,7 @@ impl Objects {
                 let by = self.open_object(permit, unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID).await?;
                 let record = &by.content.record;
                 may_unwrap(record, mechanism.number, permit)?;
-                let required = record.attributes.get(&A::UNWRAP_TEMPLATE);
-                let plan = template::unwrap_or_derive_template(template, required, None)?;
+                let plan = plan_unwrapped_key(record, template, permit)?;
                 check_trusted(&plan.attributes, permit)?;
                 inputs::check_unwrap(record.algorithm, mechanism, wrapped)?;
                 ObjectSource::Unwrapped {

@@ -177,6 +177,7 @@ impl Objects {
             SlotRequest::Use { key, kind, mechanism, data } => {
                 self.slot_use(key, kind, mechanism, &data.0, permit).await
             }
+            SlotRequest::ReadValue(object) => Ok(Box::pin(self.slot_read_value(*object, permit)).await?),
             SlotRequest::Stream { .. } => Box::pin(self.slot_stream(call, permit)).await,
             SlotRequest::Wrap { mechanism, wrapping, key } => {
                 self.slot_wrap(mechanism, wrapping, key, permit).await

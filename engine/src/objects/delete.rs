@@ -25,11 +25,11 @@ impl Objects {
     ) -> SlotResult {
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
-        let remove = Command::of_objects(
-            request,
-            permit.author(),
-            ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
-        );
+        let removal = match self.new_tombstone(object, permit) {
+            Some(tombstone) => ObjectChange::Destroy(object, kind, tombstone),
+            None => ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
+        };
+        let remove = Command::of_objects(request, permit.author(), removal);
         failpoints::point("delete.checked").await;
         let state = match self.cx.repeated(&request)? {
             Some(state) => state,

@@ -164,7 +164,8 @@ impl Objects {
 
     pub async fn slot_read(&self, object: ObjectId, permit: &Permit<'_>) -> SlotResult {
         self.serving.wait_read_index_if_fenced().await?;
-        let name = self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID).await?;
+        let name = self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID).await;
+        let name = name.map_err(|failure| self.with_tombstone(failure, object, permit))?;
         let record = self.keyring.record(name)?;
         self.serving.check_lease()?;
         may_see(&ObjectFlags::of(&record), permit)?;

@@ -18,6 +18,7 @@ mod forwarding; // calls that this member cannot execute
 mod key_identity; // fingerprints, and whether a key exists
 mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
+mod kmip; // what only the calls of KMIP clients need
 mod permits; // asks for the permit of a call
 mod replication; // replicates new objects
 mod source; // how objects are created (pure)
@@ -215,9 +216,8 @@ impl Objects {
             self.check_own_abilities(call)?;
         }
         match &call.request {
-            SlotRequest::Read(object) | SlotRequest::ReadValue(object) => {
-                self.slot_read(*object, permit).await
-            }
+            SlotRequest::Read(object) => self.slot_read(*object, permit).await,
+            SlotRequest::ReadValue(object) => Box::pin(self.slot_read_value(*object, permit)).await,
             SlotRequest::ReadAhead { object, next } => self.slot_read_ahead(*object, next, permit).await,
             SlotRequest::Create { change, keep, by } => {
                 to_slot_result(self.slot_create(call, *change, *keep, by, permit, until).await)

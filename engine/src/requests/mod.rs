@@ -36,7 +36,7 @@ use crate::serving::Serving;
 use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId};
+use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId, PartitionId};
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, admit};
 use keyraft_protocol::compat::Codec;
@@ -249,6 +249,15 @@ impl Handler for Service {
                 })
             })
         })
+    }
+
+    fn record_message<'a>(
+        &'a self,
+        by: &Caller,
+        at: PartitionId,
+        text: &'a str,
+    ) -> BoxFuture<'a, ApiResult<()>> {
+        Box::pin(self.0.audit.record_message(by.principal(), at, text))
     }
 
     fn connection_quota(&self, caller: &Caller) -> Option<usize> {

@@ -45,7 +45,7 @@ pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId};
+use keyraft_core::domain::{ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId, PartitionId};
 use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
@@ -151,6 +151,11 @@ pub trait Handler: Send + Sync + 'static {
     /// The settings of a KMIP client at the read index. None if no primary confirms them.
     fn kmip_settings<'a>(&'a self, _caller: &'a Caller) -> BoxFuture<'a, Option<keyraft_kmip::Settings>> {
         Box::pin(async { None })
+    }
+
+    /// Writes a KMIP client's message to the audit log.
+    fn record_message<'a>(&'a self, _: &Caller, _: PartitionId, _: &'a str) -> BoxFuture<'a, ApiResult<()>> {
+        Box::pin(async { Err(ApiError::new(FailureKind::Unsupported, "this server has no audit log")) })
     }
 
     /// The number of connections that this caller may have as an application, if it has a quota.

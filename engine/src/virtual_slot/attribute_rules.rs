@@ -125,7 +125,8 @@ pub(super) fn has_attribute(class: ObjectClass, attribute: A) -> bool {
 /// True if CKA_KEYRAFT_KMIP_ATTRIBUTES may get this value. It is only extended, so a change that is based on an older
 /// version cannot remove what was added since. No key can be made to look registered, or an operator could release it.
 pub(super) fn extends_kmip_attributes(old: &[u8], value: &V) -> bool {
-    matches!(value, V::Bytes(new) if new.starts_with(old) && is_created_by_kmip(new) == is_created_by_kmip(old))
+    matches!(value, V::Bytes(new) if new.starts_with(old) && is_created_by_kmip(new) == is_created_by_kmip(old)
+        && keyraft_kmip::keeps_wrapping(old, new))
 }
 
 /// True if a value has the type that PKCS#11 defines for the attribute.

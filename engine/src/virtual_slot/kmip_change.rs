@@ -27,8 +27,8 @@ pub fn apply(
             if previous != stored || is_created_by_kmip(bytes) != is_created_by_kmip(stored) {
                 return refuse("the change is not based on the object's current attributes");
             }
-            if !Dates::keeps_history(stored, bytes) {
-                return refuse("the Initial Date and the dates of a compromise cannot be changed");
+            if !Dates::keeps_history(stored, bytes) || !keyraft_kmip::keeps_wrapping(stored, bytes) {
+                return refuse("the Initial Date, Key Wrapping Data and dates of a compromise are fixed");
             }
             let (mut replaced, mut change) = (old.clone(), change.clone());
             replaced.attributes.insert(A::KMIP_ATTRIBUTES, next.clone());

@@ -10,8 +10,8 @@ use keyraft_core::domain::{
 use keyraft_kmip::ttlv::{Item, Value, decode, encode};
 use keyraft_kmip::{Session, Settings, Slot, Tag};
 use keyraft_protocol::{
-    Answer, ClientRequest, CreatedObject, KeyRef, PinState, SlotAnswer, SlotInfo, SlotReply, SlotRequest,
-    Ticket,
+    Answer, ClientRequest, CreateMethod, CreatedObject, KeyRef, PinState, SecretBytes, SlotAnswer, SlotInfo,
+    SlotReply, SlotRequest, Ticket,
 };
 
 fn answer(request: ClientRequest) -> Answer {
@@ -55,9 +55,16 @@ fn answer(request: ClientRequest) -> Answer {
             }))
         }
         SlotRequest::Find { .. } => SlotAnswer::Found { objects: vec![ObjectId(1)], more: false },
-        SlotRequest::Create { .. } => {
+        SlotRequest::Wrap { .. } => SlotAnswer::Output(SecretBytes(vec![1; 24].into())),
+        SlotRequest::Create { by, .. } => {
+            let value = if let CreateMethod::Unwrap { wrapped, .. } = *by { wrapped } else { Vec::new() };
+            let record = Some(AttributeRecord {
+                class: ObjectClass::SecretKey,
+                algorithm: Some(KeyAlgorithm::Aes { bits: 128 }),
+                attributes: [(AttributeType::VALUE, AttributeValue::Bytes(value))].into(),
+            });
             let key = KeyRef::Object(ObjectId(1));
-            SlotAnswer::Created(vec![CreatedObject { key, record: None, warnings: Vec::new() }])
+            SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }])
         }
         SlotRequest::Use { data, .. } => SlotAnswer::Output(data),
         _ => SlotAnswer::Done,
@@ -107,7 +114,27 @@ fn seeds() -> Vec<Vec<u8>> {
         (0x04, vec![Tag::OFFSET.with(Value::Interval(9))]),
         (0x0A, Vec::new()),
     ];
-    vec![request(2, created), request(1, registered)]
+    vec![request(2, created), request(1, registered), request(2, wrapped(1)), request(2, wrapped(2))]
+}
+
+/// A wrapped key with this Encoding Option. The slot unwraps it to the same bytes.
+fn wrapped(encoding: u32) -> Vec<(u32, Vec<Item>)> {
+    let parameters = Tag::CRYPTOGRAPHIC_PARAMETERS.structure([Tag::BLOCK_CIPHER_MODE.enumeration(0x0D)]);
+    let wrapping = [
+        Tag::WRAPPING_METHOD.enumeration(1),
+        Tag::ENCRYPTION_KEY_INFORMATION.structure([Tag::UNIQUE_IDENTIFIER.text("1"), parameters]),
+        Tag::ENCODING_OPTION.enumeration(encoding),
+    ];
+    let block = Tag::KEY_BLOCK.structure([
+        Tag::KEY_FORMAT_TYPE.enumeration(1),
+        Tag::KEY_VALUE.bytes(&encode(&[Tag::KEY_VALUE.structure([Tag::KEY_MATERIAL.bytes(&[7; 16])])])),
+        Tag::CRYPTOGRAPHIC_ALGORITHM.enumeration(3),
+        Tag::KEY_WRAPPING_DATA.structure(wrapping.clone()),
+    ]);
+    vec![
+        (0x03, vec![Tag::OBJECT_TYPE.enumeration(2), Tag::SYMMETRIC_KEY.structure([block])]),
+        (0x0A, vec![Tag::KEY_WRAPPING_SPECIFICATION.structure(wrapping)]),
+    ]
 }
 
 #[test]
@@ -116,7 +143,7 @@ fn every_request_gets_a_valid_response() {
         if let Ok(items) = decode(bytes) {
             assert_eq!(decode(&encode(&items)), Ok(items));
         }
-        let settings = Settings { level: Feature::KmipAttributes.level(), keys: Some(KeyDefaults::Readable) };
+        let settings = Settings { level: Feature::KmipUnwrapping.level(), keys: Some(KeyDefaults::Readable) };
         let slot = Slot::new(|request| async { Ok(answer(request)) }.boxed());
         let mut session = Session::new(slot.with_settings(move |_| async move { Some(settings) }.boxed()));
         let response = session.answer(bytes, UnixMillis(0)).now_or_never().expect("does not wait");

@@ -115,12 +115,16 @@ impl Io for Connection {
 impl Connection {
     fn slot(&self) -> Slot {
         let client = Arc::new(GroupClient::new(self.clone(), ClientOptions::new(1, limits::OVERALL)));
-        let this = self.clone();
+        let (this, logging) = (self.clone(), self.clone());
         Slot::new(move |request| {
             let client = client.clone();
             async move { client.send_within(limits::OVERALL, request).await }.boxed()
         })
         .with_settings(move |patience| this.clone().settings(patience).boxed())
+        .with_log(move |(partition, text)| {
+            let Self { handler, caller, .. } = logging.clone();
+            async move { handler.record_message(&caller, partition, &text).await }.boxed()
+        })
         .with_timer(|time| sleep(time).boxed())
     }
 

@@ -11,9 +11,9 @@ use crate::backend::{Handle, Operation};
 use crate::device::session::Session;
 use crate::device::temp_objects::TempObjects;
 use crate::workers::watchdog::Work;
-use crate::{Result, Token, TokenError, key_math};
+use crate::{Result, Token, TokenError, UsedKey, key_math};
 use aws_lc_rs::{cipher, hmac};
-use cryptoki_sys::{CKM_AES_ECB, CKM_SHA_1_HMAC, CKM_SHA256_HMAC};
+use cryptoki_sys::{CKM_AES_ECB, CKM_SHA_1_HMAC, CKM_SHA256, CKM_SHA256_HMAC};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Fingerprint, Generation,
     KeyAlgorithm, KeyFingerprint, Mechanism, NoFingerprint, ObjectClass, WrapAlgorithm, WrappedKey,
@@ -69,6 +69,17 @@ fn computed_public_key(record: &AttributeRecord) -> Option<Vec<u8>> {
 }
 
 impl Token {
+    /// The SHA-256 hash of a secret key's value. The caller decides who may know it.
+    ///
+    /// # Errors
+    /// The token lacks the key or C_DigestKey, or fails.
+    pub async fn digest_key(&self, key: UsedKey) -> Result<Vec<u8>> {
+        self.with_session(Work::Use, move |inner, session| {
+            inner.with_keys([&key], |[key]| Ok(session.digest_key(&Mechanism::plain(CKM_SHA256), key)?))
+        })
+        .await
+    }
+
     /// The fingerprint of an object of a generation. A wrapped secret is unwrapped for it once more, with the one usage
     /// that is needed, so the usages of the key do not matter.
     ///

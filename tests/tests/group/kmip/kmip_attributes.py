@@ -114,12 +114,15 @@ def attributes(c):
     refused(c, "PermissionDenied AttributeReadOnly", "DeleteAttribute", key, c.reference("Initial Date"))
 
     assert value(c, key, "Fresh").value
-    assert value(c, key, "Digest")["DigestValue"].value == hashlib.sha256(c.material(key)).digest()
+    digest = value(c, key, "Digest")
+    assert digest["DigestValue"].value == hashlib.sha256(c.material(key)).digest()
     assert not value(c, key, "Fresh").value
     assert value(c, key, "Original Creation Date").value == value(c, key, "Initial Date").value
     c.call("ModifyAttribute", key, c.attribute(T.Sensitive(True)))
     refused(c, "Sensitive", "Get", key)
     refused(c, "PermissionDenied AttributeReadOnly", "ModifyAttribute", key, c.attribute(T.Sensitive(False)))
+    assert value(c, key, "Digest") == digest
+    c.call("ModifyAttribute", key, c.attribute(T.Extractable(False)))
     assert "Digest" not in c.get_attributes(key, "Digest")
 
 
@@ -191,7 +194,10 @@ def locate(c):
     ]:
         assert c.locate(group, wanted) == expected, wanted
     assert c.call("Locate", T.MaximumItems(1), T.OffsetItems(1), c.attributes(group)).value == (T.LocatedItems(3), secret)
-    refused(c, "FeatureNotSupported UnsupportedAttribute", "Locate", c.attributes(T.CertificateSubjectCN("x")))
+    newest = c.locate(group)[0]
+    assert c.call("Locate", T.MaximumItems(1), c.attributes(group)).value == (T.LocatedItems(3), newest)
+    assert c.call("Locate", T.MaximumItems(1))["LocatedItems"].value == len(c.locate())
+    refused(c, "FeatureNotSupported UnsupportedAttribute", "Locate", c.attributes(T.ArchiveDate(at(0))))
     refused(c, "FeatureNotSupported", "Locate", T.ObjectGroupMember.GroupMemberDefault)
     refused(c, "InvalidField", "Locate", c.attributes(T.ObjectGroup(5)))
 

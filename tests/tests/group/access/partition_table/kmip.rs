@@ -71,6 +71,7 @@ fn operations(keys: &Keys, spare: ObjectId) -> [(&'static str, u32, Vec<Item>, R
         ("MAC", 0x23, on(aes, &[Tag::DATA.bytes(&[1])]), USES),
         ("MACVerify", 0x24, on(aes, &[Tag::DATA.bytes(&[1]), Tag::MAC_DATA.bytes(&[1; 16])]), USES),
         ("RNGRetrieve", 0x25, vec![Tag::DATA_LENGTH.integer(8)], [YES, YES, YES, YES, DENIED]),
+        ("Log", 0x2C, vec![Tag::LOG_MESSAGE.text("hello")], [YES, YES, YES, YES, DENIED]),
         ("Hash", 0x27, sha256.clone(), [YES, YES, YES, YES, DENIED]),
         (
             "AddAttribute",

@@ -1,0 +1,167 @@
+//! Register, of objects in clear and of wrapped keys.
+
+use crate::attributes::{self, OF_OBJECT, read_list};
+use crate::create_ops::{FIELDS, overriding};
+use crate::failure::{Reason, Result, name_in_use};
+use crate::key_material::OPAQUE;
+use crate::operation::Call;
+use crate::slot::Settings;
+use crate::template::{new_object, relies_on_defaults, with_owner_and_defaults};
+use crate::ttlv::Item;
+use crate::wrapping::{Wrapping, key_template, needs_no_encoding};
+use crate::{Tag, algorithm, key_block, object_type};
+use cryptoki_sys::{CKK_GENERIC_SECRET, CKM_RSA_PKCS};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, ObjectClass, ObjectId,
+};
+use keyraft_protocol::{ApiError, CreatedObject, KeyRef, Persistence, SlotRequest};
+
+impl Call<'_> {
+    pub async fn register(&mut self) -> Result<Vec<Item>> {
+        let (class, tag) = object_type::read(self.payload.require(Tag::OBJECT_TYPE)?)?;
+        let value = self.payload.require(tag)?;
+        self.payload.allow_only(&[&[Tag::OBJECT_TYPE, tag], &FIELDS[..]].concat())?;
+        let id = match value.get(Tag::KEY_BLOCK).and_then(|block| block.get(Tag::KEY_WRAPPING_DATA)) {
+            Some(data) => Box::pin(self.register_wrapped(class, value, data)).await?,
+            None => self.register_clear(class, value).await?,
+        };
+        Ok(vec![self.created(id)])
+    }
+
+    async fn register_clear(&self, class: ObjectClass, value: &Item) -> Result<ObjectId> {
+        let (attributes, number) = self.registered_attributes(class, value)?;
+        let object = key_block::read(class, value, number)?;
+        let settings = self.settings().await?;
+        let template = self.registered_template(class, object.algorithm(), value, &attributes, settings)?;
+        self.create_one(&object, &template, settings, None).await
+    }
+
+    async fn register_wrapped(&self, class: ObjectClass, value: &Item, data: &Item) -> Result<ObjectId> {
+        let settings = self.settings().await?;
+        settings.require(Feature::KmipUnwrapping, "Register of a wrapped key")?;
+        let wrapping = self.read_wrapping(data, ObjectClass::PrivateKey).await?;
+        let (attributes, number) = self.registered_attributes(class, value)?;
+        let sensitive = Tag::SENSITIVE.boolean(true);
+        if wrapping.is_encoded {
+            if attributes
+                .fields()
+                .iter()
+                .any(|item| *item == sensitive || *item == Tag::EXTRACTABLE.boolean(false))
+            {
+                return Err(needs_no_encoding());
+            }
+            return self.register_clear(class, &self.decode_key_value(value, &wrapping).await?).await;
+        }
+        if !class.is_resident() {
+            return Err(
+                Reason::EncodingOptionError.because(format!("wrapped {} needs TTLV Encoding", value.tag))
+            );
+        }
+        let block = value.require(Tag::KEY_BLOCK)?;
+        // A key that came wrapped stays in the tokens, unless its client says otherwise.
+        let mut attributes = overriding(attributes.fields().to_vec(), &[sensitive]).fields().to_vec();
+        attributes.extend(block.get(Tag::CRYPTOGRAPHIC_LENGTH).cloned());
+        let attributes = Tag::ATTRIBUTES.structure(attributes);
+        let key = self.wrapped_key_type(class, block, number, &attributes, &wrapping).await?;
+        let mut template = self.registered_template(class, Some(key), value, &attributes, settings)?;
+        template.extend(key_template(class, key.key_type()));
+        template.insert(A::TOKEN, V::Bool(true));
+        if key.is_pair() {
+            let id = getrandom::u64().map_err(|error| Reason::GeneralFailure.because(error))?;
+            template.insert(A::ID, V::Bytes(id.to_be_bytes().to_vec()));
+            // Otherwise the default would let a key sign whose Cryptographic Usage Mask forbids that.
+            template.insert(A::SIGN_RECOVER, V::Bool(false));
+        }
+        let by = Box::new(wrapping.unwrap_method(block, template)?);
+        let request =
+            |change| Ok(SlotRequest::Create { change, keep: Persistence::Replicated, by: by.clone() });
+        match self.objects.change(request).await?.created().map_err(ApiError::from)?[..] {
+            [CreatedObject { key: KeyRef::Object(id), .. }] => Ok(id),
+            [] => Err(name_in_use()),
+            _ => Err(ApiError::unexpected_answer().into()),
+        }
+    }
+
+    /// Only a token sees the size of a wrapped key. It first unwraps it as a sensitive session key, so that a request that
+    /// contradicts the key is refused before anything is stored.
+    async fn wrapped_key_type(
+        &self,
+        class: ObjectClass,
+        block: &Item,
+        number: Option<u32>,
+        attributes: &Item,
+        wrapping: &Wrapping,
+    ) -> Result<KeyAlgorithm> {
+        block.allow_only(&key_block::FIELDS)?;
+        key_block::wrapped_format(class, Some(block.require(Tag::KEY_FORMAT_TYPE)?.enumeration()?))?;
+        let lacks = |tag: Tag| Reason::MissingData.because(format!("the wrapped key lacks {tag}"));
+        let key_type = algorithm::key_type(number.ok_or_else(|| lacks(Tag::CRYPTOGRAPHIC_ALGORITHM))?)?;
+        // Some tokens answer wrong padding with random bytes, which only their length tells from an HMAC key.
+        if (wrapping.mechanism.number, key_type) == (CKM_RSA_PKCS, CKK_GENERIC_SECRET) {
+            attributes.get(Tag::CRYPTOGRAPHIC_LENGTH).ok_or_else(|| lacks(Tag::CRYPTOGRAPHIC_LENGTH))?;
+        }
+        let (_, record) =
+            self.create_session_key(wrapping.unwrap_method(block, key_template(class, key_type))?).await?;
+        Ok(record.algorithm.ok_or_else(ApiError::unexpected_answer)?)
+    }
+
+    /// The attributes in all places of the request, and the key's Cryptographic Algorithm.
+    fn registered_attributes(&self, class: ObjectClass, value: &Item) -> Result<(Item, Option<u32>)> {
+        let in_block = |tag| value.get(Tag::KEY_BLOCK)?.get(tag);
+        let mut attributes = read_list(self.payload, OF_OBJECT)?;
+        if let Some(key_value) = in_block(Tag::KEY_VALUE) {
+            let inner: Vec<_> = attributes::read_all(key_value)?
+                .into_iter()
+                .filter(|item| !attributes.contains(item))
+                .collect();
+            attributes.extend(inner);
+        }
+        // Only the client knows the length of an opaque key.
+        let is_opaque = class != ObjectClass::Data
+            && in_block(Tag::KEY_FORMAT_TYPE) == Some(&Tag::KEY_FORMAT_TYPE.enumeration(OPAQUE));
+        attributes.retain(|item| {
+            item.tag != Tag::KEY_FORMAT_TYPE && !(is_opaque && item.tag == Tag::CRYPTOGRAPHIC_LENGTH)
+        });
+        let of_key = in_block(Tag::CRYPTOGRAPHIC_ALGORITHM).filter(|_| class != ObjectClass::Data);
+        let attributes = overriding(attributes, of_key.cloned().as_slice());
+        let number =
+            of_key.or(attributes.get(Tag::CRYPTOGRAPHIC_ALGORITHM)).map(Item::enumeration).transpose()?;
+        Ok((attributes, number))
+    }
+
+    fn registered_template(
+        &self,
+        class: ObjectClass,
+        key: Option<KeyAlgorithm>,
+        value: &Item,
+        attributes: &Item,
+        settings: Settings,
+    ) -> Result<Attributes> {
+        let in_block = |tag| value.get(Tag::KEY_BLOCK)?.get(tag);
+        let mut edit = new_object(class, key, attributes.fields(), settings, self.now)?;
+        let mut kind = value.get(Tag::SECRET_DATA_TYPE);
+        if value.tag == Tag::OPAQUE_OBJECT {
+            settings.require_replacing("an Opaque Object")?;
+            kind = Some(value.require(Tag::OPAQUE_DATA_TYPE)?);
+        }
+        for item in kind.into_iter().chain(in_block(Tag::KEY_FORMAT_TYPE).filter(|_| settings.is_readable()))
+        {
+            edit.store(item.tag.enumeration(item.enumeration()?));
+        }
+        // Get wraps the key anew. The wrapped key itself is not stored, because other clients could read and unwrap it.
+        if let Some(data) = in_block(Tag::KEY_WRAPPING_DATA) {
+            edit.store(data.clone());
+        }
+        let mut template = edit.finish()?;
+        if class.is_resident() && settings.level.supports(Feature::KeyOwners) {
+            template = with_owner_and_defaults(&template);
+        } else if class.is_resident() && relies_on_defaults(&template) {
+            return Err(Reason::FeatureNotSupported.because(format!(
+                "the key was not registered: only a group at feature level {} can return it to this client and \
+                 no other. Upgrade all members, or send both Sensitive and Extractable",
+                Feature::KeyOwners.level()
+            )));
+        }
+        Ok(template)
+    }
+}

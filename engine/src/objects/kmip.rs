@@ -1,0 +1,106 @@
+//! What only the calls of KMIP clients need: tombstones, the Digest of a sensitive key, and unwrapped keys with an owner.
+
+use super::{Objects, SlotResult};
+use crate::virtual_slot::template::{self, ImportPlan};
+use cryptoki_sys::CKR_ACTION_PROHIBITED;
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, ObjectId, Tombstone,
+};
+use keyraft_policy::{Caller, Permit, key_owner};
+use keyraft_protocol::{ApiError, ApiResult, Condition, CreateMethod, FailureKind, RetryAdvice, SlotAnswer};
+use keyraft_token::UsedKey;
+
+fn is_kmip(permit: &Permit<'_>) -> bool {
+    matches!(permit.caller(), Caller::Kmip(_))
+}
+
+impl Objects {
+    /// The tombstone of an object that is about to be deleted. Objects that KMIP has never touched get none, so that they
+    /// do not displace the others. Neither does a damaged one, which must still be deleted.
+    pub(super) fn new_tombstone(&self, object: ObjectId, permit: &Permit<'_>) -> Option<Tombstone> {
+        let record = self.keyring.record(self.cx.active_content(permit.partition(), object)?).ok()?;
+        let is_known = is_kmip(permit) || record.attributes.contains_key(&A::KMIP_ATTRIBUTES);
+        (is_known && self.cx.supports(Feature::Tombstones))
+            .then(|| keyraft_kmip::tombstone(&record, self.cx.clock.unix()))
+    }
+
+    /// Adds the object's tombstone to the error of a read.
+    pub(super) fn with_tombstone(
+        &self,
+        failure: ApiError,
+        object: ObjectId,
+        permit: &Permit<'_>,
+    ) -> ApiError {
+        if !failure.is_not_found() || !is_kmip(permit) {
+            return failure;
+        }
+        let tombstone = self.cx.state.read(|state| state.tombstone(permit.partition(), object));
+        let message =
+            if tombstone.is_some() { format!("object {object} was destroyed") } else { failure.message };
+        ApiError { tombstone, message, ..failure }
+    }
+
+    /// Reads an object. The owner of a sensitive secret gets its Digest in place of the value.
+    pub(super) async fn slot_read_value(&self, object: ObjectId, permit: &Permit<'_>) -> SlotResult {
+        let mut answer = self.slot_read(object, permit).await?;
+        if let SlotAnswer::Record(record) = &mut answer
+            && is_kmip(permit)
+            && key_owner::has_token_digest(record.algorithm, &record.attributes)
+            && key_owner::check_caller(record, permit.certificate(), CKR_ACTION_PROHIBITED).is_ok()
+        {
+            self.check_may_serve(permit)?;
+            let token = self.token.for_client(permit.token_share());
+            let hash =
+                self.with_timeout(token.timeouts().use_key, token.digest_key(UsedKey::Replicated(object)));
+            let hash = hash.await.map_err(|failure| match failure.retry_advice() {
+                // The request is valid, so another member's token may execute it.
+                RetryAdvice::Fail => ApiError::new(FailureKind::Unsupported, failure.message),
+                _ => failure,
+            })?;
+            self.serving.check_lease()?;
+            keyraft_kmip::add_token_digest(record, &hash);
+        }
+        Ok(answer)
+    }
+
+    /// The condition that the Name of a key from a wrapped Register is unused. Other creations are batches, which bring
+    /// their condition with them.
+    pub(super) fn unique_name_of_unwrapped(
+        &self,
+        by: &CreateMethod,
+        permit: &Permit<'_>,
+    ) -> Option<Condition> {
+        let (CreateMethod::Unwrap { template, .. }, Caller::Kmip(client)) = (by, permit.caller()) else {
+            return None;
+        };
+        let V::Bytes(name) = template.get(&A::LABEL)? else { return None };
+        keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(client)))
+            .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), ..Condition::default() })
+    }
+}
+
+/// Checks the template of an unwrapped key. Only a KMIP client can ask to own that key.
+pub(super) fn plan_unwrapped_key(
+    unwrapping: &AttributeRecord,
+    template: &Attributes,
+    permit: &Permit<'_>,
+) -> ApiResult<ImportPlan> {
+    let required = unwrapping.attributes.get(&A::UNWRAP_TEMPLATE);
+    let (Caller::Kmip(client), Some(certificate), true) =
+        (permit.caller(), permit.certificate(), key_owner::is_requested(template))
+    else {
+        return template::unwrap_or_derive_template(template, required, None);
+    };
+    // An owner may wrap its key whatever restricts the key, which would lift the demands of the template.
+    if unwrapping.has_requirements(A::UNWRAP_TEMPLATE)
+        && template.get(&A::EXTRACTABLE) != Some(&V::Bool(false))
+    {
+        let text = "the wrapping key has a template for the keys that it unwraps: register the key with Extractable = false";
+        return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
+    }
+    let mut template = template.clone();
+    template.remove(&A::OWNER);
+    let mut plan = template::unwrap_or_derive_template(&template, required, None)?;
+    plan.attributes.insert(A::OWNER, key_owner::value(client, certificate));
+    Ok(plan)
+}

@@ -1,0 +1,171 @@
+"""Register and Get of wrapped keys, compared with pyca/cryptography, and the Digest of sensitive keys."""
+import ctypes
+import hashlib
+import os
+import struct
+from unittest import TestCase
+
+from cryptography.hazmat.primitives import hashes, keywrap
+from cryptography.hazmat.primitives import serialization as ser
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from kmip_wire import (
+    Connection,
+    Date,
+    Field,
+    T,
+    aes,
+    aes_key,
+    key_block,
+    keyraft,
+    name,
+    usage,
+)
+
+import pkcs11
+
+keyraft("client", "add", "neighbour", "--kmip", "--partition", "db", "--out", "neighbour")
+db, neighbour, stranger = (Connection(client, 1, (2, 1)) for client in ["db", "neighbour", "other"])
+ACTIVE, BARE = T.ActivationDate(Date(1)), T.EncodingOption.NoEncoding
+AES, HMAC = T.CryptographicAlgorithm.AES, T.CryptographicAlgorithm.HMAC_SHA256
+KW, KWP = T.BlockCipherMode.NISTKeyWrap, T.BlockCipherMode.AESKeyWrapPadding
+KEK, VALUE = bytes(range(32)), bytes(range(100, 132))
+WRAPPED = keywrap.aes_key_wrap(KEK, VALUE)
+ENCODED = keywrap.aes_key_wrap(KEK, bytes(T.KeyValue(T.KeyMaterial(VALUE))))
+kek = db.register(aes_key(KEK), usage("WrapKey", "UnwrapKey"), ACTIVE, T.CryptographicParameters(KW))
+
+
+def by(key: Field, parameter: Field | None = KW, encoding: Field | None = BARE) -> list:
+    information = T.EncryptionKeyInformation(key, parameter and T.CryptographicParameters(parameter))
+    return [T.WrappingMethod.Encrypt, information, encoding]
+
+
+def symmetric(wrapped: bytes | Field, wrapping: list, *described: Field) -> Field:
+    block = T.KeyBlock(T.KeyFormatType.Raw, T.KeyValue(wrapped), described or AES, T.KeyWrappingData(wrapping))
+    return T.SymmetricKey(block)
+
+
+def refused(reason: str, key: Field, *attributes: Field, client: Connection = db) -> str:
+    before = client.locate()
+    message = client.refused(reason, "Register", T.ObjectType.SymmetricKey, db.template(attributes), key)
+    assert client.locate() == before
+    return message
+
+
+def get(key: Field, wrapping: list | None = None) -> bytes:
+    return db.call("Get", key, wrapping and T.KeyWrappingSpecification(wrapping))["KeyValue"].value
+
+
+def digest(key: Field, client: Connection = db) -> bytes | None:
+    found = client.get_attributes(key, "Digest").all("DigestValue")
+    assert (client.reference("Digest") in client.call("GetAttributeList", key).value) == bool(found)
+    assert client.get_attributes(key).all("DigestValue") == found
+    return found[0].value if found else None
+
+
+def with_aes() -> None:
+    key = db.register(symmetric(WRAPPED, by(kek)), name("wrapped"), usage("Encrypt"), ACTIVE)
+    assert db.call("Get", key)["SymmetricKey"] == symmetric(WRAPPED, by(kek), AES, T.CryptographicLength(256))
+    assert get(key, by(kek, KWP)) == keywrap.aes_key_wrap_with_padding(KEK, VALUE)
+    db.refused("Sensitive", "Get", key, T.KeyWrapType.NotWrapped)
+    neighbour.refused("PermissionDenied", "Get", key)
+    block = [T.CryptographicParameters(T.BlockCipherMode.ECB), T.Data(bytes(16))]
+    assert db.call("Encrypt", key, block)["Data"] == db.call("Encrypt", db.register(aes_key(VALUE), ACTIVE), block)["Data"]
+    db.refused("IncompatibleCryptographicUsageMask", "Decrypt", key, block)
+    refused("NonUniqueNameAttribute", symmetric(WRAPPED, by(kek)), name("wrapped"))
+
+    # A release gives the key to another client, and leaves it sensitive.
+    keyraft("key", "release", key.value, "--partition", "db", "--to", "neighbour", "--yes")
+    neighbour.refused("Sensitive", "Get", key, T.KeyWrapType.NotWrapped)
+    assert (digest(key), digest(key, neighbour)) == (None, hashlib.sha256(VALUE).digest())
+
+    readable = db.register(symmetric(T.KeyMaterial(WRAPPED), by(kek, None)), T.Sensitive(False))
+    assert (get(readable), db.material(readable, T.KeyWrapType.NotWrapped)) == (WRAPPED, VALUE)
+    db.refused("NotExtractable", "Get", db.register(symmetric(WRAPPED, by(kek)), T.Extractable(False)))
+
+
+def wrong_requests() -> None:
+    for damaged in [WRAPPED[::-1], WRAPPED[:-3], b"", ENCODED]:
+        refused("CryptographicFailure", symmetric(damaged, by(kek)))
+    refused("InvalidField", symmetric(bytes(20000), by(kek)))
+    refused("InvalidAttributeValue", symmetric(WRAPPED, by(kek), AES, T.CryptographicLength(128)))
+    refused("MissingData", symmetric(WRAPPED, by(kek), T.CryptographicLength(256)))
+    refused("FeatureNotSupported", symmetric(WRAPPED, [*by(kek), T.MACSignature(b"unchecked")]))
+    refused("WrappingObjectNotFound", symmetric(WRAPPED, by(kek)), client=stranger)
+    only_wraps, inactive = db.register(aes_key(KEK), usage("WrapKey"), ACTIVE), db.register(aes_key(KEK))
+    refused("IncompatibleCryptographicUsageMask", symmetric(WRAPPED, by(only_wraps)))
+    refused("WrongKeyLifecycleState", symmetric(WRAPPED, by(inactive)))
+    db.call("Destroy", inactive)
+    refused("WrappingObjectDestroyed", symmetric(WRAPPED, by(inactive)))
+
+
+def with_pairs() -> None:
+    """As p11kmip does, the requests name the public key, and no length."""
+    pair, algorithm = rsa.generate_private_key(65537, 2048), T.CryptographicAlgorithm.RSA
+    der = pair.public_key().public_bytes(ser.Encoding.DER, ser.PublicFormat.PKCS1)
+    public = db.register(T.PublicKey(key_block("PKCS1", der, algorithm)), usage("WrapKey"), ACTIVE)
+    refused("WrappingObjectNotFound", symmetric(bytes(256), by(public, T.PaddingMethod.OAEP)))
+    for private, kind in [(pair, algorithm), (ec.generate_private_key(ec.SECP384R1()), T.CryptographicAlgorithm.EC)]:
+        der = private.private_bytes(ser.Encoding.DER, ser.PrivateFormat.PKCS8, ser.NoEncryption())
+        wrapped = T.KeyValue(keywrap.aes_key_wrap_with_padding(KEK, der))
+        block = T.KeyBlock(T.KeyFormatType.PKCS8, wrapped, kind, T.KeyWrappingData(by(kek, KWP)))
+        key = db.register(T.PrivateKey(block), usage("UnwrapKey", "Sign"), ACTIVE)
+        assert db.call("Get", key)["CryptographicLength"].value == private.key_size
+    signature = db.call("Sign", key, T.Data(b"data"))["SignatureData"].value
+    private.public_key().verify(signature, b"data", ec.ECDSA(hashes.SHA384()))
+    oaep = padding.OAEP(padding.MGF1(hashes.SHA1()), hashes.SHA1(), None)
+    for method, scheme in [(T.PaddingMethod.OAEP, oaep), (T.PaddingMethod.PKCS1v15, padding.PKCS1v15())]:
+        for value in [VALUE[:16], VALUE]:
+            wrapped = pair.public_key().encrypt(value, scheme)
+            key = db.register(symmetric(wrapped, by(public, method)))
+            assert (pair.decrypt(get(key), scheme), digest(key)) == (value, hashlib.sha256(value).digest())
+    refused("MissingData", symmetric(wrapped, by(public, method), HMAC))
+
+
+def with_ttlv() -> None:
+    readable, sensitive = db.register(aes_key(VALUE)), db.create(aes(), T.Sensitive(True))
+    for wrapping in [by(kek, encoding=None), by(kek, encoding=T.EncodingOption.TTLVEncoding)]:
+        assert get(readable, wrapping) == ENCODED
+        key = db.register(symmetric(ENCODED, wrapping))
+        assert (get(key), db.material(key, T.KeyWrapType.NotWrapped)) == (ENCODED, VALUE)
+    neighbour.refused("PermissionDenied", "Get", readable, T.KeyWrappingSpecification(wrapping))
+    db.refused("EncodingOptionError", "Get", sensitive, T.KeyWrappingSpecification(wrapping))
+    for protection in [T.Sensitive(True), T.Extractable(False)]:
+        refused("EncodingOptionError", symmetric(ENCODED, wrapping), protection)
+    assert "No Encoding" in refused("EncodingOptionError", symmetric(WRAPPED, wrapping))
+
+
+def digests() -> None:
+    for described, has_digest in [(aes(), True), *[([HMAC, T.CryptographicLength(n)], n == 512) for n in (512, 576)]]:
+        key = db.create(described, T.Sensitive(True))
+        expected = hashlib.sha256(keywrap.aes_key_unwrap(KEK, get(key, by(kek)))).digest() if has_digest else None
+        assert [digest(key), digest(key, Connection("db")), digest(key, neighbour)] == [expected, expected, None]
+    assert digest(db.create(aes(), T.Extractable(False))) is None
+
+
+def restrictions_of_the_module(session: pkcs11.Session) -> None:
+    A, stored = pkcs11.Attribute, 0xCB520002
+    for attribute in [A.UNWRAP_TEMPLATE, stored]:
+        session.attribute_mapper.register_handler(attribute, bytes, bytes)
+    true = ctypes.c_bool(True)
+    session.create_object({
+        A.CLASS: pkcs11.ObjectClass.SECRET_KEY, A.KEY_TYPE: pkcs11.KeyType.AES, A.VALUE: KEK, A.TOKEN: True,
+        A.LABEL: "strict", A.UNWRAP_TEMPLATE: struct.pack("LPL", A.SENSITIVE, ctypes.addressof(true), 1)})
+    (strict,) = db.locate(name("strict"))
+    assert "Extractable = false" in refused("PermissionDenied", symmetric(WRAPPED, by(strict)))
+    refused("InvalidField", symmetric(WRAPPED, by(strict)), T.Sensitive(False), T.Extractable(False))
+    refused("EncodingOptionError", symmetric(ENCODED, by(strict, encoding=None)))
+    assert digest(db.register(symmetric(WRAPPED, by(strict)), T.Extractable(False))) is None
+
+    key = db.create(aes(), T.Sensitive(True), name("guarded"))
+    guarded = session.get_key(label="guarded")
+    with TestCase().assertRaises(pkcs11.AttributeReadOnly):
+        guarded[stored] += bytes(T.KeyWrappingData(by(strict)))
+    guarded[A.WRAP_WITH_TRUSTED] = True
+    assert digest(key) is None
+
+
+for check in [with_aes, wrong_requests, with_pairs, with_ttlv, digests]:
+    check()
+os.environ["KEYRAFT_CONFIG"] = os.path.abspath("db/client.toml")
+with pkcs11.lib(os.environ["KMIP_MODULE"]).get_token(token_label="db").open(rw=True, user_pin="unused") as opened:
+    restrictions_of_the_module(opened)
