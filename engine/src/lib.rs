@@ -7,6 +7,7 @@
 pub mod access; // certificates, applications and operators
 pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK
+mod approvals; // holds back requests until they are approved
 pub mod audit; // the audit log
 mod backup; // sends backups to operators
 pub mod blocking; // blocking work

@@ -64,6 +64,8 @@ exits! {
     RevisionUnavailable = 14, "the revision is too old, or not from this group's present history";
     /// `apply --dry-run` has found something to change.
     Differs = 15, "the group differs from the file";
+    /// The command has opened a request for approval, or its request is not approved yet.
+    NeedsApproval = 16, "the command waits for approval: run it again afterwards";
     /// The member's process has to be restarted.
     Again = 75, "restart needed: the member's token library hangs, or its disk is full";
     /// Ended by a signal.
@@ -182,6 +184,7 @@ impl CommandError {
 impl From<ApiError> for CommandError {
     fn from(failure: ApiError) -> Self {
         let (exit, remedy) = match failure.kind {
+            _ if failure.approval.is_some() => (Exit::NeedsApproval, ""),
             FailureKind::BadRequest => (Exit::Usage, ""),
             FailureKind::Forbidden => (
                 Exit::Refused,
@@ -240,7 +243,7 @@ mod tests {
     #[test]
     fn exit_codes_match_the_documentation() {
         let codes: Vec<u8> = Exit::ALL.iter().map(|e| e.code()).collect();
-        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 75, 130]);
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 75, 130]);
         assert!(Exit::table().lines().all(|line| line.len() <= 80));
         for exit in Exit::ALL {
             assert!(Exit::table().contains(exit.meaning()), "{exit:?}");

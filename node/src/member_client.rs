@@ -10,9 +10,11 @@ use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{ManagementChange, Name, ObjectId, PartitionId};
+use keyraft_core::domain::{ApprovalId, ManagementChange, Name, ObjectId, PartitionId};
 use keyraft_protocol::typed::{self, TypedRequest};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow};
+use keyraft_protocol::{
+    Answer, ApiError, ApprovalRow, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow,
+};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -26,6 +28,8 @@ pub struct MemberClient {
     call: Arc<Call>,
     /// True for an operator with a certificate, whose failover between the members retries already.
     pub(crate) is_remote: bool,
+    /// The newest refusal for lack of approval. Its request has the steps of all earlier ones of a command.
+    pub(crate) unapproved: Arc<parking_lot::Mutex<Option<ApprovalId>>>,
 }
 
 impl MemberClient {
@@ -34,12 +38,19 @@ impl MemberClient {
     where
         F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
     {
-        Self { call: Arc::new(move |request, limit| Box::pin(call(request, limit))), is_remote: false }
+        Self {
+            call: Arc::new(move |request, limit| Box::pin(call(request, limit))),
+            is_remote: false,
+            unapproved: Arc::default(),
+        }
     }
 
     /// One attempt. If the connection is lost, the next attempt opens a new one.
     pub async fn call(&self, request: ClientRequest, limit: Duration) -> Result<Answer, ApiError> {
-        (self.call)(request, limit).await
+        (self.call)(request, limit).await.inspect_err(|failure| {
+            let mut newest = self.unapproved.lock();
+            *newest = failure.approval.max(*newest);
+        })
     }
 }
 
@@ -111,6 +122,16 @@ impl<'a> Requests<'a> {
     /// See [`status`].
     pub async fn status(self) -> Result<GroupStatus> {
         status(self.member, self.limit).await
+    }
+
+    /// An open request for approval.
+    pub async fn approval(self, id: ApprovalId) -> Result<ApprovalRow> {
+        let next = self.request(typed::approval_after(ApprovalId(id.0.saturating_sub(1)))).await?;
+        let text = format!(
+            "request {id} is not open. It may have run, expired or been cancelled: see 'keyraft approval list'"
+        );
+        let not_open = || ApiError::new(FailureKind::NotFound, text);
+        Ok(*next.filter(|row| row.status.request.id == id).ok_or_else(not_open)?)
     }
 
     /// Executes a change without a result.

@@ -1,6 +1,7 @@
 //! A result as text and as JSON, and the parts of results that several commands show. Pure.
 
 mod addresses; // virtual addresses
+pub(crate) mod approval; // approval rules and requests
 mod backup; // the last backup
 mod dependencies; // what depends on some of the members
 mod key_lists; // objects

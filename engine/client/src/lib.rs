@@ -7,6 +7,7 @@
 #[cfg(test)]
 extern crate self as keyraft_client; // for a test module that other crates include
 
+pub mod approval; // signs approvals
 pub mod balance; // selection of the member to ask
 mod call_error; // why a member has not answered
 pub mod config; // client.toml

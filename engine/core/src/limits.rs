@@ -1,5 +1,6 @@
 //! Every limit of the system in one place: queues, retries, buffers, timeouts and counts.
 
+mod approvals;
 mod audit;
 mod availability;
 mod backup;
@@ -13,6 +14,7 @@ mod scrub;
 mod streams;
 mod values;
 
+pub use approvals::*;
 pub use audit::*;
 pub use availability::*;
 pub use backup::*;

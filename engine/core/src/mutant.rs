@@ -63,6 +63,8 @@ mutants! {
     ShowForeignKeys = "show-foreign-keys";
     /// A revocation is acknowledged, and the client keeps its role.
     IgnoreRevocation = "ignore-revocation";
+    /// An approval is not used up: its command runs again without a new one.
+    ReuseApproval = "reuse-approval";
     /// A vote counts for a second candidate of the same term: the term has two primaries.
     VoteTwice = "vote-twice";
     /// A refusal is final although an earlier attempt has no answer: a refused change is executed later.

@@ -12,8 +12,8 @@ use crate::{Admitted, Caller};
 use keyraft_core::domain::{
     AttributeRecord, KeyFingerprint, LeaveReason, NoFingerprint, ObjectClass, PartitionId, Principal, Role,
 };
-use keyraft_protocol::{Answer, GroupStatus, SlotAnswer};
-use keyraft_state::State;
+use keyraft_protocol::{Answer, ApprovalAnswer, GroupStatus, KeyRef, SlotAnswer};
+use keyraft_state::{OperatorLimit, State};
 use std::collections::BTreeSet;
 
 impl Admitted<'_> {
@@ -23,13 +23,53 @@ impl Admitted<'_> {
             self.restrict_status(state, status);
         } else if let Answer::Operator { reply, .. } = answer {
             self.restrict_objects(&mut reply.answer);
+            self.withhold_guarded_keys(&mut reply.answer);
+        }
+        if let Some(limit) = &self.limit {
+            self.restrict_to_limit(limit, answer);
+        }
+    }
+
+    /// An operator of some partitions sees no others, and their labels only in the requests that it can approve.
+    fn restrict_to_limit(&self, limit: &OperatorLimit, answer: &mut Answer) {
+        let is_own = |id| matches!(limit, OperatorLimit::Partitions(own) if own.contains(&id));
+        if let Answer::Partitions(rows) = answer {
+            rows.retain(|row| is_own(row.id));
+        } else if let Answer::Operator { reply, .. } = answer
+            && let SlotAnswer::Partitions(rows) = &mut reply.answer
+        {
+            rows.retain(|row| is_own(row.id));
+        } else if let Answer::Approval(ApprovalAnswer::Request(Some(row))) = answer {
+            let mut approvers =
+                row.status.rules.iter().flat_map(|it| &it.rule.operators).map(Principal::of_operator);
+            if row.status.request.requester != self.who && !approvers.any(|who| who == self.who) {
+                row.objects.clear();
+                row.status.request.steps.iter_mut().for_each(|step| step.detail = None);
+            }
+        }
+    }
+
+    /// With the value of a key, an operator would need no approval to use it.
+    fn withhold_guarded_keys(&self, answer: &mut SlotAnswer) {
+        let withhold = |record: &mut AttributeRecord| {
+            if self.is_guarded && record.class.is_resident() {
+                remove_secret_parts(record);
+            }
+        };
+        if let SlotAnswer::Record(record) = answer {
+            withhold(record);
+        } else if let SlotAnswer::Records(records) = answer {
+            records.iter_mut().for_each(|(_, record)| withhold(record));
+        } else if let SlotAnswer::Created(created) = answer {
+            let stored = created.iter_mut().filter(|new| matches!(new.key, KeyRef::Object(_)));
+            stored.filter_map(|new| new.record.as_mut()).for_each(withhold);
         }
     }
 
     /// Only full operators see the cloning domains, and the keys that the offline recovery key can decrypt.
     fn restrict_status(&self, state: &State, status: &mut GroupStatus) {
         match self.caller {
-            Caller::Operator(..) if self.is_read_only => {}
+            Caller::Operator(..) if self.is_read_only || self.limit.is_some() => {}
             Caller::Operator(..)
             | Caller::Local { is_operator: true, .. }
             | Caller::Program(_)

@@ -5,12 +5,13 @@
 //! one state: with two reads, a read-only operator that is removed in between would pass as a full one. What a client
 //! may see of the answer is fixed at the same moment, for the same reason.
 
-use crate::Caller;
+use crate::{Caller, operator_limits};
 use keyraft_core::domain::Principal;
 use keyraft_protocol::{
-    ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, MemberRequest, Request, Senders,
+    ApiError, ApiResult, ApprovalCall, ClientRequest, ConflictRequest, FailureKind, MemberRequest, Request,
+    Senders,
 };
-use keyraft_state::State;
+use keyraft_state::{OperatorLimit, State};
 
 /// A client that may send its request.
 #[derive(Debug)]
@@ -18,6 +19,9 @@ pub struct Admitted<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) who: Principal,
     pub(crate) is_read_only: bool,
+    pub(crate) limit: Option<OperatorLimit>,
+    /// True for an operator's call in a partition with an approval rule.
+    pub(crate) is_guarded: bool,
 }
 
 impl Admitted<'_> {
@@ -63,7 +67,14 @@ pub fn may_send(caller: &Caller, request: &Request) -> bool {
 pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest) -> ApiResult<Admitted<'a>> {
     let is_read_only = check_sender(state, caller, request.info().senders)?;
     let who = caller.principal();
+    let limit = check_limit(state, caller, request)?;
+    let is_guarded = check_guarded(state, caller, request)?;
     match (caller, request) {
+        (_, ClientRequest::Approval(call)) => {
+            if let ApprovalCall::Cancel(_, by) = &mut **call {
+                by.clone_from(&who);
+            }
+        }
         (Caller::Program(_), _) => {}
         (_, ClientRequest::Slot(call)) => caller.write_into(&who, call),
         (Caller::Application(name) | Caller::Kmip(name), ClientRequest::Topology { application, .. }) => {
@@ -71,7 +82,38 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
         }
         _ => {}
     }
-    Ok(Admitted { caller, who, is_read_only })
+    Ok(Admitted { caller, who, is_read_only, limit, is_guarded })
+}
+
+/// Refuses what lies beyond an operator's limit, and returns that limit.
+fn check_limit(state: &State, caller: &Caller, request: &ClientRequest) -> ApiResult<Option<OperatorLimit>> {
+    let Caller::Operator(name, _) = caller else { return Ok(None) };
+    let limit = state.operator_limit(name);
+    if limit.is_none_or(|limit| operator_limits::permits(state, name, limit, request)) {
+        return Ok(limit.cloned());
+    }
+    let role = state.operator_role(name).map(|role| role.to_string()).unwrap_or_default();
+    let hint =
+        if limit == Some(&OperatorLimit::Backups) { "" } else { "name one of them with --partition, or " };
+    let text = format!(
+        "the operator '{name}' has {role}, which does not permit this: {hint}ask another one from 'keyraft operator \
+         list'"
+    );
+    Err(ApiError::new(FailureKind::Forbidden, text))
+}
+
+/// Refuses what would go around an approval rule. Returns whether the answer must leave out the values of keys.
+fn check_guarded(state: &State, caller: &Caller, request: &ClientRequest) -> ApiResult<bool> {
+    match (caller, request) {
+        // It has the role of an officer in `default`, which no command can revoke.
+        (Caller::Operator(..), ClientRequest::Slot(call)) if state.is_guarded(call.partition()) => {
+            let text =
+                "this partition has an approval rule, so an operator cannot log in: use 'keyraft client add'";
+            Err(ApiError::new(FailureKind::Forbidden, text))
+        }
+        (_, ClientRequest::Operator(call)) => Ok(state.is_guarded(call.at.partition)),
+        _ => Ok(false),
+    }
 }
 
 /// Refuses a caller that is not among the senders. Returns whether it is a read-only operator.
@@ -82,6 +124,7 @@ pub(crate) fn check_sender(state: &State, caller: &Caller, senders: Senders) -> 
             format!("the operator '{name}' was removed with 'keyraft operator remove'")
         }
         _ if is_among(caller, is_read_only, senders) => return Ok(is_read_only),
+        _ if senders == Senders::Members => "only members send this request".into(),
         Caller::Local { uid, .. } => format!(
             "user {uid} may only use the virtual slot and read the status: run this as root or as the member's user"
         ),
@@ -103,6 +146,7 @@ pub(crate) fn check_sender(state: &State, caller: &Caller, senders: Senders) -> 
 fn is_among(caller: &Caller, is_read_only: bool, senders: Senders) -> bool {
     use Senders::{All, AllButSocketUsers, AllOperators, LocalOperators, SlotClients};
     match caller {
+        _ if senders == Senders::Members => false,
         Caller::Local { is_operator: true, .. } | Caller::Program(_) => true,
         Caller::Operator(..) if is_read_only => matches!(senders, AllOperators | AllButSocketUsers | All),
         Caller::Operator(..) | Caller::AnyOperator => senders != LocalOperators,

@@ -192,6 +192,8 @@ pub enum ClientRequest {
     Scrub(super::ScrubRequest),
     /// Asks what depends on some of the members.
     Dependencies,
+    /// Reads, approves or cancels the requests that need approval.
+    Approval(Box<super::ApprovalCall>),
 }
 
 impl ClientRequest {
@@ -376,6 +378,10 @@ pub enum Answer {
     Scrub(super::ScrubAnswer),
     /// The answer to Dependencies.
     Dependencies(super::Dependencies),
+    /// The answer to Approval.
+    Approval(super::ApprovalAnswer),
+    /// The answer to [`ManagementRequest::OperatorRoles`].
+    OperatorRoles(std::collections::BTreeMap<Name, keyraft_core::domain::OperatorRole>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -109,6 +109,8 @@ pub struct ApiError {
     pub lacks_usage: bool,
     /// What is known of a destroyed object that a KMIP client has tried to read.
     pub tombstone: Option<Tombstone>,
+    /// The request that has to be approved before this can be repeated.
+    pub approval: Option<keyraft_core::domain::ApprovalId>,
 }
 
 /// The result of a request, or of one of its steps.
@@ -117,7 +119,14 @@ pub type ApiResult<T> = Result<T, ApiError>;
 impl ApiError {
     /// Creates an error with a message.
     pub fn new(kind: FailureKind, message: impl fmt::Display) -> Self {
-        Self { kind, message: message.to_string(), caveat: None, lacks_usage: false, tombstone: None }
+        Self {
+            kind,
+            message: message.to_string(),
+            caveat: None,
+            lacks_usage: false,
+            tombstone: None,
+            approval: None,
+        }
     }
 
     /// Creates an error with the CKR_ constant for the application.

@@ -6,6 +6,8 @@
 
 mod activity; // recent activity, for the dashboard
 mod addresses; // leases for virtual addresses
+mod approval; // approvals
+mod approval_table; // which requests need approval
 mod audit; // the heads of audit logs
 mod backup; // reading a backup
 mod ceremony; // locked groups
@@ -46,6 +48,8 @@ mod values; // values by name
 
 pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
+pub use approval::{ApprovalAnswer, ApprovalCall, ApprovalRow};
+pub use approval_table::{Guarded, GuardedCall};
 pub use audit::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
 pub use backup::{
     BackupAnswer, BackupId, BackupPage, BackupRequest, BackupStatus, BackupSummary, KeyRestoreRequest,

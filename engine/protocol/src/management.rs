@@ -56,6 +56,8 @@ pub enum ManagementRequest {
     Enroll(Change, Enrollment),
     /// The records of clients, at the read index. Needs feature level 6.
     ClientDetails,
+    /// The roles of the operators, at the read index.
+    OperatorRoles,
 }
 
 /// A client's new certificate.

@@ -1,6 +1,6 @@
 //! Describes each request. The table has no wildcard, and each row begins with the feature that adds the request, so a
 //! new one does not compile without its level. Parameters for the audit log are selected one by one, because requests
-//! contain secrets.
+//! contain secrets. `approval_table.rs` has the column that says whether a request needs approval.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -13,11 +13,12 @@ use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::{Enrollment, EnrollmentPurpose, ManagementRequest};
 use super::{
-    CreateMethod, KeyManagement, KmipAuthorityRequest, MemberRequest, Persistence, SlotName, SlotRequest,
+    ApprovalCall, CreateMethod, KeyManagement, KmipAuthorityRequest, MemberRequest, Persistence, SlotName,
+    SlotRequest,
 };
 use keyraft_core::domain::{
     Feature::{self, *},
-    HostConfigEdit, ManagementChange, PartitionId, ServingRole,
+    Fingerprint, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
 };
 use std::fmt::Display;
 
@@ -58,6 +59,8 @@ pub struct MemberRequestInfo {
 /// To whom a request is open. What a client may do within a partition depends on its grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Senders {
+    /// No client. One member sends it to another.
+    Members,
     /// Root or the member's own user at its socket, and the program that contains the member.
     LocalOperators,
     /// These, and operators with a certificate that are not read-only.
@@ -154,7 +157,7 @@ impl ClientRequest {
                 ManagementRequest::ClientDetails => listing(ClientRecords),
                 ManagementRequest::Partitions => diagnostic(Partitions),
                 ManagementRequest::Certify { name, purpose, .. } => {
-                    change(Certification).audited(purpose.label(), format!("{name}: {purpose:?}"))
+                    change(purpose.feature()).audited(purpose.label(), format!("{name}: {purpose:?}"))
                 }
                 ManagementRequest::AddOperator { name, is_read_only: false, .. } => {
                     change(Base).audited("operator add", name)
@@ -166,6 +169,7 @@ impl ClientRequest {
                     listing(Base)
                 }
                 ManagementRequest::ReadOnlyOperators => listing(ReadOnlyOperators),
+                ManagementRequest::OperatorRoles => listing(OperatorRoles),
                 ManagementRequest::Places => diagnostic(Places),
             },
 
@@ -212,6 +216,22 @@ impl ClientRequest {
             // Applications would take that of a member in conflict for newer than the group's.
             Self::Topology { .. } => diagnostic(Base).in_conflict(false).sent_by(Senders::AllButSocketUsers),
             Self::FixedMember => read(Dependencies).sent_by(Senders::AllButSocketUsers),
+            Self::Approval(call) => match &**call {
+                ApprovalCall::Rules => diagnostic(Approvals),
+                ApprovalCall::After(_) => listing(Approvals),
+                // A rule says who approves, and can name an operator that is otherwise read-only.
+                ApprovalCall::Approve(id, approval) => change(Approvals)
+                    .audited(
+                        "approval approve",
+                        format!("request {id}, key {}", Fingerprint::of(&approval.public_key)),
+                    )
+                    .sent_by(Senders::AllOperators),
+                ApprovalCall::Cancel(id, _) => change(Approvals)
+                    .audited("approval cancel", format!("request {id}"))
+                    .sent_by(Senders::AllOperators),
+                ApprovalCall::CheckRemoval(_) => read(Approvals),
+                ApprovalCall::Propose(_) => row(Approvals, Primary, Nothing).sent_by(Senders::Members),
+            },
             Self::Copies => diagnostic(MemberProcesses),
             Self::DependentApplications => diagnostic(Dependencies),
             Self::Lock(request) => lock_row(request),

@@ -1,6 +1,7 @@
 //! Requests with the type of their answer. On the wire they are a [`ClientRequest`] and an [`Answer`].
 
 use super::activity::MemberActivity;
+use super::approval::{ApprovalAnswer, ApprovalCall, ApprovalRow};
 use super::audit::HeldAuditHeads;
 use super::backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
 use super::ceremony::{BeginCeremony, CeremonyAnswer, CeremonyRequest, LockAnswer, LockRequest, LockStatus};
@@ -16,8 +17,9 @@ use super::status::GroupStatus;
 use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
 use super::topology::{SignedTopology, Topology};
 use keyraft_core::domain::{
-    CeremonyId, Certification, ClientDetails, Fingerprint, ForeignObject, ManagementChange, MemberId, Name,
-    ObjectId, PartitionId, Places, ServingRole, VirtualAddress,
+    Approval, ApprovalId, ApprovalRules, CeremonyId, Certification, ClientDetails, Fingerprint,
+    ForeignObject, ManagementChange, MemberId, Name, ObjectId, OperatorRole, PartitionId, Places,
+    ServingRole, VirtualAddress,
 };
 use std::collections::BTreeMap;
 
@@ -88,6 +90,19 @@ requests! {
         R::AuditHeads(member), A::AuditHeads(rows) => rows;
     topology(renew: Option<Vec<u8>>) -> SignedTopology =
         R::Topology { application: None, host_config: None, renew }, A::Topology(signed) => signed;
+
+    approval_rules() -> ApprovalRules =
+        R::Approval(ApprovalCall::Rules.into()), A::Approval(ApprovalAnswer::Rules(rules)) => rules;
+    approval_after(last: ApprovalId) -> Option<Box<ApprovalRow>> =
+        R::Approval(ApprovalCall::After(last).into()), A::Approval(ApprovalAnswer::Request(row)) => row;
+    approve(id: ApprovalId, approval: Approval) -> ApprovalRow =
+        R::Approval(ApprovalCall::Approve(id, approval).into()), A::Approval(ApprovalAnswer::Request(Some(row))) => *row;
+    cancel_approval(id: ApprovalId) -> Option<Box<ApprovalRow>> =
+        R::Approval(ApprovalCall::Cancel(id, super::Principal::default()).into()),
+        A::Approval(ApprovalAnswer::Request(row)) => row;
+    check_removal(member: MemberId) -> () = R::Approval(ApprovalCall::CheckRemoval(member).into()), A::Done => ();
+    operator_roles() -> BTreeMap<Name, OperatorRole> =
+        R::Management(ManagementRequest::OperatorRoles.into()), A::OperatorRoles(roles) => roles;
 
     lock_status() -> Option<LockStatus> =
         R::Lock(LockRequest::Status), A::Lock(LockAnswer::Status(status)) => status.map(|status| *status);

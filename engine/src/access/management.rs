@@ -36,7 +36,9 @@ impl Access {
                     Certification::AddClient { .. } | Certification::ReplaceClient { .. } => {
                         (pki::sign_application, "a client")
                     }
-                    Certification::ReplaceOperator => (pki::sign_operator, "an operator"),
+                    Certification::ReplaceOperator | Certification::AddOperator(_) => {
+                        (pki::sign_operator, "an operator")
+                    }
                 };
                 let (tls, certified) = self.certify_caller(sign, &name, &signing_request)?;
                 self.propose_management_change(id, ManagementChange::Certify(name.clone(), tls, purpose))
@@ -66,6 +68,13 @@ impl Access {
             ManagementRequest::Partitions => {
                 self.quorum.catch_up(limits::FIND_WAIT).await;
                 Ok(Answer::Partitions(self.cx.state.read(|state| partition_rows(self.cx.group, state))))
+            }
+            ManagementRequest::OperatorRoles => {
+                self.quorum.wait_read_index_with_retry().await?;
+                Ok(Answer::OperatorRoles(self.cx.state.read(|state| {
+                    let names = state.access().operators().map(|(name, _)| name);
+                    names.filter_map(|name| Some((name.clone(), state.operator_role(name).ok()?))).collect()
+                })))
             }
             ManagementRequest::Quotas => self.quotas.list_quotas().await,
             ManagementRequest::Operators | ManagementRequest::ReadOnlyOperators => {
@@ -169,6 +178,7 @@ impl Access {
             ManagementChange::Partition(..)
                 | ManagementChange::Certify(..)
                 | ManagementChange::RevokeOldKeys(_)
+                | ManagementChange::SetApprovalRule(..)
                 | ManagementChange::Client(..)
         );
         let command = Command::Manage { request, change: Box::new(change) };

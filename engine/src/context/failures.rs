@@ -6,7 +6,7 @@ use cryptoki_sys::*;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
-use keyraft_state::{CommandResult, ManagementRejection, Rejection};
+use keyraft_state::{ApprovalRejection, CommandResult, ManagementRejection, Rejection};
 use keyraft_token::{TokenError, TokenErrorCause};
 
 /// Converts an error of Raft into an error for the caller.
@@ -116,6 +116,8 @@ pub(crate) fn rejection_failure(rejection: &Rejection) -> ApiError {
         Rejection::Expired | Rejection::ParametersDiffer => FailureKind::Expired,
         Rejection::TooManyRequests | Rejection::PinChanged(_) => FailureKind::Busy,
         Rejection::StaleGeneration(_) | Rejection::RecipientChanged(_) => FailureKind::Busy,
+        Rejection::Approval(ApprovalRejection::NotOpen(_)) => FailureKind::NotFound,
+        Rejection::Approval(ApprovalRejection::NotNeeded) => FailureKind::Busy,
         Rejection::Quota(_) => FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY },
         Rejection::Partition(rejection) => keyraft_policy::partition_failure_kind(rejection),
         Rejection::PinLocked => FailureKind::Pkcs11 { code: CKR_PIN_LOCKED },

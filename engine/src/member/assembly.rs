@@ -6,6 +6,7 @@ use super::group_size::store_group_size;
 use crate::access::Access;
 use crate::addresses::Addresses;
 use crate::admission::{Admission, DomainStore};
+use crate::approvals::Approvals;
 use crate::audit::AuditLog;
 use crate::backup::Backups;
 use crate::ceremony::Ceremonies;
@@ -180,6 +181,7 @@ pub(super) fn assemble(
     });
     let own_slot =
         feature!(OwnSlot, cx, token, index, local_changes, quorum, keyring, serving, objects, comparisons);
+    let approvals = feature!(Approvals, cx, quorum, keyring, audit, router);
     let key_restores = feature!(KeyRestores, cx, quorum, keyring, objects);
     let key_copies =
         feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects, ceremonies);
@@ -247,6 +249,7 @@ pub(super) fn assemble(
         own_slot,
         key_copies,
         key_restores,
+        approvals,
         scrubber,
         responder: parts.responder,
     };

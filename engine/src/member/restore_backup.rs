@@ -99,6 +99,7 @@ impl VerifiedBackup {
         let unsupported_kept = unsupported.keys().copied().filter(|id| state.kept(*id).is_some()).collect();
         unsupported.retain(|id, _| state.kept(*id).is_none());
         let mut surviving_log = SurvivingLog::of_checkpoint(self.reader.checkpoint().clone());
+        surviving_log.state.suspend_approval_rules();
         surviving_log.state.count_as_backed_up(backup.created);
         surviving_log.state.reset_exclusions(member, &unsupported);
         if let Some(report) = report {

@@ -1,7 +1,7 @@
 //! Removes members, and adapts Raft's membership to the member list.
 
 use super::Primary;
-use crate::context::{consensus_failure, ticks};
+use crate::context::{consensus_failure, rejection_failure, ticks};
 use crate::leadership::{ClusterView, Step, next_step};
 use crate::raft::ConsensusError;
 use keyraft_core::domain::MemberId;
@@ -62,6 +62,9 @@ impl Primary {
             );
             return Err(ApiError::new(FailureKind::Refused, text));
         }
+        // Before it loses its vote.
+        let approved = self.cx.state.read(|state| state.check_approved(&Command::RemoveMember { member }));
+        approved.map_err(|rejection| rejection_failure(&rejection))?;
         let _voter_change = self.voter_change.lock().await;
         self.cx.record_formed().await?;
         // Members that were removed a moment ago may still be voters. Together with this one, they could leave the

@@ -9,7 +9,8 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, Guard, admit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, FailureKind, Route, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, Route, Senders, SlotAnswer, SlotCall,
+    SlotRequest,
 };
 use keyraft_state::Command;
 use tracing::info;
@@ -27,11 +28,33 @@ impl Dispatcher {
         self.cx.check_formed_for(&request)?;
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.is_to_member_slot());
-        let mut result = self.guard(Guard::of(&request), || self.route_request(request, by)).await;
+        let guard = Guard::of(&request);
+        let execute = || async {
+            if self.approvals.may_apply_to(&request) {
+                return self.route_if_approved(client, request, by).boxed().await;
+            }
+            self.route_request(request, by).await
+        };
+        let mut result = self.guard(guard, execute).await;
         if let Ok(answer) = &mut result {
             self.cx.state.read(|state| client.restrict(state, answer));
         }
         if is_for_member_slot { result } else { self.quorum.wait_for_deletions(result).await }
+    }
+
+    async fn route_if_approved(
+        &self,
+        client: &Admitted<'_>,
+        request: ClientRequest,
+        by: &mut MemberId,
+    ) -> ApiResult<Answer> {
+        let unfinished = self.approvals.begin(client.who(), &request).await?;
+        let answer = self.route_request(request, by).await?;
+        let is_incomplete = matches!(&answer, Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::SendSealed(_)));
+        if let Some(step) = unfinished.filter(|_| !is_incomplete) {
+            self.approvals.finish(step).await?;
+        }
+        Ok(answer)
     }
 
     async fn route_request(&self, request: ClientRequest, by: &mut MemberId) -> ApiResult<Answer> {
@@ -153,6 +176,7 @@ impl Dispatcher {
             }
             ClientRequest::RemoveClient(name) => self.cx.propose_simple(Command::RemoveClient { name }).await,
             ClientRequest::Management(request) => self.access.execute_management(*request).await,
+            ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,
             ClientRequest::Clients => self.access.clients().await,
             ClientRequest::SetWeight { member, weight } => {
                 self.cx.propose_simple(Command::SetWeight { member, weight }).await
@@ -221,7 +245,10 @@ impl Dispatcher {
         let caller = Caller::Operator(name.clone(), tls);
         let client = self.cx.state.read(|state| {
             admit(state, &caller, &mut request).inspect_err(|refusal| {
-                if state.access().has_operator(&name, tls) {
+                // `status` tries the diagnostics that a limited operator does not get.
+                let info = request.info();
+                let is_diagnostic = info.senders == Senders::AllOperators && info.works_without_quorum;
+                if state.access().has_operator(&name, tls) && !is_diagnostic {
                     if !state.is_read_only_operator(&name) {
                         info!(code = Event::ConnectionRefused.code(), operator = %name, "{refusal}");
                     }

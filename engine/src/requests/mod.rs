@@ -12,6 +12,7 @@ mod peers; // requests of the holders of the join secret
 use crate::access::Access;
 use crate::addresses::Addresses;
 use crate::admission::Admission;
+use crate::approvals::Approvals;
 use crate::audit::AuditLog;
 use crate::backup::Backups;
 use crate::ceremony::Ceremonies;
@@ -297,6 +298,7 @@ pub(crate) struct Dispatcher {
     pub(crate) primary: Arc<Primary>,
     pub(crate) serving: Arc<Serving>,
     pub(crate) router: Arc<Router>,
+    pub(crate) approvals: Arc<Approvals>,
     pub(crate) access: Arc<Access>,
     pub(crate) rotation: Arc<Rotation>,
     pub(crate) logins: Arc<Logins>,

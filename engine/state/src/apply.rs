@@ -2,9 +2,9 @@
 
 use super::{
     Author, Authorship, Command, CommandResult, Effects, LeaveReason, ObjectChange, PinChange, Refusal,
-    Rejection, State,
+    Rejection, RequestState, State,
 };
-use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, PartitionId, Principal};
+use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, OperatorRole, PartitionId, Principal};
 use keyraft_core::limits::TEXT_MAX_BYTES;
 
 /// The result of applying a command: its effects, or a rejection that changed nothing.
@@ -44,6 +44,17 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
     {
         return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
     }
+    let approved = state.approved_step(&command)?;
+    let effects = execute(state, index, command)?;
+    if let Some(step) = approved
+        && !matches!(effects.outcome, CommandResult::Request(RequestState::Rejected(_)))
+    {
+        state.use_up(step);
+    }
+    Ok(effects)
+}
+
+fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
     match command {
         Command::Bootstrap(_) => Err(Rejection::AlreadyBootstrapped),
         Command::Invite { id, secret_hash, expires, at, serving_role } => {
@@ -98,7 +109,10 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::AddClient { name, tls, host_config } => state.add_client(name, tls, host_config),
         Command::RemoveClient { name } => state.remove_client(name),
-        Command::AddOperator { name, tls, is_read_only } => state.add_operator(name, tls, is_read_only),
+        Command::AddOperator { name, tls, is_read_only } => {
+            state.add_operator(name, tls, &OperatorRole::of_group(is_read_only))
+        }
+        Command::Approval(at, change) => state.change_approvals(at, *change),
         Command::Manage { request, change } => state.manage(index, &request, *change),
         Command::SetServingRole { member, serving_role } => {
             state.set_serving_role(index, member, serving_role)

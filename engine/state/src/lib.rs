@@ -8,6 +8,7 @@
 
 mod access; // clients, operators, PINs and certificate authorities
 mod apply; // applies a command
+mod approvals; // rules that demand several operators, and their requests
 pub mod command; // commands and their results
 mod compat; // released formats, and feature levels
 mod history; // the digest of the applied entries
@@ -26,8 +27,10 @@ pub use access::applications::Applications;
 pub use access::clients::{ClientExpiry, ClientExpiryKind};
 pub use access::kmip_authority::KmipAuthorityChange;
 pub use access::management_rejection::ManagementRejection;
+pub use access::operators::OperatorLimit;
 pub use access::partition_pins::{OldPin, PinId};
 pub use access::pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
+pub use approvals::rejection::ApprovalRejection;
 pub use command::rejection::Rejection;
 pub use command::requests::RequestTable;
 pub use command::{
@@ -208,6 +211,8 @@ pub struct State {
     values: objects::values::Values,
 
     access: Access,
+    operator_limits: access::operators::OperatorLimits,
+    approvals: Arc<approvals::Approvals>,
     applications: Applications,
     clients: access::clients::Clients,
     pins: access::partition_pins::PartitionPins,

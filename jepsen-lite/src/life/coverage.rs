@@ -112,6 +112,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
     match request {
         R::Slot(call) => of_slot_request(&call.request),
         R::Operator(call) => of_slot_request(&call.request),
+        R::Approval(_) => Missing("approvals are not drawn"),
         R::Management(request) => of_management(request),
         R::Synchronize
         | R::Scrub(ScrubRequest::Begin { .. })
@@ -222,6 +223,7 @@ fn of_management(request: &ManagementRequest) -> Coverage {
         | R::ReadOnlyOperators
         | R::ClientDetails => READS,
         R::AddOperator { .. } => CERTIFIES,
+        R::OperatorRoles => Missing("limited operators are not drawn"),
         R::Certify { .. } | R::Enroll(..) => Missing("'client add' is drawn only without options"),
     }
 }
@@ -251,6 +253,8 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
         C::RemoveOperator(_) | C::SetLogin { .. } | C::Certify(..) | C::RevokeOldKeys(_) | C::Client(..) => {
             CERTIFIES
         }
+        C::SetOperatorScope(..) => Missing("limited operators are not drawn"),
+        C::SetApprovalRule(..) => Missing("approvals are not drawn"),
         C::SetQuotas { .. } | C::ResetQuotas(_) => LIMITS,
     }
 }

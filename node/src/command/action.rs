@@ -4,7 +4,7 @@ use crate::cli::global::Global;
 use crate::cli::help::{Help, Task};
 use crate::config::{Config, LogSection};
 use crate::confirmation::confirm;
-use crate::exit::{CommandError, Result};
+use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::Requests;
 use crate::output::{CommandOutput, printable};
 use crate::serve;
@@ -48,7 +48,14 @@ pub(crate) trait Action {
     fn at_member(&self, global: &Global) -> Result<CommandOutput> {
         self.ask(global)?;
         runtime(false)?.block_on(async {
-            self.run(Requests::new(&global.connect().await?, global.deadline()), global).await
+            let member = global.connect().await?;
+            let client = Requests::new(&member, global.deadline());
+            match self.run(client, global).await {
+                Err(problem) if problem.exit == Exit::NeedsApproval => {
+                    Err(show_request(client, problem, global.json).await)
+                }
+                result => result,
+            }
         })
     }
 
@@ -68,6 +75,24 @@ pub(crate) trait Action {
             None => Ok(()),
         }
     }
+}
+
+/// Shows the whole request that a command has opened. Only JSON goes to standard output, where a script may expect a
+/// signature.
+async fn show_request(client: Requests<'_>, problem: CommandError, json: bool) -> CommandError {
+    let Some(id) = *client.member.unapproved.lock() else { return problem };
+    let Ok(row) = client.approval(id).await else { return problem };
+    let view = crate::output::approval::request(&row);
+    if !json {
+        eprintln!("{}", view.text);
+    } else if let Err(failure) = super::report::print(&view, true) {
+        return failure;
+    }
+    let help = format!(
+        "each approver runs 'keyraft --operator FOLDER approval approve {id}', also you if you are one. Then run this \
+         command again"
+    );
+    CommandError { help, ..problem }
 }
 
 /// What a command concerns, which decides whether it works with `--operator`.

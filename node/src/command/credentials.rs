@@ -80,7 +80,7 @@ impl NewCredentials {
         self.complete(&[certificate, authority, config])
     }
 
-    /// The error of the command. The key stays if the group may know it.
+    /// The error of the command. The key stays if the group may know it, or if it waits for approval.
     pub fn fail(&self, failure: ApiError) -> CommandError {
         if failure.retry_advice() != RetryAdvice::Fail || failure.may_have_happened() {
             let help =
@@ -89,6 +89,7 @@ impl NewCredentials {
             return CommandError { help, ..failure.into() };
         }
         if !self.is_resumed
+            && failure.approval.is_none()
             && let Err(error) = fs::remove_file(&self.pending)
         {
             return io_error("deleting", &self.pending, &error).into();

@@ -11,6 +11,7 @@ pub(crate) mod report; // prints results
 pub(crate) mod streams; // reads and writes files
 
 mod address;
+mod approval;
 pub mod backup;
 pub mod ceremony;
 pub(crate) mod client;
@@ -87,6 +88,7 @@ commands! {
         #[command(subcommand)] Client(client::ClientCommand),
         #[command(subcommand)] HostConfig(host_config::HostConfigCommand),
         #[command(subcommand)] Operator(operator::OperatorCommand),
+        #[command(subcommand)] Approval(approval::ApprovalCommand),
         Apply(crate::declared::apply::Apply),
         Export(crate::declared::export::Export),
         #[command(subcommand)] Settings(settings::SettingsCommand),

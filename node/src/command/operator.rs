@@ -6,12 +6,14 @@ use super::credentials::NewCredentials;
 use super::prelude::*;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
-use keyraft_core::domain::{Certification, Fingerprint, ManagementChange};
+use keyraft_core::domain::{
+    Certification, Fingerprint, ManagementChange, OperatorRole, OperatorScope, listed,
+};
 
 /// Manage the certificates of operators on other machines
 #[derive(Debug, Subcommand)]
 pub enum OperatorCommand {
-    /// Create a key and a certificate for --operator. They permit every command, including the use of keys
+    /// Create a key and a certificate for --operator. By default they permit every command, including the use of keys
     Add {
         /// Name of the operator: 1 to 64 characters of a-z, 0-9 and '-'
         name: Name,
@@ -21,9 +23,15 @@ pub enum OperatorCommand {
         /// Permit only the status, the dashboard and lists: no change, no use of a key, no secret value
         #[arg(long)]
         read_only: bool,
+        /// Permit only 'backup create' and the status
+        #[arg(long, conflicts_with_all = ["read_only", "partition"])]
+        backup_only: bool,
+        /// Permit only this partition with its keys, PINs and clients. Repeat the option for several
+        #[arg(long, value_name = "NAME")]
+        partition: Vec<Name>,
         /// Give an existing operator a new key with the same permissions. The old folder stops working, and all open
         /// invitations are revoked
-        #[arg(long, conflicts_with = "read_only")]
+        #[arg(long, conflicts_with_all = ["read_only", "backup_only", "partition"])]
         replace: bool,
     },
     /// Create an operator's folder with the join secret of a group that forms itself. An earlier folder of this
@@ -31,6 +39,17 @@ pub enum OperatorCommand {
     Enroll(enroll::Enroll),
     /// Update the members' addresses in the folder of --operator. Run this after the address of a member has changed
     Refresh,
+    /// Change the partitions that an operator is limited to
+    Set {
+        /// Name of the operator
+        name: Name,
+        /// One of its partitions from now on. Repeat the option for several
+        #[arg(long, value_name = "NAME", required_unless_present = "whole_group")]
+        partition: Vec<Name>,
+        /// Permit all partitions, and the management of the group
+        #[arg(long, conflicts_with = "partition")]
+        whole_group: bool,
+    },
     /// List operators with a certificate
     List,
     /// Revoke the access of an operator, and all open invitations
@@ -48,6 +67,7 @@ impl Action for OperatorCommand {
         "operator list",
         "operator refresh --operator ann/",
         "operator remove ann",
+        "operator set ann --partition web",
     ];
 
     fn question(&self) -> Option<String> {
@@ -68,11 +88,26 @@ impl Action for OperatorCommand {
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         match self {
             Self::Add { name, out, replace: true, .. } => replace_operator(client, name, out).await,
-            Self::Add { name, out, read_only, .. } => {
+            Self::Add { name, out, read_only, backup_only, partition, .. } => {
                 let members = format_members(&client.objects()?.settings().await?);
                 let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
-                let add = typed::add_operator(name.clone(), new.signing_request()?, *read_only);
-                new.finish(client.request(add).await, &members, &[])?;
+                let role = match (backup_only, read_only) {
+                    (true, _) => OperatorRole::BackupOnly,
+                    (_, true) => OperatorRole::ReadOnly(scope_of(partition)),
+                    _ => OperatorRole::Full(scope_of(partition)),
+                };
+                // Groups of older releases know only the first request.
+                let answer = if role == OperatorRole::of_group(*read_only) {
+                    client
+                        .request(typed::add_operator(name.clone(), new.signing_request()?, *read_only))
+                        .await
+                } else {
+                    client
+                        .objects()?
+                        .certify(name, &new.signing_request()?, &Certification::AddOperator(role))
+                        .await
+                };
+                new.finish(answer, &members, &[])?;
                 let folder = out.display().to_string();
                 let text = format!(
                     "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
@@ -82,6 +117,11 @@ impl Action for OperatorCommand {
                     text,
                     Folder { operator: name.clone(), folder, read_only: Some(*read_only) },
                 ))
+            }
+            Self::Set { name, partition, .. } => {
+                let scope = scope_of(partition);
+                client.manage(ManagementChange::SetOperatorScope(name.clone(), scope.clone())).await?;
+                Ok(CommandOutput::done(format!("the operator {name} has access to {scope}")))
             }
             Self::Enroll(_) => Err(needs_no_member()),
             Self::Refresh => {
@@ -98,7 +138,10 @@ impl Action for OperatorCommand {
                 let all = client.request(typed::operators()).await?;
                 let group = client.request(typed::status_at_read_index()).await?;
                 let read_only = client.request_if_allowed(&group, typed::read_only_operators()).await?;
-                Ok(list_operators(&all, &read_only.unwrap_or_default()))
+                let read_only =
+                    read_only.into_iter().flatten().map(|(name, _)| (name, OperatorRole::of_group(true)));
+                let roles = client.request_if_allowed(&group, typed::operator_roles()).await?;
+                Ok(list_operators(&all, &roles.unwrap_or_else(|| read_only.collect())))
             }
             Self::Remove { name } => {
                 client.manage(ManagementChange::RemoveOperator(name.clone())).await?;
@@ -125,13 +168,31 @@ pub(crate) async fn replace_operator(client: Requests<'_>, name: &Name, out: &Pa
     Ok(CommandOutput::new(text, Folder { operator: name.clone(), folder, read_only: None }))
 }
 
+fn scope_of(partitions: &[Name]) -> OperatorScope {
+    if partitions.is_empty() {
+        OperatorScope::Group
+    } else {
+        OperatorScope::Partitions(partitions.iter().cloned().collect())
+    }
+}
+
 /// `operator list`.
-fn list_operators(operators: &[(Name, Fingerprint)], read_only: &[(Name, Fingerprint)]) -> CommandOutput {
-    let all = || operators.iter().map(|row| (&row.0, hex(&row.1.0), read_only.contains(row)));
-    let rows = all().map(|(name, key, read_only)| {
-        vec![name.to_string(), key, if read_only { "read-only" } else { "full" }.into()]
+fn list_operators(operators: &[(Name, Fingerprint)], roles: &BTreeMap<Name, OperatorRole>) -> CommandOutput {
+    let full = OperatorRole::of_group(false);
+    let json = operators.iter().map(|(name, key)| Operator::new(name, key, roles.get(name).unwrap_or(&full)));
+    let rows = json.clone().map(|it| {
+        let role = match (it.backup_only, it.read_only) {
+            (true, _) => "backup-only",
+            (_, true) => "read-only",
+            _ => "full",
+        };
+        let access = match it.partitions {
+            None => role.into(),
+            Some(names) if names.is_empty() => format!("{role} in no partition"),
+            Some(names) => format!("{role} in {}", listed(names)),
+        };
+        vec![it.operator.to_string(), it.key, access]
     });
-    let json = all().map(|(name, key, read_only)| Operator { operator: name.clone(), key, read_only });
     let text = if operators.is_empty() {
         "no operator has a certificate: 'keyraft operator add' creates one".into()
     } else {
@@ -147,5 +208,11 @@ fields! {
         #[serde(skip_serializing_if = "Option::is_none")] read_only: Option<bool>,
     }
     struct Operators { operators: Vec<Operator> }
-    struct Operator { operator: Name, key: String, read_only: bool }
+    struct Operator(name: &Name, key: &Fingerprint, role: &OperatorRole) {
+        operator: Name = name.clone(),
+        key: String = key.to_string(),
+        read_only: bool = matches!(role, OperatorRole::ReadOnly(_)),
+        backup_only: bool = *role == OperatorRole::BackupOnly,
+        partitions: Option<std::collections::BTreeSet<Name>> = role.partitions().cloned(),
+    }
 }

@@ -33,6 +33,7 @@ pub fn responses() -> [Response; 3] {
         Response::Join(JoinAnswer::Admitted { delivery, notice: Some("a notice".into()) }),
         Response::Failed(ApiError {
             lacks_usage: true,
+            approval: Some(keyraft_core::domain::ApprovalId(7)),
             ..ApiError::new(FailureKind::Refused, "a reason").doubtful()
         }),
     ]

@@ -49,6 +49,10 @@ pub enum Feature {
     LockedGroups,
     /// The digest of the history, and what members report about a conflict.
     Histories,
+    /// Rules that demand the approval of several operators.
+    Approvals,
+    /// Operators that are limited to partitions or to backups.
+    OperatorRoles,
     /// Fingerprints of keys, and their comparison in restores.
     Fingerprints,
     /// Scrubs, and repairs from other members.
@@ -83,6 +87,8 @@ impl Feature {
             Self::KmipAttributes | Self::KmipAuthority | Self::ClientRecords => 6,
             Self::LockedGroups => 7,
             Self::Histories
+            | Self::Approvals
+            | Self::OperatorRoles
             | Self::Fingerprints
             | Self::Scrubs
             | Self::Erasure

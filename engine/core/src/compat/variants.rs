@@ -15,16 +15,19 @@ macro_rules! released_variants {
 
 released_variants! {
     AddressChange: Add | Remove;
+    ApprovalChange: Begin | Finish | Approve | Cancel;
     AuditFull: Continue | Stop;
     CeremonyPurpose: Deliver | Lock | Rotate | Copy;
     CertificateUse: Module | Both | Kmip;
-    Certification: AddClient | ReplaceClient | ReplaceOperator;
     ClientChange: Add | Renew | SetKeys | Connected;
     ClientRole: User | Officer;
     Curve: P256 | P384 | P521 | Secp256k1 | BrainpoolP256r1 | BrainpoolP384r1 | BrainpoolP512r1;
     DirectChanges: Undo | Adopt;
     Distribution: Source | FewestConnections | RoundRobin;
     FipsMixed: Exclude | Refuse;
+    GuardedAction: Delete | ForceDelete | Modify | Use | Copy | SetPin | Partition | AddClient | ReplaceClient
+        | LoginByCertificate | ReadableKeys | AddOperator | ReplaceOperator | SetOperatorScope | RemoveOperator | Invite
+        | RemoveMember | AcceptTokens | SetOption | SetRule | SetRecoveryKeys;
     HmacHash: Md5 | Sha1 | Sha224 | Sha256 | Sha384 | Sha512 | Sha512_224 | Sha512_256 | Sha3_224 | Sha3_256
         | Sha3_384 | Sha3_512;
     HostConfigEdit: Set | AddCluster | MoveCluster | RemoveCluster | AddServer | RemoveServer | RemoveClusters
@@ -37,10 +40,13 @@ released_variants! {
     MlKem: MlKem512 | MlKem768 | MlKem1024;
     OaepFeature: Sha1 | Sha224 | Sha256 | Sha384 | Sha512 | OtherMgf | Label;
     ObjectClass: Data | Certificate | PublicKey | PrivateKey | SecretKey;
+    OperatorRole: Full | ReadOnly | BackupOnly;
+    OperatorScope: Group | Partitions;
     Residency: Token | Session | OnDemand;
     Resource: Objects | Bytes | Connections | Calls;
     Role: User | SecurityOfficer;
     RotationReason: Requested | Scheduled | MemberRemoved | NewToken;
+    RuleScope: Group | Partition;
     Server: Member | Address;
     ServiceMode: Balanced | ActivePassive | Distributed;
     ServingRole: Active | Standby;
@@ -89,6 +95,18 @@ impl LeaveReason {
     }
 }
 
+impl Certification {
+    /// What a group needs for it.
+    pub fn feature(&self) -> Feature {
+        match self {
+            Self::AddClient { .. } | Self::ReplaceClient { .. } | Self::ReplaceOperator => {
+                Feature::Certification
+            }
+            Self::AddOperator(_) => Feature::OperatorRoles,
+        }
+    }
+}
+
 impl ManagementChange {
     /// What a group needs for it.
     pub fn feature(&self) -> Feature {
@@ -104,7 +122,10 @@ impl ManagementChange {
             | Self::ResetQuotas(_) => Feature::Base,
             Self::ForgetMember(_) => Feature::Places,
             Self::Partition(_, change) => change.feature(),
-            Self::Certify(..) | Self::RevokeOldKeys(_) => Feature::Certification,
+            Self::Certify(.., purpose) => purpose.feature(),
+            Self::RevokeOldKeys(_) => Feature::Certification,
+            Self::SetOperatorScope(..) => Feature::OperatorRoles,
+            Self::SetApprovalRule(..) => Feature::Approvals,
             Self::Client(..) => Feature::ClientRecords,
         }
     }

@@ -1,6 +1,7 @@
 //! Basic data types: identifiers, keys, attributes, objects, members. They have no behaviour except
 //! validation.
 
+mod approval; // rules that demand several operators
 pub mod audit; // options for the audit log
 pub mod backup; // the moment of a backup
 pub mod ceremony; // the ceremonies of a locked group
@@ -26,6 +27,7 @@ pub use self::{clients::*, keys::*, tokens::*};
 
 pub use crate::compat::{features::*, release::*};
 pub use ability::{Ability, members_by_ability};
+pub use approval::*;
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
 pub use audit::{AuditFull, AuditKeep};
@@ -70,6 +72,7 @@ pub use object::{
     ContentKey, Envelope, EnvelopeContent, ForeignObject, KeyLock, Unlocked, WrapAlgorithm, WrappedKey,
 };
 pub use operation::{SessionObjectId, UseKind, is_indeterminate};
+pub use operator::{OperatorRole, OperatorScope, listed};
 pub use option_table::{OPTIONS, OptionInfo, OptionValue};
 pub use options::{
     DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,

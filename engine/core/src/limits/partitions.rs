@@ -13,6 +13,8 @@ pub const PARTITION_NAME_MAX_BYTES: usize = 32;
 pub const KEEP_OLD_PIN_MAX_SECONDS: u64 = 366 * 86_400;
 /// How often the rest of that time is written to the log, seconds. A restart of the primary can add this much.
 pub const OLD_PIN_COUNTDOWN_SECONDS: u64 = 600;
+/// Partitions that one operator is limited to.
+pub const OPERATOR_PARTITIONS_MAX: usize = 64;
 /// Grants of all clients together.
 pub const GRANTS_MAX: usize = 32_768;
 /// TLS keys that a client keeps beside its newest one. Each renewal, and each restore of the group, adds one.

@@ -35,6 +35,8 @@ fn of_client(answer: &Answer) -> Feature {
             K::Prepared(_) | K::Exported(_) | K::Imported(_) => Base,
             K::PreparedLocked(_) | K::ExportedLocked(_) | K::Received(_) => LockedGroups,
         },
+        A::Approval(_) => Approvals,
+        A::OperatorRoles(_) => OperatorRoles,
         A::Places(_) => Places,
         A::Copies { .. } => MemberProcesses,
         A::DependentApplications(_) => Dependencies,

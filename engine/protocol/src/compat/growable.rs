@@ -75,7 +75,7 @@ const NO_MEMBER: MemberId = MemberId(u64::MAX);
 
 growable! {
     ApiError { 1 => kind, 2 => message }
-    optional { 3 => caveat, 4 => lacks_usage, 8 => tombstone }
+    optional { 3 => caveat, 4 => lacks_usage, 5 => approval, 6 => tombstone }
     tag FailureKind::NotPrimary { primary: Some(NO_MEMBER) }
 }
 

@@ -3,7 +3,7 @@
 //! A command that timed out is run again with the same key and another request id. That changes nothing.
 
 use crate::access::applications::OldKeys;
-use crate::{ManagementRejection, Rejection, State};
+use crate::{Rejection, State};
 use keyraft_core::domain::{
     ApplicationName, Certification, ClientRole, Fingerprint, LogIndex, Name, PartitionId, Principal,
 };
@@ -12,8 +12,12 @@ use keyraft_core::limits::OLD_CLIENT_KEYS_MAX;
 impl State {
     /// True if this TLS key is listed for the client. Its overlap may have ended.
     pub(crate) fn lists_client_key(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
-        self.applications.has(name, tls)
-            || self.clients.old_keys.get(name).is_some_and(|old| old.valid.contains(&tls))
+        self.applications.has(name, tls) || self.old_keys_of(name).contains(&tls)
+    }
+
+    /// The TLS keys that are listed for a client beside its newest one.
+    pub fn old_keys_of(&self, name: &ApplicationName) -> &[Fingerprint] {
+        self.clients.old_keys.get(name).map_or(&[], |old| &old.valid)
     }
 
     /// The TLS key with which a client was added. It tells the client from earlier and later ones of its name.
@@ -35,15 +39,8 @@ impl State {
                 self.add_granted_client(index, name, tls, (partition, role), host_config)
             }
             Certification::ReplaceClient { keep_old } => self.replace_client_key(name, tls, keep_old),
-            Certification::ReplaceOperator => {
-                let listed =
-                    self.access.operators.get_mut(&name).ok_or(ManagementRejection::NoSuchOperator(name))?;
-                // A thief of the old key may have created an invitation, and could use it to return as a member.
-                if std::mem::replace(listed, tls) != tls {
-                    self.invites.clear();
-                }
-                Ok(())
-            }
+            Certification::ReplaceOperator => self.replace_operator_key(name, tls),
+            Certification::AddOperator(role) => self.add_operator(name, tls, &role).map(drop),
         }
     }
 

@@ -160,7 +160,7 @@ impl State {
         Err(ManagementRejection::KeyInUse(holder).into())
     }
 
-    fn add_new_client(
+    pub(crate) fn add_new_client(
         &mut self,
         index: LogIndex,
         name: &ApplicationName,

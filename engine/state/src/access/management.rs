@@ -1,16 +1,15 @@
-//! Host configurations, the applications that are bound to them, and operators.
+//! Host configurations, and the applications that are bound to them.
 //!
 //! Invariants: every host configuration passes its check and names only current members. Every binding connects
 //! an existing application with an existing host configuration.
 
 use crate::apply::Applied;
 use crate::{CommandResult, Effects, ManagementRejection, Rejection, RequestContext, RequestState, State};
-use imbl::OrdMap;
 use keyraft_core::domain::{
     ApplicationName, Fingerprint, HostConfig, HostConfigEdit, HostConfigError, LogIndex, LoginMethod,
     ManagementChange, Name, Principal, Server,
 };
-use keyraft_core::limits::{HOST_CONFIGS_MAX, REMOTE_OPERATORS_MAX};
+use keyraft_core::limits::HOST_CONFIGS_MAX;
 
 impl State {
     /// Applies a change once. A rejection is recorded too, because a delayed copy of the request must not
@@ -57,28 +56,6 @@ impl State {
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
-    /// True for an operator that was added with `--read-only`.
-    pub fn is_read_only_operator(&self, name: &Name) -> bool {
-        self.access.read_only_operators.contains(name)
-    }
-
-    pub(crate) fn add_operator(&mut self, name: Name, tls: Fingerprint, read_only: bool) -> Applied {
-        if self.access.has_operator(&name, tls) && self.is_read_only_operator(&name) == read_only {
-            return Ok(Effects::default());
-        }
-        if self.access.operators.contains_key(&name) {
-            return Err(ManagementRejection::OperatorExists(name).into());
-        }
-        if self.access.operators.len() >= REMOTE_OPERATORS_MAX {
-            return Err(ManagementRejection::TooManyOperators.into());
-        }
-        if read_only {
-            self.access.read_only_operators.insert(name.clone());
-        }
-        self.access.operators.insert(name, tls);
-        Ok(Effects { group_data_changed: true, ..Effects::default() })
-    }
-
     fn apply_management_change(
         &mut self,
         index: LogIndex,
@@ -114,13 +91,9 @@ impl State {
                 Ok(())
             }
             ManagementChange::ForgetMember(member) => Err(Rejection::NoSuchMember(member)),
-            ManagementChange::RemoveOperator(name) => {
-                self.access.read_only_operators.remove(&name);
-                self.access.operators.remove(&name).ok_or(ManagementRejection::NoSuchOperator(name))?;
-                // The operator may have created an invitation, and could use it to return as a member.
-                self.invites = OrdMap::new();
-                Ok(())
-            }
+            ManagementChange::RemoveOperator(name) => self.remove_operator(name),
+            ManagementChange::SetOperatorScope(name, scope) => self.set_operator_scope(name, &scope),
+            ManagementChange::SetApprovalRule(scope, rule) => self.set_approval_rule(scope, rule),
         }
     }
 

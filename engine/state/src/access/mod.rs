@@ -5,8 +5,9 @@ pub(crate) mod authority; // rotation of the CA
 pub(crate) mod certification; // new TLS keys of clients and operators
 pub(crate) mod clients; // the settings and certificates of clients
 pub(crate) mod kmip_authority; // the CA of the KMIP ports
-pub(crate) mod management; // host configurations, bindings and operators
+pub(crate) mod management; // host configurations and bindings
 pub(crate) mod management_rejection; // why such a change is rejected
+pub(crate) mod operators; // operators and their roles
 pub(crate) mod partition_pins; // the PINs of all partitions, and old PINs
 pub(crate) mod pins; // PINs, and counters of wrong ones
 

@@ -2,8 +2,8 @@
 //! other enums, the order of the variants is the log format: add new ones at the end, never behind a cfg.
 
 pub(crate) mod rejection; // why a command is rejected
-pub(crate) mod requests;
-pub(crate) mod summary; // one line for each command // the results of earlier requests
+pub(crate) mod requests; // the results of earlier requests
+pub(crate) mod summary; // one line for each command
 
 use crate::access::pins::PinChange;
 use crate::command::rejection::Rejection;
@@ -218,6 +218,8 @@ pub enum Command {
         /// The change.
         change: Box<ManagementChange>,
     },
+    /// Changes the requests that wait for approval, at this time by the primary's clock.
+    Approval(UnixMillis, Box<keyraft_core::domain::ApprovalChange>),
     /// Changes a PIN, or the counters of wrong ones.
     ChangePin {
         /// Who makes the change or the attempt, and where.
@@ -463,6 +465,8 @@ pub enum CommandResult {
     Rejected(Rejection),
     /// The client's number of wrong PINs including this one: for [`PinChange::CountAttempt`].
     PinAttempts(u32),
+    /// The request after a [`Command::Approval`], unless it has ended.
+    Approval(Option<Box<keyraft_core::domain::ApprovalStatus>>),
 }
 
 /// The state of a request. The order of the variants is the log format.

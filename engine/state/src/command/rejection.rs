@@ -136,4 +136,7 @@ pub enum Rejection {
     /// The name of a value may have been written since the primary looked it up.
     #[error("the value was changed in the meantime: try again")]
     NameChanged,
+    /// An approval, or an entry that lacks one.
+    #[error(transparent)]
+    Approval(#[from] crate::ApprovalRejection),
 }

@@ -64,6 +64,7 @@ impl fmt::Display for Command {
             Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),
             Self::ChangeKmipAuthority(change) => write!(f, "ChangeKmipAuthority {change}"),
             Self::Lock(change) => write!(f, "Lock {change}"),
+            Self::Approval(_, change) => write!(f, "Approval {change}"),
             Self::MarkTerm(_) => f.write_str("MarkTerm"),
             Self::MarkFormed => f.write_str("MarkFormed"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),

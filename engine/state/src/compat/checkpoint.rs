@@ -20,6 +20,8 @@ use std::fmt;
 /// What the state has gained since level 7. A new field stays empty until the group has its feature.
 struct NewerParts {
     history: History,
+    approvals: std::sync::Arc<crate::approvals::Approvals>,
+    operator_limits: crate::access::operators::OperatorLimits,
     erasure: Erasure,
     tombstones: Tombstones,
     values: Values,
@@ -27,13 +29,16 @@ struct NewerParts {
 }
 
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
-    1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 8 => tombstones
+    1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
+    8 => tombstones, 9 => operator_limits
 });
 
 impl NewerParts {
     fn of(state: &State) -> Self {
         Self {
             history: state.history.clone(),
+            approvals: state.approvals.clone(),
+            operator_limits: state.operator_limits.clone(),
             erasure: state.erasure.clone(),
             tombstones: state.tombstones.clone(),
             values: state.values.clone(),
@@ -44,6 +49,8 @@ impl NewerParts {
     fn move_into(self, state: &mut State) {
         Self {
             history: state.history,
+            approvals: state.approvals,
+            operator_limits: state.operator_limits,
             erasure: state.erasure,
             tombstones: state.tombstones,
             values: state.values,
@@ -78,7 +85,8 @@ released_parts! {
     State {
         feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
-        reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock, tombstones: _,
+        reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
+        approvals: _, operator_limits: _, tombstones: _,
         access: Access {
             changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
         },

@@ -158,6 +158,7 @@ log_format! {
     41 Lock(change) needs change.feature();
     42 MarkTerm(random) needs Histories;
     43 MarkFormed {} needs Formation;
+    44 Approval(at, change) needs Approvals;
 }
 
 keyraft_core::released_variants! {

@@ -82,6 +82,7 @@ impl State {
         next.next_object += FORCED_GAP;
         next.reserved = OrdMap::new();
         next.invites = OrdMap::new();
+        next.drop_approval_requests();
         next.history = Default::default();
         // The entries of a restored group have other indexes. A survivor still has its files.
         if self.erasure != crate::Erasure::default() {

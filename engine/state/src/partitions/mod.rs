@@ -11,7 +11,7 @@ use crate::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, Sta
 use imbl::OrdMap;
 use keyraft_core::domain::{
     ClientRole, ContentKey, Feature, LogIndex, Name, ObjectId, PartitionChange, PartitionId,
-    PartitionSettings, Principal, QuotaUsage, Resource, UNLIMITED,
+    PartitionSettings, Principal, QuotaUsage, Resource, RuleScope, UNLIMITED,
 };
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
@@ -396,6 +396,7 @@ impl State {
         if kept > 0 {
             return Err(PartitionRejection::KeepsDeleted(name, kept).into());
         }
+        self.set_approval_rule(RuleScope::Partition(name), None)?;
         self.partitions.all.remove(&id);
         self.pins.forget_partition(id);
         self.values.forget_partition(id);

@@ -161,7 +161,9 @@ async fn delete_together(objects: &Objects<'_>, rows: &[ObjectRow], force: bool)
         if force { objects.force_delete(row.object).await } else { objects.delete_manually(row.object).await }
     }))
     .await;
-    let Some(mut failure) = results.iter().find_map(|result| result.clone().err()) else { return Ok(()) };
+    // The newest request for approval has all objects.
+    let failures = results.iter().rev().filter_map(|result| result.clone().err());
+    let Some(mut failure) = failures.max_by_key(|failure| failure.approval) else { return Ok(()) };
     let deleted =
         rows.iter().zip(&results).filter(|(_, result)| result.is_ok()).map(|(row, _)| describe_object(row));
     if let Some(deleted) = deleted.reduce(|text, next| format!("{text} with {next}")) {

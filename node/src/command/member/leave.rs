@@ -53,6 +53,7 @@ impl Leave {
                 if global.should_ask() {
                     confirm(&format!("This removes {member} ('{name}') and the client of its machine."))?;
                 }
+                client.request_if_allowed(&group, typed::check_removal(member)).await?;
                 if group.primary == id {
                     members::step_down(&client, successor).await?;
                 }

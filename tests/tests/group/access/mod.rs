@@ -1,11 +1,13 @@
 //! Who may do what, and what an attacker finds.
 
+mod approvals; // commands that need several operators
 pub(crate) mod audit; // the audit log
 mod certificates; // rotation of the CA, and renewal
 mod clients; // applications on other machines
 mod guards; // no second feature leads around a guard
 mod limits; // quotas, and attacks on logins
 mod management; // host configurations, operators and `settings push`
+mod operator_roles; // operators of some partitions, or for backups
 mod partition_table; // every request against every role
 mod secrets; // no plaintext keys
 mod store_attacks; // altered and rolled back stores

@@ -6,7 +6,10 @@ use crate::domain::ids::MemberId;
 use crate::domain::login::{LoginMethod, Principal};
 use crate::domain::name::{ApplicationName, Name};
 use crate::domain::quota::Resource;
-use crate::domain::{ClientChange, ClientRole, Fingerprint, PartitionChange};
+use crate::domain::{
+    ApprovalRule, ClientChange, ClientRole, Fingerprint, OperatorRole, OperatorScope, PartitionChange,
+    RuleScope,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -71,6 +74,10 @@ pub enum ManagementChange {
     RevokeOldKeys(ApplicationName),
     /// Adds or changes the named client.
     Client(ApplicationName, ClientChange),
+    /// Changes the partitions of the named operator.
+    SetOperatorScope(Name, OperatorScope),
+    /// Sets or removes an approval rule.
+    SetApprovalRule(RuleScope, Option<ApprovalRule>),
 }
 
 /// What a new TLS key is for. The order of the variants is the log format.
@@ -92,6 +99,8 @@ pub enum Certification {
     },
     /// An existing operator, whose earlier key ends.
     ReplaceOperator,
+    /// A new operator.
+    AddOperator(OperatorRole),
 }
 
 impl Certification {
@@ -99,7 +108,7 @@ impl Certification {
     pub fn label(&self) -> &'static str {
         match self {
             Self::AddClient { .. } | Self::ReplaceClient { .. } => "client add",
-            Self::ReplaceOperator => "operator add",
+            Self::ReplaceOperator | Self::AddOperator(_) => "operator add",
         }
     }
 }
@@ -114,6 +123,9 @@ impl ManagementChange {
             Self::DeleteHostConfig(_) => "host-config delete",
             Self::BindClient { .. } => "client set",
             Self::RemoveOperator(_) => "operator remove",
+            Self::SetOperatorScope(..) => "operator set",
+            Self::SetApprovalRule(_, Some(_)) => "approval set",
+            Self::SetApprovalRule(_, None) => "approval reset",
             Self::SetLogin { .. } => "client set --login",
             Self::SetQuotas { .. } => "client quota set",
             Self::ResetQuotas(_) => "client quota reset",

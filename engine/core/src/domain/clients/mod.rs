@@ -6,6 +6,7 @@ pub mod host_config_check; // limits of host configurations, and warnings
 pub mod host_config_edit; // changes to a host configuration
 pub mod login; // roles and users of a login
 pub mod management; // changes to host configurations, bindings and operators
+pub mod operator; // the roles of operators
 pub mod partition; // partitions, and the roles of their clients
 pub mod quota; // how much one client may use
 pub mod virtual_address; // IP addresses that move between members

@@ -72,6 +72,7 @@ pub async fn risks(client: &impl SendLimited, group: &GroupStatus) -> Result<Ris
         scrubs: scrubs.unwrap_or_default(),
         places: places?,
         backup,
+        approval_rules: request_if_allowed(client, group, typed::approval_rules()).await?.unwrap_or_default(),
         lock,
         failed_lookups: failed_lookups.unwrap_or_default(),
         certificates,

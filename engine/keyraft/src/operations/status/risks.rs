@@ -16,6 +16,8 @@ pub struct Risks {
     pub copies: Vec<String>,
     /// True if the process that has answered is such a copy.
     pub is_copy: bool,
+    /// The approval rules.
+    pub approval_rules: keyraft_client::domain::ApprovalRules,
     /// The last backup. It does not change the verdict.
     pub backup: Option<keyraft_client::protocol::BackupStatus>,
     /// The certificates of KMIP ports and clients.

@@ -7,6 +7,7 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     Cluster, Feature, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, Resource,
 };
+use keyraft_core::limits::REMOTE_OPERATORS_MAX;
 use std::time::Duration;
 
 const M1: Server = Server::Member(MemberId(1));
@@ -181,10 +182,16 @@ fn numbers_of_configurations_and_operators_are_limited() {
     assert_eq!(manage(&mut state, create("more", &[])), Err(ManagementRejection::TooManyHostConfigs.into()));
     assert_eq!(manage(&mut state, edit(HostConfigEdit::RemoveServers)), Ok(()));
     for number in 0..REMOTE_OPERATORS_MAX {
-        state.add_operator(name(&format!("o{number}")), TLS, false).expect("has space");
+        state
+            .add_operator(
+                name(&format!("o{number}")),
+                TLS,
+                &keyraft_core::domain::OperatorRole::of_group(false),
+            )
+            .expect("has space");
     }
     assert_eq!(
-        state.add_operator(name("more"), TLS, false),
+        state.add_operator(name("more"), TLS, &keyraft_core::domain::OperatorRole::of_group(false)),
         Err(ManagementRejection::TooManyOperators.into())
     );
 }

@@ -9,7 +9,7 @@ use crate::command::prelude::*;
 use crate::member_client::MemberClient;
 use crate::process;
 use keyraft_client::objects::NewObject;
-use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectClass};
+use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectClass, RuleScope};
 use keyraft_protocol::Answer;
 use load::{Load, LoadStats};
 use report::DrillReport;
@@ -36,6 +36,17 @@ impl Action for Drill {
         let before = client.status().await?;
         if !self.force {
             check_healthy(&before)?;
+        }
+        let rules =
+            client.request_if_allowed(&before, typed::approval_rules()).await?.unwrap_or_default().active;
+        if rules.contains_key(&RuleScope::Group)
+            || rules.contains_key(&RuleScope::Partition(global.partition()))
+        {
+            let what = "a drill uses and deletes keys in the partition 'default', and each of these would need approval";
+            return Err(CommandError::refused(
+                what,
+                "run 'keyraft step-down' while an application is working",
+            ));
         }
         if let Some(primary) = before.primary {
             // It keeps serving during the drill, which therefore does not show this part of its loss.

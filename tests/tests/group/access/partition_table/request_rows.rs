@@ -144,11 +144,26 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
             [(R::ChangeDomain(DomainChange::Add { name: String::new(), secret: secret("") }), ROOT_TRIES)];
         R::ChangeDomain(DomainChange::Remove(_)) =>
             [(R::ChangeDomain(DomainChange::Remove("none".into())), ROOT_TRIES)];
+        R::Approval(_) => within(approvals(), |call| R::Approval(call.into()));
         R::Management(_) => within(management(setup), |request| R::Management(request.into()));
         R::Backup(_) => within(backups(setup), R::Backup);
         R::KeyRestore(_) => within(key_restores(setup), |step| R::KeyRestore(step.into()));
         R::KeyCopy(_) => within(key_copies(setup), |step| R::KeyCopy(step.into()));
         R::KeyAdoption(_) => within(key_adoptions(), R::KeyAdoption);
+    }
+}
+
+fn approvals() -> Vec<(keyraft_protocol::ApprovalCall, Row)> {
+    use keyraft_protocol::ApprovalCall as A;
+    let (id, who, tries) =
+        (ApprovalId(9), Principal::operator, [Forbidden, Forbidden, Invalid, Invalid, Invalid]);
+    rows! { A:
+        A::Rules => [(A::Rules, LISTS)];
+        A::After(_) => [(A::After(id), LISTS)];
+        A::Approve(..) => [(A::Approve(id, Approval { public_key: vec![1], signature: vec![1] }), tries)];
+        A::Cancel(..) => [(A::Cancel(id, who()), tries)];
+        A::CheckRemoval(_) => [(A::CheckRemoval(MemberId(99)), MANAGES)];
+        A::Propose(_) => [(A::Propose(ApprovalChange::Cancel(id, who())), NOBODY)];
     }
 }
 
@@ -168,6 +183,7 @@ fn management(setup: &Setup) -> Vec<(M, Row)> {
         M::Settings => [(M::Settings, LISTS)];
         M::Operators => [(M::Operators, LISTS)];
         M::ReadOnlyOperators => [(M::ReadOnlyOperators, LISTS)];
+        M::OperatorRoles => [(M::OperatorRoles, LISTS)];
         M::Quotas => [(M::Quotas, LISTS)];
         M::Places => [(M::Places, LISTS)];
         M::Partitions => [(M::Partitions, LISTS)];
@@ -199,6 +215,8 @@ fn changes() -> Vec<(C, Row)> {
         C::DeleteHostConfig(_) => [(C::DeleteHostConfig(new()), MANAGES)];
         C::BindClient { .. } => [(C::BindClient { client: none(), host_config: None }, TRIES)];
         C::RemoveOperator(_) => [(C::RemoveOperator(none()), TRIES)];
+        C::SetOperatorScope(..) => [(C::SetOperatorScope(none(), OperatorScope::Group), TRIES)];
+        C::SetApprovalRule(..) => [(C::SetApprovalRule(RuleScope::Group, None), MANAGES)];
         C::SetLogin { .. } => [(C::SetLogin { client: none(), method: LoginMethod::Certificate }, TRIES)];
         C::SetQuotas { .. } =>
             [(C::SetQuotas { client: Some(client()), quotas: [(Resource::Objects, 99)].into() }, MANAGES)];

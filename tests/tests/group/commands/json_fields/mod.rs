@@ -16,7 +16,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const UPDATE: &str = "KEYRAFT_UPDATE_SCRIPTS";
-const SCRIPTS: [&str; 4] = ["addresses", "declared", "groups", "machine"];
+const SCRIPTS: [&str; 5] = ["addresses", "approvals", "declared", "groups", "machine"];
 
 /// The commands that print no JSON when they succeed, and why.
 const WITHOUT_JSON: [(&str, &str); 5] = [
@@ -68,6 +68,11 @@ async fn commands_of_groups_keep_their_fields() {
 #[tokio::test]
 async fn commands_without_a_running_member_keep_their_fields() {
     check_script("machine", &mut Group::prepare(&[Embedded, Shim, Embedded])).await;
+}
+
+#[tokio::test]
+async fn commands_for_approvals_keep_their_fields() {
+    check_script("approvals", &mut Group::prepare(&[Embedded])).await;
 }
 
 #[tokio::test]

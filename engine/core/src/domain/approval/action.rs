@@ -1,0 +1,159 @@
+//! The actions that can need approval. A request and its log entry give the same value, so the state machine can tell
+//! whether an entry is what was approved. No match has a wildcard: a new change or option has to be classified.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use crate::domain::{
+    ApprovalRule, Certification, ClientChange, ClientRole, Fingerprint, GroupId, GroupOption, KeyDefaults,
+    LoginMethod, ManagementChange, MemberId, Name, NewClient, ObjectId, OperatorRole, OperatorScope,
+    PartitionChange, PartitionId, Role, RuleScope, ServingRole,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// What can lose or release a key, or widen access. A name at the beginning is that of the partition, client or operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GuardedAction {
+    /// Deletes objects that are not protected.
+    Delete(Name, Vec<ObjectId>),
+    /// Deletes any objects.
+    ForceDelete(Name, Vec<ObjectId>),
+    /// Changes attributes, which includes the release of a key.
+    Modify(Name, ObjectId),
+    /// Uses keys.
+    Use(Name, Vec<ObjectId>),
+    /// Copies objects to another group.
+    Copy(Vec<ObjectId>, GroupId),
+    /// Sets a PIN.
+    SetPin(Name, Role),
+    /// Changes a partition.
+    Partition(Name, PartitionChange),
+    /// Adds a client with this TLS key.
+    AddClient(Name, Fingerprint, NewClient),
+    /// Gives a client another TLS key.
+    ReplaceClient(Name, Fingerprint),
+    /// Lets a client log in without a PIN.
+    LoginByCertificate(Name),
+    /// Lets a client fetch the keys that it creates.
+    ReadableKeys(Name),
+    /// Adds an operator with this TLS key.
+    AddOperator(Name, Fingerprint, OperatorRole),
+    /// Gives an operator another TLS key.
+    ReplaceOperator(Name, Fingerprint),
+    /// Changes the partitions of an operator.
+    SetOperatorScope(Name, OperatorScope),
+    /// Removes an operator.
+    RemoveOperator(Name),
+    /// Creates an invitation that is valid for this many seconds.
+    Invite(u64, ServingRole),
+    /// Removes a member.
+    RemoveMember(MemberId),
+    /// Lets locked keys into the tokens of these members, which do not keep them in.
+    AcceptTokens(BTreeSet<String>),
+    /// Sets an option.
+    SetOption(GroupOption),
+    /// Sets or removes a rule.
+    SetRule(RuleScope, Option<ApprovalRule>),
+    /// Makes these the group's recovery keys.
+    SetRecoveryKeys(BTreeSet<Fingerprint>),
+}
+
+impl GuardedAction {
+    /// None for a change that never needs approval. Taking access from a client is one, because it may be urgent.
+    pub fn of_change(change: &ManagementChange) -> Option<Self> {
+        use ManagementChange as M;
+        Some(match change.clone() {
+            M::Partition(name, change) => is_guarded(&change).then_some(Self::Partition(name, change))?,
+            M::Certify(name, key, purpose) => Self::of_certification(name, key, purpose),
+            M::Client(name, ClientChange::Add(certificate, new)) => {
+                Self::AddClient(name, certificate.tls, new)
+            }
+            M::Client(name, ClientChange::Renew(certificate, _)) => {
+                Self::ReplaceClient(name, certificate.tls)
+            }
+            M::Client(name, ClientChange::SetKeys(KeyDefaults::Readable)) => Self::ReadableKeys(name),
+            M::SetLogin { client, method: LoginMethod::Certificate } => Self::LoginByCertificate(client),
+            M::RemoveOperator(name) => Self::RemoveOperator(name),
+            M::SetOperatorScope(name, scope) => Self::SetOperatorScope(name, scope),
+            M::SetApprovalRule(scope, rule) => Self::SetRule(scope, rule),
+            M::Client(_, ClientChange::SetKeys(KeyDefaults::Protected) | ClientChange::Connected(_))
+            | M::SetLogin { method: LoginMethod::Pin, .. }
+            | M::CreateHostConfig { .. }
+            | M::PutHostConfig { .. }
+            | M::EditHostConfig { .. }
+            | M::DeleteHostConfig(_)
+            | M::BindClient { .. }
+            | M::SetQuotas { .. }
+            | M::ResetQuotas(_)
+            | M::ForgetMember(_)
+            | M::RevokeOldKeys(_) => return None,
+        })
+    }
+
+    /// The listing of a TLS key.
+    pub fn of_certification(name: Name, key: Fingerprint, purpose: Certification) -> Self {
+        match purpose {
+            Certification::AddClient { partition, role, host_config } => {
+                let (login, keys) = (LoginMethod::Pin, KeyDefaults::Protected);
+                Self::AddClient(
+                    name,
+                    key,
+                    NewClient { partition: Some(partition), role, host_config, login, keys },
+                )
+            }
+            Certification::ReplaceClient { .. } => Self::ReplaceClient(name, key),
+            Certification::ReplaceOperator => Self::ReplaceOperator(name, key),
+            Certification::AddOperator(role) => Self::AddOperator(name, key, role),
+        }
+    }
+
+    /// None for an option that only concerns availability. `audit_full` is one: a group that has stopped for its audit
+    /// log could record no approval.
+    pub fn of_option(option: GroupOption) -> Option<Self> {
+        use GroupOption as O;
+        match option {
+            O::PartialKeys(_) | O::AllowInmemoryImport(_) | O::IsolatedService(_) | O::AllowInitToken(_) => {}
+            O::DirectChanges(_) | O::WeakKeys(_) | O::SmkRotation(_) | O::FipsMixed(_) => {}
+            O::LoginForChanges(_) | O::AuditUses(_) | O::AuditKeepMib(_) => {}
+            O::AutoRecovery(_) | O::PrimaryOverride(_) | O::UptimeMargin(_) | O::ServiceMode(_) => {
+                return None;
+            }
+            O::Distribution(_) | O::SessionPickup(_) | O::AuditFull(_) => return None,
+        }
+        Some(Self::SetOption(option))
+    }
+
+    /// False if no log entry carries it out.
+    pub fn has_entry(&self) -> bool {
+        !matches!(self, Self::Use(..) | Self::Copy(..))
+    }
+
+    /// The objects that it names.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not about objects")]
+    pub fn objects(&self) -> &[ObjectId] {
+        match self {
+            Self::Delete(_, all) | Self::ForceDelete(_, all) | Self::Use(_, all) | Self::Copy(all, _) => all,
+            Self::Modify(_, object) => std::slice::from_ref(object),
+            Self::Partition(_, change) => change.objects(),
+            _ => &[],
+        }
+    }
+}
+
+impl Certification {
+    /// What a client gets that is added without a partition.
+    pub fn of_default_client(host_config: Option<Name>) -> Self {
+        let partition = PartitionId::DEFAULT_NAME.parse().expect("is a valid name");
+        Self::AddClient { partition, role: ClientRole::Officer, host_config }
+    }
+}
+
+fn is_guarded(change: &PartitionChange) -> bool {
+    use PartitionChange as P;
+    match change {
+        P::Delete | P::Grant(..) | P::Move(..) | P::Unprotect(_) | P::Purge(_) => true,
+        P::Set(settings) => settings.keep_deleted_seconds.is_some(),
+        P::RefuseUnlocked(refuses) => !refuses,
+        P::Create(_) | P::Revoke(_) | P::Protect(_) => false,
+    }
+}

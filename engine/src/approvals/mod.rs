@@ -1,0 +1,161 @@
+//! Holds back an operator's request until it is approved. The first attempt opens a request for approval, and a later
+//! one runs. So the result reaches the requester, and no member stores a PIN or the data of an operation.
+//!
+//! The state machine checks each entry again, and uses its approval up. A use or a copy of a key has no entry. Its result
+//! is released only after the log has used the approval up.
+
+mod steps; // what a request asks for (pure)
+
+use crate::audit::AuditLog;
+use crate::context::{Context, rejection_failure, truncated, unexpected};
+use crate::keyring::Keyring;
+use crate::quorum::Quorum;
+use crate::router::Router;
+use futures::FutureExt;
+use keyraft_core::domain::{
+    ApprovalChange, ApprovalId, ApprovalStatus, ApprovalStep, AttributeType, Fingerprint, ObjectId,
+    Principal, listed,
+};
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ApprovalAnswer, ApprovalCall, ApprovalRow, ClientRequest, FailureKind,
+    Guarded, InDoubt,
+};
+use keyraft_state::{Command, CommandResult, State};
+use std::sync::Arc;
+
+/// The member's side of approvals.
+#[derive(derive_new::new)]
+pub(crate) struct Approvals {
+    cx: Arc<Context>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    audit: Arc<AuditLog>,
+    router: Arc<Router>,
+}
+
+/// A step that [`Approvals::finish`] has to use up before its result is released.
+#[must_use]
+pub(crate) struct Unfinished(ApprovalId, ApprovalStep);
+
+impl Approvals {
+    /// False for nearly all requests, which then need no further call.
+    pub fn may_apply_to(&self, request: &ClientRequest) -> bool {
+        request.guarded().is_some() && self.cx.state.read(|state| !state.approval_rules().active.is_empty())
+    }
+
+    /// Succeeds if the request may run now.
+    pub async fn begin(
+        &self,
+        requester: &Principal,
+        request: &ClientRequest,
+    ) -> ApiResult<Option<Unfinished>> {
+        let Some(guarded) = request.guarded() else { return Ok(None) };
+        // The keys of a partition without a rule stay usable without a quorum.
+        if let Guarded::Call(partition, ..) = guarded
+            && self
+                .cx
+                .state
+                .read(|state| state.partition(partition).is_some() && !state.is_guarded(partition))
+        {
+            return Ok(None);
+        }
+        self.quorum.wait_read_index_with_retry().await?;
+        let state = self.cx.state.read(State::clone);
+        let keyed = |secret: &[u8]| {
+            Ok(Fingerprint::of(&self.keyring.request_context(self.cx.own_request()?, 0, &secret)?.parameters))
+        };
+        let Some(step) = steps::step_of(&state, guarded, &keyed)? else { return Ok(None) };
+        // A repeated change only gets its first result.
+        if steps::id_of(request).is_some_and(|id| state.request(id).is_some()) {
+            return Ok(None);
+        }
+        let (requester, command) = (requester.clone(), steps::command_of(request));
+        let row =
+            self.propose_at_primary(ApprovalChange::Begin { requester, step: step.clone(), command }).await?;
+        let status = row.ok_or_else(ApiError::unexpected_answer)?.status;
+        let id = status.request.id;
+        if !status.is_approved() {
+            let text = format!("this needs the approval of request {id}: see 'keyraft approval show {id}'");
+            self.audit.audit_event("approval request", format!("request {id}: {step}"));
+            return Err(ApiError { approval: Some(id), ..ApiError::new(FailureKind::Refused, text) });
+        }
+        let by = if status.by_recovery_key { "the recovery key".into() } else { listed(status.approvers()) };
+        self.audit.audit_event("approval use", format!("request {id}, approved by {by}: {step}"));
+        match step.action.has_entry() {
+            true => Ok(None),
+            // The new key would stay, even if the answer were withheld.
+            false if request.in_doubt() != InDoubt::Nothing => {
+                self.finish(Unfinished(id, step)).await.map(|()| None)
+            }
+            false => Ok(Some(Unfinished(id, step))),
+        }
+    }
+
+    /// Succeeds for only one of the attempts that have begun a step.
+    pub async fn finish(&self, Unfinished(id, step): Unfinished) -> ApiResult<()> {
+        match self.propose_at_primary(ApprovalChange::Finish(id, step)).await {
+            // The other attempt may be the caller's own, at another member. A final error would hide its result.
+            Err(failure) if failure.kind == FailureKind::NotFound => {
+                Err(ApiError { kind: FailureKind::Busy, ..failure })
+            }
+            result => result.map(drop),
+        }
+    }
+
+    async fn propose_at_primary(&self, change: ApprovalChange) -> ApiResult<Option<Box<ApprovalRow>>> {
+        let call = ApprovalCall::Propose(change);
+        let request = ClientRequest::Approval(Box::new(call.clone()));
+        match self.router.at_primary(request, limits::OVERALL, |_| self.execute(call.clone()).boxed()).await?
+        {
+            Answer::Approval(ApprovalAnswer::Request(row)) => Ok(row),
+            _ => Err(ApiError::unexpected_answer()),
+        }
+    }
+
+    pub async fn execute(&self, call: ApprovalCall) -> ApiResult<Answer> {
+        let change = match call {
+            ApprovalCall::CheckRemoval(_) => return Ok(Answer::Done),
+            ApprovalCall::Rules => {
+                let rules = self.cx.state.read(|state| state.approval_rules().clone());
+                return Ok(Answer::Approval(ApprovalAnswer::Rules(rules)));
+            }
+            ApprovalCall::After(last) => {
+                self.quorum.wait_read_index_with_retry().await?;
+                return Ok(
+                    self.answer(self.cx.state.read(|state| state.approval_after(last, self.cx.clock.unix())))
+                );
+            }
+            ApprovalCall::Approve(id, approval) => ApprovalChange::Approve(id, approval),
+            ApprovalCall::Cancel(id, who) => ApprovalChange::Cancel(id, who),
+            ApprovalCall::Propose(change) => change,
+        };
+        if !keyraft_core::codec::encoded_len(&change)
+            .is_ok_and(|bytes| bytes <= limits::APPROVAL_STEPS_MAX_BYTES)
+        {
+            let text = "this is too large to be approved: divide it into several commands";
+            return Err(ApiError::new(FailureKind::BadRequest, text));
+        }
+        match self.cx.propose(Command::Approval(self.cx.clock.unix(), Box::new(change))).await? {
+            CommandResult::Approval(status) => Ok(self.answer(status.map(|status| *status))),
+            CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    fn answer(&self, status: Option<ApprovalStatus>) -> Answer {
+        let describe = |id: &ObjectId| {
+            let name = |state: &State| {
+                state.object(*id).map(|row| row.content).or(state.kept(*id).map(|row| row.content))
+            };
+            let record = self.keyring.record(self.cx.state.read(name)?).ok()?;
+            Some((*id, record.class, truncated(&String::from_utf8_lossy(record.bytes(AttributeType::LABEL)))))
+        };
+        Answer::Approval(ApprovalAnswer::Request(status.map(|status| {
+            let objects = status.request.steps.iter().flat_map(|step| step.action.objects());
+            let objects =
+                objects.take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX).filter_map(describe).collect();
+            Box::new(ApprovalRow { status, objects })
+        })))
+    }
+}

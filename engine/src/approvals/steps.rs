@@ -1,0 +1,226 @@
+//! What a request asks for. The same command gives the same step each time that it is run, unless something has changed
+//! that its approvers have relied on. Pure.
+
+use crate::transport::{client_certificate, pki};
+use data_encoding::HEXLOWER;
+use keyraft_core::domain::{
+    ApprovalStep, AttributeType, AttributeValue, Attributes, Certification, ClientId, Fingerprint,
+    GuardedAction as A, Name, ObjectClass, ObjectId, PartitionChange, PartitionId, Principal, RequestId,
+    UseKind, listed, pkcs11_names,
+};
+use keyraft_core::{codec, duration};
+use keyraft_policy::key_owner;
+use keyraft_protocol::{
+    ApiError, ApiResult, CertificateSource, ClientRequest, CreateMethod, Enrollment, EnrollmentPurpose,
+    FailureKind, Guarded, GuardedCall, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotRequest,
+};
+use keyraft_state::State;
+use serde::Serialize;
+
+/// A DigestInfo with SHA-512. Up to this length, what a private key signs is probably a hash, and is shown.
+const SHOWN_INPUT_MAX_BYTES: usize = 83;
+
+/// A digest with which no guess can be tested.
+type KeyedDigest<'a> = &'a (dyn Fn(&[u8]) -> ApiResult<Fingerprint> + Sync);
+
+/// None if it needs no approval in this state.
+pub(super) fn step_of(
+    state: &State,
+    guarded: Guarded<'_>,
+    keyed: KeyedDigest<'_>,
+) -> ApiResult<Option<ApprovalStep>> {
+    let is_stream = matches!(guarded, Guarded::Call(.., GuardedCall::Stream));
+    let step = match guarded {
+        Guarded::Action(action, detail) => {
+            let detail = detail.or_else(|| circumstances(state, &action));
+            ApprovalStep { action, detail, parameters: None }
+        }
+        Guarded::Certification(name, signing_request, purpose) => {
+            let keeps_old = purpose == Certification::ReplaceClient { keep_old: true };
+            let key = pki::request_fingerprint(signing_request).map_err(bad_request)?;
+            let detail = keeps_old.then(|| "its earlier keys stay valid".into());
+            ApprovalStep { action: A::of_certification(name.clone(), key, purpose), detail, parameters: None }
+        }
+        Guarded::Enrollment(enrollment) => of_enrollment(enrollment)?,
+        Guarded::CompareAndSet(request) => {
+            let (object, attributes) = (request.object, [(request.attribute, request.value.clone())].into());
+            of_call(
+                state,
+                state.placement(object).partition,
+                vec![object],
+                GuardedCall::Modify(&attributes),
+                keyed,
+            )?
+        }
+        Guarded::Call(partition, objects, call) => of_call(state, partition, objects, call, keyed)?,
+    };
+    match state.needs_approval(&step.action) {
+        true if is_stream => Err(ApiError::new(
+            FailureKind::Refused,
+            "this key needs approval, and data that is sent in parts cannot be approved: use less data, or a client",
+        )),
+        needs_approval => Ok(needs_approval.then_some(step)),
+    }
+}
+
+/// What a name stands for now.
+fn circumstances(state: &State, action: &A) -> Option<String> {
+    match action {
+        A::Partition(_, PartitionChange::Grant(client, _)) => describe_client(state, &client.application()?),
+        A::RemoveMember(member) => {
+            state.member(*member).map(|row| format!("its name is '{}'", row.info.name))
+        }
+        _ => None,
+    }
+}
+
+/// One operator may be able to replace a client while others approve its grant.
+fn describe_client(state: &State, name: &Name) -> Option<String> {
+    let (_, key) = state.applications().all().find(|(listed, _)| *listed == name)?;
+    let login = state.access().login_method(&Principal::of_application(name));
+    Some(format!(
+        "the client logs in by {login}, with the TLS key {}",
+        listed([key].iter().chain(state.old_keys_of(name)))
+    ))
+}
+
+fn of_enrollment(Enrollment { name, purpose, source, used_by }: &Enrollment) -> ApiResult<ApprovalStep> {
+    let key = match source {
+        CertificateSource::Issue { public_key, .. } => Fingerprint::of(public_key),
+        CertificateSource::Existing(der) => {
+            client_certificate::describe(der, *used_by).map_err(bad_request)?.tls
+        }
+    };
+    let (action, detail) = match purpose {
+        EnrollmentPurpose::Add(new) => (A::AddClient(name.clone(), key, new.clone()), None),
+        EnrollmentPurpose::Renew { overlap_seconds } => {
+            let overlap = duration::format_seconds((*overlap_seconds).into());
+            (A::ReplaceClient(name.clone(), key), Some(format!("its earlier keys stay valid for {overlap}")))
+        }
+    };
+    Ok(ApprovalStep { action, detail, parameters: None })
+}
+
+fn of_call(
+    state: &State,
+    partition: PartitionId,
+    objects: Vec<ObjectId>,
+    call: GuardedCall<'_>,
+    keyed: KeyedDigest<'_>,
+) -> ApiResult<ApprovalStep> {
+    let gone =
+        || ApiError::new(FailureKind::NotFound, "the partition does not exist: see 'keyraft partition list'");
+    let partition = state.partition(partition).ok_or_else(gone)?;
+    let (name, first) = (partition.name.clone(), objects.first().copied().unwrap_or_default());
+    let kept = match partition.keep_deleted_seconds {
+        0 => "only a backup can restore it".into(),
+        seconds => format!("it can be restored for {}", duration::format_seconds(seconds)),
+    };
+    let (action, detail, parameters) = match call {
+        GuardedCall::Delete => (A::Delete(name, objects), kept, None),
+        GuardedCall::ForceDelete => (A::ForceDelete(name, objects), kept, None),
+        GuardedCall::Stream => (A::Use(name, objects), String::new(), None),
+        GuardedCall::Modify(attributes) => match key_owner::released_to(attributes) {
+            Some(client) => {
+                (A::Modify(name, first), format!("release its value to the client '{client}'"), None)
+            }
+            None => (
+                A::Modify(name, first),
+                format!("set {}", describe_attributes(attributes)),
+                Some(keyed(&encode(attributes)?)?),
+            ),
+        },
+        GuardedCall::Use(kind, mechanism, data) => {
+            let input = format!("{} bytes with {}", data.len(), pkcs11_names::mechanism(mechanism.number));
+            let is_private = state.object(first).is_some_and(|row| row.class == ObjectClass::PrivateKey);
+            let (all, hash) = (encode(&(kind, mechanism, data))?, Fingerprint::of(data));
+            let (detail, parameters) = match kind {
+                // Each run has a new IV, so the mechanism's parameters are left out.
+                UseKind::Encrypt => (format!("encrypt {input}"), keyed(data)?),
+                UseKind::Verify(_) | UseKind::VerifyRecover => (format!("verify {input}"), keyed(&all)?),
+                UseKind::Decrypt => {
+                    (format!("decrypt {input}. Their SHA-256 is {hash}"), Fingerprint::of(&all))
+                }
+                _ if is_private && data.len() <= SHOWN_INPUT_MAX_BYTES => {
+                    (format!("sign {input}. They are {}", HEXLOWER.encode(data)), Fingerprint::of(&all))
+                }
+                _ => (format!("sign {input}. Their SHA-256 is {hash}"), Fingerprint::of(&all)),
+            };
+            (A::Use(name, objects), detail, Some(parameters))
+        }
+        GuardedCall::Wrap(mechanism, key, wrapping) => {
+            let [key_text, wrapping_text] = [key, wrapping].map(|key| match key {
+                KeyRef::Object(object) => format!("object {object}"),
+                KeyRef::Session { .. } => "a key of the requester's choice".into(),
+            });
+            let sessions = [key, wrapping]
+                .map(|key| if let KeyRef::Session { name, .. } = key { Some(name) } else { None });
+            let detail = format!("export {key_text}, wrapped with {wrapping_text}");
+            (A::Use(name, objects), detail, Some(Fingerprint::of(&encode(&(mechanism, sessions))?)))
+        }
+        GuardedCall::Create(keep, by) => {
+            (A::Use(name, objects), describe_creation(keep, by), Some(keyed(&encode(&(keep, by))?)?))
+        }
+    };
+    Ok(ApprovalStep { action, detail: Some(detail), parameters })
+}
+
+fn describe_creation(keep: Persistence, by: &CreateMethod) -> String {
+    let (verb, template) = match by {
+        CreateMethod::Copy { template, .. } => ("copy it to", template),
+        CreateMethod::Unwrap { template, .. } => ("unwrap", template),
+        CreateMethod::Derive { template, .. } => ("derive", template),
+        CreateMethod::Decapsulate { template, .. } => ("decapsulate", template),
+        _ => ("create", &Attributes::new()),
+    };
+    let key =
+        if keep == Persistence::Session { "a key that the requester can use freely" } else { "a new key" };
+    format!("{verb} {key}, with {}", describe_attributes(template))
+}
+
+/// Other bytes than a label and an id may be secret.
+fn describe_attributes(attributes: &Attributes) -> String {
+    listed(attributes.iter().map(|(attribute, value)| match (*attribute, value) {
+        (_, AttributeValue::Bool(flag)) => format!("{attribute}={flag}"),
+        (_, AttributeValue::Number(number)) => format!("{attribute}={number}"),
+        (AttributeType::LABEL, AttributeValue::Bytes(label)) => {
+            format!("{attribute}='{}'", label.escape_ascii())
+        }
+        (AttributeType::ID, AttributeValue::Bytes(id)) => format!("{attribute}={}", HEXLOWER.encode(id)),
+        _ => attribute.to_string(),
+    }))
+}
+
+/// The id under which the log applies a guarded request at most once.
+pub(super) fn id_of(request: &ClientRequest) -> Option<RequestId> {
+    use {KeyManagement as K, ManagementRequest as M, SlotRequest as R};
+    match request {
+        ClientRequest::CompareAndSet(request) => Some(request.request),
+        ClientRequest::Management(request) => match &**request {
+            M::Change { id, .. } | M::Certify { id, .. } | M::Enroll(id, _) => Some(id.request),
+            _ => None,
+        },
+        ClientRequest::Operator(call) => match &call.request {
+            R::Destroy { change, .. }
+            | R::SetAttributes { change, .. }
+            | R::Create { change, keep: Persistence::Replicated | Persistence::Protected, .. }
+            | R::Manage(K::Destroy(change, _) | K::ForceDestroy(change, _)) => Some(change.request),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// `key delete` sends one request for each object of a key.
+pub(super) fn command_of(request: &ClientRequest) -> Option<ClientId> {
+    let ClientRequest::Operator(call) = request else { return None };
+    id_of(request).filter(|_| matches!(call.request, SlotRequest::Manage(_))).map(|id| id.client)
+}
+
+fn encode(parameters: &impl Serialize) -> ApiResult<zeroize::Zeroizing<Vec<u8>>> {
+    codec::encode_secret(parameters).map_err(bad_request)
+}
+
+fn bad_request(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(FailureKind::BadRequest, error)
+}

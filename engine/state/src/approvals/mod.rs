@@ -1,0 +1,287 @@
+//! The requests that wait for approval, and the check of every entry against them.
+//!
+//! An approval is a signature, which every member verifies when it applies the entry. So a member that passes it on
+//! cannot invent one, and neither can the primary. Approvals are kept as the fingerprints of keys, and are counted anew
+//! each time: one ends with its key, and a stricter rule also holds for requests that are open already.
+
+mod entries; // which entries need approval
+pub(crate) mod rejection; // why an approval or an entry is rejected
+mod rules; // which rules an action has to satisfy
+#[cfg(test)]
+mod tests;
+
+use crate::apply::{Applied, malformed};
+use crate::{ApprovalRejection, CommandResult, Effects, Rejection, State};
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_ASN1, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey, VerificationAlgorithm,
+};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    Approval, ApprovalChange, ApprovalId, ApprovalRequest, ApprovalRules, ApprovalStatus, ApprovalStep,
+    ClientId, Fingerprint, GuardedAction, Principal, RuleProgress,
+};
+use keyraft_core::mutant::{self, Mutant};
+use keyraft_core::{codec, limits};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The rules and the open requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Approvals {
+    rules: ApprovalRules,
+    open: BTreeMap<ApprovalId, OpenRequest>,
+    last: ApprovalId,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct OpenRequest {
+    request: ApprovalRequest,
+    command: Option<ClientId>,
+    signers: BTreeSet<Fingerprint>,
+    /// One for each step.
+    progress: Vec<Progress>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Progress {
+    Waiting,
+    /// Its requester has begun it in time. It stays so if it fails, and can be tried again.
+    Begun,
+    Done,
+}
+
+/// A request, and the position of one of its steps.
+pub(crate) type StepId = (ApprovalId, usize);
+
+impl State {
+    /// The first request after this one that has not expired.
+    pub fn approval_after(&self, last: ApprovalId, now: UnixMillis) -> Option<ApprovalStatus> {
+        let mut later = self.approvals.open.range(last..).filter(|(id, _)| **id != last);
+        later.find(|(_, open)| open.request.expires > now).map(|(_, open)| self.status_of(open))
+    }
+
+    fn status_of(&self, open: &OpenRequest) -> ApprovalStatus {
+        let rules =
+            BTreeMap::from_iter(open.request.steps.iter().flat_map(|step| self.rules_for(&step.action)));
+        let rules = rules.into_iter().map(|(scope, rule)| {
+            // By key, so that one that is listed under two names counts once.
+            let name_of =
+                |key| rule.operators.iter().find(|name| self.access.has_operator(name, key)).cloned();
+            let approved_by = open.signers.iter().copied().filter_map(name_of).collect();
+            RuleProgress { scope: scope.clone(), rule: rule.clone(), approved_by }
+        });
+        let by_recovery_key = !self.recovery_fingerprints().is_disjoint(&open.signers);
+        ApprovalStatus { request: open.request.clone(), rules: rules.collect(), by_recovery_key }
+    }
+
+    fn recovery_fingerprints(&self) -> BTreeSet<Fingerprint> {
+        self.smks()
+            .last()
+            .iter()
+            .flat_map(|smk| &smk.recovery)
+            .map(|copy| Fingerprint::of(&copy.recipient))
+            .collect()
+    }
+
+    fn approvals_mut(&mut self) -> &mut Approvals {
+        Arc::make_mut(&mut self.approvals)
+    }
+
+    pub(crate) fn change_approvals(&mut self, now: UnixMillis, change: ApprovalChange) -> Applied {
+        let before = self.approvals.clone();
+        self.approvals_mut().open.retain(|_, open| open.request.expires > now);
+        let changed = match change {
+            ApprovalChange::Begin { requester, step, command } => {
+                self.begin_step(now, requester, step, command)
+            }
+            ApprovalChange::Approve(id, approval) => self.approve(id, &approval).map(|()| id),
+            ApprovalChange::Cancel(id, who) => self.cancel(id, &who).map(|()| id),
+            ApprovalChange::Finish(id, step) => {
+                let begun = self.find_begun(|request, begun| request.id == id && *begun == step);
+                begun
+                    .map(|begun| self.use_up(begun))
+                    .map(|()| id)
+                    .ok_or(ApprovalRejection::NotOpen(id).into())
+            }
+        };
+        let id = changed.inspect_err(|_| self.approvals = before)?;
+        let status = self.approvals.open.get(&id).map(|open| Box::new(self.status_of(open)));
+        Ok(Effects { outcome: CommandResult::Approval(status), ..Effects::default() })
+    }
+
+    fn steps(&self) -> impl Iterator<Item = (StepId, &OpenRequest, &ApprovalStep, Progress)> {
+        self.approvals.open.iter().flat_map(|(id, open)| {
+            let steps = open.request.steps.iter().zip(&open.progress).enumerate();
+            steps.map(move |(at, (step, progress))| ((*id, at), open, step, *progress))
+        })
+    }
+
+    fn find_begun(&self, wanted: impl Fn(&ApprovalRequest, &ApprovalStep) -> bool) -> Option<StepId> {
+        self.steps().find_map(|(id, open, step, progress)| {
+            (progress == Progress::Begun && wanted(&open.request, step) && self.status_of(open).is_approved())
+                .then_some(id)
+        })
+    }
+
+    fn set_progress(&mut self, (id, at): StepId, progress: Progress) {
+        let all = &mut self.approvals_mut().open;
+        all.entry(id).and_modify(|open| open.progress[at] = progress);
+        all.retain(|_, open| open.progress.iter().any(|step| *step != Progress::Done));
+    }
+
+    pub(crate) fn use_up(&mut self, step: StepId) {
+        if !mutant::is_on(Mutant::ReuseApproval) {
+            self.set_progress(step, Progress::Done);
+        }
+    }
+
+    fn begin_step(
+        &mut self,
+        now: UnixMillis,
+        requester: Principal,
+        step: ApprovalStep,
+        command: Option<ClientId>,
+    ) -> Result<ApprovalId, Rejection> {
+        self.check_possible(&step.action)?;
+        let known = self.steps().find_map(|(id, open, known, progress)| {
+            (open.request.requester == requester && *known == step && progress != Progress::Done)
+                .then_some(id)
+        });
+        let id = match known {
+            Some(id) => id,
+            None => self.open_request(now, requester, step.clone(), command)?,
+        };
+        if self.approvals.open.get(&id.0).is_some_and(|open| self.status_of(open).is_approved()) {
+            // An entry does not name its request, and must not use up another one.
+            if let Some(other) =
+                self.find_begun(|_, other| other.action == step.action && step.action.has_entry())
+            {
+                self.set_progress(other, Progress::Waiting);
+            }
+            self.set_progress(id, Progress::Begun);
+        }
+        Ok(id.0)
+    }
+
+    /// Nobody is asked to approve what would be refused.
+    fn check_possible(&self, action: &GuardedAction) -> Result<(), Rejection> {
+        use GuardedAction as A;
+        let (mut copy, index) = (self.clone(), self.applied);
+        let require = |exists: &dyn Fn(_) -> bool| match action.objects().iter().find(|id| !exists(**id)) {
+            Some(missing) => Err(Rejection::NoSuchObject(*missing)),
+            None => Ok(()),
+        };
+        match action.clone() {
+            A::Delete(name, _)
+            | A::ForceDelete(name, _)
+            | A::Modify(name, _)
+            | A::Use(name, _)
+            | A::SetPin(name, _) => {
+                let (partition, _) = self.partition_named(&name)?;
+                require(&|object| self.content_in(partition, object).is_some())
+            }
+            A::Copy(..) => require(&|object| self.object(object).is_some()),
+            A::Partition(name, change) => copy.change_partition(index, name, change),
+            A::AddClient(name, key, new) => copy.add_new_client(index, &name, key, new),
+            A::ReplaceClient(name, _) | A::LoginByCertificate(name) | A::ReadableKeys(name) => {
+                self.check_client(Some(&Principal::of_application(&name)))
+            }
+            A::AddOperator(name, key, role) => copy.add_operator(name, key, &role).map(drop),
+            A::ReplaceOperator(name, key) => copy.replace_operator_key(name, key),
+            A::SetOperatorScope(name, scope) => copy.set_operator_scope(name, &scope),
+            A::RemoveOperator(name) => copy.remove_operator(name),
+            A::SetRule(scope, rule) => copy.set_approval_rule(scope, rule),
+            A::SetOption(option) => option.check().map_err(malformed),
+            A::Invite(..) | A::RemoveMember(_) | A::AcceptTokens(_) | A::SetRecoveryKeys(_) => Ok(()),
+        }
+    }
+
+    /// A request that gains a step gets a new number, so that nobody approves more than was shown under the old one.
+    fn open_request(
+        &mut self,
+        now: UnixMillis,
+        requester: Principal,
+        step: ApprovalStep,
+        command: Option<ClientId>,
+    ) -> Result<StepId, Rejection> {
+        let (group, epoch) =
+            self.group().map(|group| (group.id, group.epoch)).ok_or(Rejection::NotBootstrapped)?;
+        let life = self.rules_for(&step.action).values().map(|rule| rule.life_seconds).min();
+        let expires =
+            UnixMillis(now.0.saturating_add(life.ok_or(ApprovalRejection::NotNeeded)?.saturating_mul(1000)));
+        let Approvals { open, last, .. } = self.approvals_mut();
+        let is_own = |open: &OpenRequest| open.request.requester == requester;
+        let earlier = open.extract_if(.., |_, open| {
+            is_own(open) && command.is_some() && open.command == command && open.signers.is_empty()
+        });
+        let mut steps: Vec<_> = earlier.flat_map(|(_, open)| open.request.steps).collect();
+        let at = steps.partition_point(|other| other.action.objects() < step.action.objects());
+        steps.insert(at, step);
+        if open.values().filter(|open| is_own(open)).count() >= limits::APPROVAL_REQUESTS_EACH_MAX
+            || open.len() >= limits::APPROVAL_REQUESTS_MAX
+        {
+            return Err(ApprovalRejection::TooManyRequests.into());
+        }
+        if !codec::encoded_len(&(&requester, &steps))
+            .is_ok_and(|bytes| bytes <= limits::APPROVAL_STEPS_MAX_BYTES)
+        {
+            return Err(malformed("it is too large to be approved: divide it into several commands"));
+        }
+        last.0 += 1;
+        let progress = vec![Progress::Waiting; steps.len()];
+        let request = ApprovalRequest { group, epoch, id: *last, requester, expires, steps };
+        open.insert(*last, OpenRequest { request, command, signers: BTreeSet::new(), progress });
+        Ok((*last, at))
+    }
+
+    fn approve(&mut self, id: ApprovalId, approval: &Approval) -> Result<(), Rejection> {
+        let open = self.approvals.open.get(&id).ok_or(ApprovalRejection::NotOpen(id))?;
+        let (key, rules) = (Fingerprint::of(&approval.public_key), self.status_of(open).rules);
+        let algorithm: &dyn VerificationAlgorithm = if self.recovery_fingerprints().contains(&key) {
+            &RSA_PKCS1_2048_8192_SHA256
+        } else if rules
+            .iter()
+            .flat_map(|it| &it.rule.operators)
+            .any(|name| self.access.has_operator(name, key))
+        {
+            &ECDSA_P256_SHA256_ASN1
+        } else {
+            return Err(ApprovalRejection::NotAnApprover(id).into());
+        };
+        let signer = UnparsedPublicKey::new(algorithm, &approval.public_key);
+        if !open.request.signed_bytes().is_ok_and(|bytes| signer.verify(&bytes, &approval.signature).is_ok())
+        {
+            return Err(ApprovalRejection::WrongSignature(id).into());
+        }
+        self.approvals_mut().open.entry(id).and_modify(|open| _ = open.signers.insert(key));
+        Ok(())
+    }
+
+    /// Nobody cancels the request of another, or an operator could prevent its own removal.
+    fn cancel(&mut self, id: ApprovalId, who: &Principal) -> Result<(), Rejection> {
+        let key = self
+            .access
+            .operators()
+            .find(|(name, _)| Principal::of_operator(name) == *who)
+            .map(|(_, key)| key);
+        let all = &mut self.approvals_mut().open;
+        let open = all.get_mut(&id).ok_or(ApprovalRejection::NotOpen(id))?;
+        if open.request.requester == *who {
+            all.remove(&id);
+        } else if !key.is_some_and(|key| open.signers.remove(&key)) {
+            return Err(ApprovalRejection::NotOwn(id, open.request.requester.clone()).into());
+        }
+        Ok(())
+    }
+
+    /// For a new epoch: they may have run in the part of the history that is lost.
+    pub(crate) fn drop_approval_requests(&mut self) {
+        self.approvals_mut().open.clear();
+    }
+
+    /// The next holder of an operator's name must not inherit them.
+    pub(crate) fn drop_requests_of(&mut self, requester: &Principal) {
+        self.approvals_mut().open.retain(|_, open| open.request.requester != *requester);
+    }
+}

@@ -1,0 +1,195 @@
+//! Which rules an action has to satisfy.
+//!
+//! Invariants: an active rule is for the group or an existing partition, and names enough existing operators.
+
+use crate::apply::malformed;
+use crate::{ApprovalRejection, Rejection, State};
+use keyraft_core::domain::{
+    ApprovalRule, ApprovalRules, GuardedAction, Name, ObjectClass, ObjectId, OperatorRole, PartitionChange,
+    PartitionId, Principal, RuleScope,
+};
+use keyraft_core::limits;
+use std::collections::BTreeMap;
+
+type Rule<'a> = (&'a RuleScope, &'a ApprovalRule);
+
+impl State {
+    /// The group's rules.
+    pub fn approval_rules(&self) -> &ApprovalRules {
+        &self.approvals.rules
+    }
+
+    /// True if a rule holds for this partition.
+    pub fn is_guarded(&self, partition: PartitionId) -> bool {
+        !self.approvals.rules.active.is_empty() && self.rule_in(partition).is_some()
+    }
+
+    /// True if an action has to satisfy a rule.
+    pub fn needs_approval(&self, action: &GuardedAction) -> bool {
+        !self.rules_for(action).is_empty() && !self.is_harmless(action)
+    }
+
+    fn rule(&self, scope: &RuleScope) -> Option<Rule<'_>> {
+        self.approvals.rules.active.get_key_value(scope)
+    }
+
+    fn rule_named(&self, partition: &Name) -> Option<Rule<'_>> {
+        self.rule(&RuleScope::Partition(partition.clone())).or_else(|| self.rule(&RuleScope::Group))
+    }
+
+    fn rule_in(&self, partition: PartitionId) -> Option<Rule<'_>> {
+        self.rule_named(&self.partition(partition)?.name)
+    }
+
+    pub(super) fn rules_for(&self, action: &GuardedAction) -> BTreeMap<&RuleScope, &ApprovalRule> {
+        use GuardedAction as A;
+        let all = || self.approvals.rules.active.iter();
+        // A new member or recovery key gets the keys of all partitions. Without a rule for the group, each has a say.
+        let has_group_rule = self.rule(&RuleScope::Group).is_some();
+        let of_group = all().filter(|(scope, _)| !has_group_rule || **scope == RuleScope::Group);
+        match action {
+            A::Delete(name, _)
+            | A::ForceDelete(name, _)
+            | A::Modify(name, _)
+            | A::Use(name, _)
+            | A::SetPin(name, _)
+            | A::Partition(name, _) => BTreeMap::from_iter(self.rule_named(name)),
+            A::Copy(objects, _) if objects.iter().all(|id| self.object(*id).is_some()) => {
+                objects.iter().filter_map(|id| self.rule_in(self.placement(*id).partition)).collect()
+            }
+            A::AddClient(name, _, new) => {
+                BTreeMap::from_iter(self.rule_named(new.partition.as_ref().unwrap_or(name)))
+            }
+            A::ReplaceClient(name, _) | A::LoginByCertificate(name) | A::ReadableKeys(name) => {
+                let grants = self.grants().of(&Principal::of_application(name));
+                grants.into_iter().filter_map(|(partition, _)| self.rule_in(partition)).collect()
+            }
+            A::ReplaceOperator(name, _) | A::RemoveOperator(name) => {
+                of_group.chain(all().filter(|(_, rule)| rule.operators.contains(name))).collect()
+            }
+            A::SetRule(scope, _) if self.rule(scope).is_some() => {
+                self.rule(scope).into_iter().chain(self.rule(&RuleScope::Group)).collect()
+            }
+            A::SetRule(..)
+            | A::Copy(..)
+            | A::AddOperator(..)
+            | A::SetOperatorScope(..)
+            | A::Invite(..)
+            | A::RemoveMember(_)
+            | A::AcceptTokens(_)
+            | A::SetOption(_)
+            | A::SetRecoveryKeys(_) => of_group.collect(),
+        }
+    }
+
+    /// True if it widens nothing in this state. So a command whose answer was lost can be run again.
+    fn is_harmless(&self, action: &GuardedAction) -> bool {
+        use GuardedAction as A;
+        let is_public = |id: &ObjectId| {
+            self.object(*id)
+                .is_some_and(|row| matches!(row.class, ObjectClass::PublicKey | ObjectClass::Certificate))
+        };
+        match action {
+            A::Use(_, objects) | A::Copy(objects, _) => objects.iter().all(is_public),
+            A::AddClient(name, key, _) | A::ReplaceClient(name, key) => self.applications.has(name, *key),
+            A::AddOperator(name, key, _) | A::ReplaceOperator(name, key) => {
+                self.access.has_operator(name, *key)
+            }
+            A::RemoveMember(member) => self.member(*member).is_none(),
+            A::AcceptTokens(names) => names.is_empty(),
+            A::SetRule(scope, rule) => self.approvals.rules.active.get(scope) == rule.as_ref(),
+            A::SetOption(option) => {
+                let mut options = self.options;
+                options.set(*option);
+                options == self.options
+            }
+            // `partition create` sets the first PINs.
+            A::SetPin(name, role) => self.partition_named(name).is_ok_and(|(id, _)| {
+                let is_granted =
+                    id.is_default() || self.grants().clients().any(|who| self.role_in(who, id).is_some());
+                !is_granted
+                    && self.partition_usage(id).objects == 0
+                    && self.pins_in(id).pin(*role).hash.is_none()
+            }),
+            A::Partition(name, change) => {
+                self.partition_named(name).is_ok_and(|(id, partition)| match change {
+                    PartitionChange::Grant(client, role) => self.role_in(client, id) >= Some(*role),
+                    PartitionChange::Set(settings) => {
+                        settings.keep_deleted_seconds >= Some(partition.keep_deleted_seconds)
+                    }
+                    PartitionChange::RefuseUnlocked(_) => !partition.refuses_unlocked_keys,
+                    _ => false,
+                })
+            }
+            _ => false,
+        }
+    }
+
+    pub(crate) fn set_approval_rule(
+        &mut self,
+        scope: RuleScope,
+        rule: Option<ApprovalRule>,
+    ) -> Result<(), Rejection> {
+        if let RuleScope::Partition(name) = &scope {
+            self.partition_named(name)?;
+        }
+        rule.iter().try_for_each(|rule| self.check_rule(&scope, rule))?;
+        if rule.is_some() && self.rule(&scope).is_none() {
+            // Nobody has approved them.
+            self.invites.clear();
+        }
+        let ApprovalRules { active, suspended } = &mut self.approvals_mut().rules;
+        suspended.remove(&scope);
+        active.remove(&scope);
+        active.extend(rule.map(|rule| (scope, rule)));
+        self.drop_requests_without_rule();
+        Ok(())
+    }
+
+    fn check_rule(&self, scope: &RuleScope, rule: &ApprovalRule) -> Result<(), Rejection> {
+        for name in &rule.operators {
+            if self.operator_role(name)? == OperatorRole::BackupOnly {
+                return Err(ApprovalRejection::BackupOnly(name.clone()).into());
+            }
+        }
+        if !(1..=rule.operators.len()).contains(&rule.required.into())
+            || rule.operators.len() > limits::APPROVERS_MAX
+            || !limits::APPROVAL_LIFE_SECONDS.contains(&rule.life_seconds)
+        {
+            return Err(malformed("a value of the rule is out of range: see 'keyraft approval set --help'"));
+        }
+        if self.rule(scope).is_none() && self.approvals.rules.active.len() >= limits::APPROVAL_RULES_MAX {
+            return Err(malformed("too many partitions have a rule of their own: set one for the group"));
+        }
+        if self.recovery_fingerprints().is_empty() {
+            return Err(ApprovalRejection::NoRecoveryKey.into());
+        }
+        Ok(())
+    }
+
+    /// Their commands now run without using them up, so they could run a second time under a later rule.
+    fn drop_requests_without_rule(&mut self) {
+        let mut open = self.approvals.open.clone();
+        open.retain(|_, open| !self.status_of(open).rules.is_empty());
+        self.approvals_mut().open = open;
+    }
+
+    /// Takes an operator out of all rules, unless one of them could then never be satisfied.
+    pub(crate) fn remove_approver(&mut self, name: &Name) -> Result<(), Rejection> {
+        let rules = &mut self.approvals_mut().rules.active;
+        let needs_all = |rule: &ApprovalRule| rule.operators.len() <= rule.required.into();
+        if let Some((scope, _)) =
+            rules.iter().find(|(_, rule)| rule.operators.contains(name) && needs_all(rule))
+        {
+            return Err(ApprovalRejection::LastApprovers(name.clone(), scope.clone()).into());
+        }
+        rules.values_mut().for_each(|rule| _ = rule.operators.remove(name));
+        Ok(())
+    }
+
+    /// For a restored group. No operator's folder reaches it, and whoever restores it has the recovery key.
+    pub fn suspend_approval_rules(&mut self) {
+        let ApprovalRules { active, suspended } = &mut self.approvals_mut().rules;
+        suspended.append(active);
+    }
+}

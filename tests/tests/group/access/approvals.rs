@@ -1,0 +1,226 @@
+//! Commands that need the approval of several operators.
+
+use super::audit::wait_for_record;
+use keyraft_engine::audit::Outcome;
+use keyraft_node::exit::Exit::{self, Done, NeedsApproval, NotFound, Refused};
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::commands::{make_primary, run, run_json};
+use keyraft_tests::group::write_private;
+use keyraft_tests::rotation::wait_for_rotation;
+use keyraft_tests::{Group, backups, eventually};
+use serde_json::{Value, json};
+
+const RULE: &str = "approval set --required 2 --approvers ann,bob,eve";
+const SIGN: &str = "key sign root --partition ca --in domain-secret --out root.sig";
+
+pub async fn run_all(group: &Group, prefix: &str, lines: &str, exit: Exit) {
+    for line in lines.lines() {
+        run(group, 0, &format!("{prefix}{}", line.trim()), exit).await;
+    }
+}
+
+async fn form(members: usize) -> Group {
+    let group = Group::form_recoverable(&vec![Embedded; members]).await;
+    let lines = "partition create ca --keep-deleted 1d
+        key create ec:p256 --label root --partition ca --protect
+        operator add ann --out ann
+        operator add bob --out bob --partition ca
+        operator add eve --out eve --read-only";
+    run_all(&group, "", lines, Done).await;
+    group
+}
+
+/// Runs a command that has to wait, and returns its request.
+async fn ask(group: &Group, line: &str) -> Value {
+    let output = group.run(0, &Vec::from_iter(line.split(' ').chain(["--json"]))).await;
+    assert_eq!(output.code, i32::from(NeedsApproval.code()), "{line}: {}", output.text());
+    serde_json::from_str(&output.stdout).expect(line)
+}
+
+async fn approve(group: &Group, who: &str, request: &Value) -> Value {
+    run_json(group, &format!("--operator {who} approval approve {}", request["request"])).await
+}
+
+async fn run_approved(group: &Group, line: &str, shown: &str) {
+    let request = ask(group, line).await;
+    assert!(request["steps"].to_string().contains(shown), "{line}: {request}");
+    assert_eq!(approve(group, "bob", &request).await["approved"], false, "{line}");
+    assert_eq!(approve(group, "eve", &request).await["approved"], true, "{line}");
+    run(group, 0, line, Done).await;
+    assert_eq!(run_json(group, "approval list").await["requests"], json!([]), "{line}");
+}
+
+#[tokio::test]
+async fn each_dangerous_command_runs_after_one_request_and_uses_it_up() {
+    let (group, other) = (form(2).await, Group::form(&[Embedded]).await);
+    run_json(&other, &format!("operator add source --out {}", group.path("other").display())).await;
+    write_private(&group.path("pin"), "a-new-user-pin");
+    run_json(&group, RULE).await;
+    make_primary(&group, 1).await;
+    let free = "key create aes:256 --label data
+        key protect data
+        partition create web --pin-file pin
+        partition set ca --keep-deleted 2d
+        option set weak_keys refuse
+        backup create keys.backup";
+    run_all(&group, "", free, Done).await;
+    run_all(&group, "", "client grant nobody ca\noperator remove nobody", NotFound).await;
+    for (line, shown) in [
+        (SIGN, "sign 32 bytes"),
+        ("key csr root --partition ca --subject CN=root --out root.csr", "sign"),
+        ("key encrypt data --in pin --out secret", "encrypt 14 bytes"),
+        ("key decrypt data --in secret --out plain", "decrypt"),
+        ("key copy root --partition ca --to other --to-partition default", "to the group"),
+        ("key unprotect data", "unprotect object"),
+        ("key move data --to ca", "to 'ca'"),
+        ("key delete data --partition ca", "can be restored for 2d"),
+        ("key purge data --partition ca", "for good"),
+        ("key delete root --partition ca --force", "even if protected"),
+        ("partition set ca --keep-deleted off", "keep-deleted"),
+        ("pin set --partition ca --pin-file pin --role so", "so PIN"),
+        ("client add plain --out plain-client", "officer of the partition 'default'"),
+        ("client add web --partition web --out web", "user of the partition 'web'"),
+        ("client add db --kmip", "login by certificate, readable keys"),
+        ("client renew db --out db-2", "its earlier keys stay valid"),
+        ("client grant web ca", "the role user"),
+        ("client set web --login certificate", "without a PIN"),
+        ("client add web --replace --out web-2", "the TLS key"),
+        ("operator add job --backup-only --out job", "backups only"),
+        ("operator add joe --out joe", "full access to the whole group"),
+        ("operator set joe --partition web", "the partitions web"),
+        ("operator remove joe", "'joe'"),
+        ("option set allow_init_token true", "allow_init_token to true"),
+        ("option set smk_rotation 30d", "smk_rotation to 30d"),
+        ("invite", "gets all keys"),
+    ] {
+        run_approved(&group, line, shown).await;
+    }
+    make_primary(&group, 0).await;
+    run_approved(&group, "member leave m2", "its name is 'b'").await;
+    run_all(&group, "", "client revoke web ca\nclient remove web", Done).await;
+    run_approved(&group, "approval reset", "remove the approval rule").await;
+    run_json(&group, "invite").await;
+}
+
+#[tokio::test]
+async fn approval_is_for_one_requester_and_one_signature_and_survives_a_failover_and_a_rotation() {
+    let mut group = form(3).await;
+    run_json(&group, &format!("{RULE} --partition ca")).await;
+    let elsewhere =
+        "key create ec:p256 --label tls\nkey sign tls --in domain-secret --out tls.sig\nkey delete tls";
+    run_all(&group, "", elsewhere, Done).await;
+    let by_ann = format!("--operator ann {SIGN}");
+    let request = ask(&group, &by_ann).await;
+    assert_eq!(request["objects"][0]["label"], "root");
+    let as_root = run(&group, 0, &format!("approval approve {}", request["request"]), Refused).await;
+    assert!(as_root.contains("is no approver"), "{as_root}");
+    run(&group, 0, &format!("approval cancel {}", request["request"]), Refused).await;
+    approve(&group, "ann", &request).await;
+    assert_eq!(ask(&group, &by_ann).await["request"], request["request"]);
+    run_json(&group, "smk rotate").await;
+    wait_for_rotation(&group, 0).await;
+    make_primary(&group, 2).await;
+    approve(&group, "bob", &request).await;
+    group.kill(2);
+    for other in [SIGN.into(), by_ann.replace("domain-secret", "tls.sig")] {
+        assert_ne!(ask(&group, &other).await["request"], request["request"]);
+    }
+    let runs = ["1.sig", "2.sig", "3.sig"].map(async |file| {
+        (group.run(0, &Vec::from_iter(by_ann.replace("root.sig", file).split(' '))).await.code, file)
+    });
+    let mut ends = futures::future::join_all(runs).await;
+    ends.sort_unstable();
+    assert_eq!(Vec::from_iter(ends.iter().map(|(code, _)| *code)), [0, 16, 16]);
+    run_json(&group, &format!("key verify root --partition ca --in domain-secret --signature {}", ends[0].1))
+        .await;
+    wait_for_record(&group, "operator:ann", "approval approve", Outcome::Ok).await;
+}
+
+#[tokio::test]
+async fn recovery_key_is_the_way_out_and_a_restore_suspends_the_rule() {
+    let mut group = form(1).await;
+    run_json(&group, RULE).await;
+    run_json(&group, "backup create keys.backup").await;
+    let short = "approval set --required 1 --approvers ann --within 2s";
+    let approve = format!("approval approve {} --recovery-key", ask(&group, short).await["request"]);
+    run(&group, 0, &format!("{approve} {}", backups::new_key(&group, "foreign").1), Refused).await;
+    assert_eq!(run_json(&group, &format!("{approve} recovery.key")).await["by_recovery_key"], true);
+    run_json(&group, short).await;
+    run(&group, 0, "invite", NeedsApproval).await;
+    eventually(async || match run_json(&group, "approval list").await {
+        list if list["requests"] == json!([]) => Ok(()),
+        list => Err(format!("has not expired: {list}")),
+    })
+    .await;
+
+    group.stop(0).await;
+    std::fs::remove_dir_all(group.members[0].data()).expect("is deleted");
+    let restored = group.run(0, &backups::restore("keys.backup", "recovery.key")).await;
+    restored.assert_success();
+    group.start(0).await;
+    run_json(&group, "operator add ann --replace --out ann-2").await;
+    let status = async || group.run(0, &["status"]).await.text().contains("suspended the approval rule");
+    assert!(status().await);
+    run_json(&group, RULE).await;
+    assert!(!status().await);
+    ask(&group, SIGN).await;
+}
+
+#[tokio::test]
+async fn operator_gets_no_value_of_a_readable_key_under_a_rule() {
+    use keyraft_core::domain::{AttributeType as A, AttributeValue::Bool, KeyAlgorithm};
+    let group = form(1).await;
+    let objects = keyraft_tests::keys::objects(&group.members[0].socket, keyraft_tests::STEP_LIMIT);
+    let readable = [(A::SENSITIVE, Bool(false)), (A::EXTRACTABLE, Bool(true))].into();
+    let aes =
+        keyraft_client::objects::NewObject::Generated("aes:256".parse::<KeyAlgorithm>().expect("is a type"));
+    let key = objects.create(&aes, &readable).await.expect("creates")[0].object;
+    let shows_value = async || {
+        let rows = [
+            objects.read(key).await,
+            objects.fetch(key).await,
+            objects.read_all(&[key]).await.map(|mut all| all.remove(0)),
+        ];
+        rows.map(|row| row.expect("reads").bytes(A::VALUE).is_some())
+    };
+    assert_eq!(shows_value().await, [true; 3]);
+    run_json(&group, RULE).await;
+    assert_eq!(shows_value().await, [false; 3]);
+    let unusable = [(A::DECRYPT, Bool(false))].into();
+    let refusal = objects.set_attributes(key, &unusable).await.expect_err("waits");
+    for who in ["ann", "bob"] {
+        approve(&group, who, &json!({"request": refusal.approval.expect("has a request").0})).await;
+    }
+    objects.set_attributes(key, &[(A::ENCRYPT, Bool(false))].into()).await.expect_err("is another change");
+    objects.set_attributes(key, &unusable).await.expect("is approved");
+    assert!(run(&group, 0, "drill --force", Refused).await.contains("approval"));
+}
+
+#[tokio::test]
+async fn rule_needs_a_recovery_key_and_enough_approvers() {
+    let group = Group::form(&[Embedded]).await;
+    run_all(&group, "operator add ", "ann --out ann\njob --backup-only --out job", Done).await;
+    for (rule, exit, why) in [
+        ("2 --approvers ann,ann", Exit::Usage, "different operators"),
+        ("2 --approvers ann,bob", NotFound, "no operator 'bob'"),
+        ("2 --approvers ann,job", Refused, "only creates backups"),
+        ("1 --approvers ann --partition ca", NotFound, "no partition 'ca'"),
+        ("1 --approvers ann", Refused, "no recovery key"),
+    ] {
+        let text = run(&group, 0, &format!("approval set --required {rule}"), exit).await;
+        assert!(text.contains(why), "{rule}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn how_to_runs_as_it_is_written() {
+    let group = Group::form_recoverable(&[Embedded]).await;
+    run_all(&group, "", "partition create ca\nkey create ec:p256 --label root --partition ca", Done).await;
+    let page: Vec<_> = include_str!("../../../../docs/how-to/approvals.md").split("```").collect();
+    for pair in page.chunks_exact(2) {
+        let exit = if pair[0].contains("exits with 16") { NeedsApproval } else { Done };
+        run_all(&group, "", pair[1].trim_start_matches("sh").replace("keyraft ", "").trim(), exit).await;
+    }
+    let list = run_json(&group, "approval list").await;
+    assert_eq!(json!([list["rules"][0]["approvers"], list["requests"]]), json!([["ann", "eve"], []]));
+}
