@@ -58,7 +58,10 @@ impl Call<'_> {
             );
         }
         let block = value.require(Tag::KEY_BLOCK)?;
-        // A key that came wrapped stays in the tokens, unless its client says otherwise.
+        // Otherwise Get, Register and Get would return a sensitive key in clear.
+        if attributes.fields().contains(&Tag::SENSITIVE.boolean(false)) {
+            return Err(Reason::PermissionDenied.because("a key that is wrapped with No Encoding stays sensitive: leave out Sensitive = false, or register it in clear"));
+        }
         let mut attributes = overriding(attributes.fields().to_vec(), &[sensitive]).fields().to_vec();
         attributes.extend(block.get(Tag::CRYPTOGRAPHIC_LENGTH).cloned());
         let attributes = Tag::ATTRIBUTES.structure(attributes);

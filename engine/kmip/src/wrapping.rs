@@ -151,10 +151,6 @@ impl Call<'_> {
     /// The object of a Register with TTLV Encoding, with its Key Value in clear.
     pub async fn decode_key_value(&self, value: &Item, wrapping: &Wrapping) -> Result<Item> {
         let block = value.require(Tag::KEY_BLOCK)?;
-        if matches!(wrapping.key.row.attributes.get(&A::UNWRAP_TEMPLATE), Some(V::Template(demands)) if !demands.is_empty())
-        {
-            return Err(needs_no_encoding());
-        }
         let (_, record) = self.create_session_key(wrapping.unwrap_method(block, readable_secret())?).await?;
         // The decoder's error could name bytes of the key.
         let decoded = ttlv::decode(record.bytes(A::VALUE)).unwrap_or_default();

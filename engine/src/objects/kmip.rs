@@ -79,6 +79,18 @@ impl Objects {
     }
 }
 
+/// An owner may wrap its key with any other, whatever restricts the key. That must not free a key that only a trusted key
+/// could wrap, or lift the demands of a template.
+fn check_stays_inside(unwrapping: &AttributeRecord, template: &Attributes) -> ApiResult<()> {
+    let is_restricted = unwrapping.flag(A::TRUSTED) || unwrapping.has_requirements(A::UNWRAP_TEMPLATE);
+    if is_restricted && template.get(&A::EXTRACTABLE) == Some(&V::Bool(true)) {
+        let text = "the wrapping key is trusted, or has a template for the keys that it unwraps: register the key with \
+                    No Encoding and Extractable = false";
+        return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
+    }
+    Ok(())
+}
+
 /// Checks the template of an unwrapped key. Only a KMIP client can ask to own that key.
 pub(super) fn plan_unwrapped_key(
     unwrapping: &AttributeRecord,
@@ -86,18 +98,14 @@ pub(super) fn plan_unwrapped_key(
     permit: &Permit<'_>,
 ) -> ApiResult<ImportPlan> {
     let required = unwrapping.attributes.get(&A::UNWRAP_TEMPLATE);
+    if is_kmip(permit) {
+        check_stays_inside(unwrapping, template)?;
+    }
     let (Caller::Kmip(client), Some(certificate), true) =
         (permit.caller(), permit.certificate(), key_owner::is_requested(template))
     else {
         return template::unwrap_or_derive_template(template, required, None);
     };
-    // An owner may wrap its key whatever restricts the key, which would lift the demands of the template.
-    if unwrapping.has_requirements(A::UNWRAP_TEMPLATE)
-        && template.get(&A::EXTRACTABLE) != Some(&V::Bool(false))
-    {
-        let text = "the wrapping key has a template for the keys that it unwraps: register the key with Extractable = false";
-        return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
-    }
     let mut template = template.clone();
     template.remove(&A::OWNER);
     let mut plan = template::unwrap_or_derive_template(&template, required, None)?;

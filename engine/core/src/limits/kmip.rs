@@ -28,6 +28,8 @@ pub const KMIP_CHANGE_TRIES: u32 = 64;
 pub const KMIP_FRESH_WAIT: Duration = Duration::from_secs(2);
 /// The destroyed objects that a partition remembers. It forgets the oldest first.
 pub const KMIP_TOMBSTONES_MAX: usize = 256;
+/// The same for all partitions together. The partition that remembers the most forgets first.
+pub const KMIP_GROUP_TOMBSTONES_MAX: usize = 16_384;
 /// The objects that a Locate with Maximum Items reads only to count them.
 pub const KMIP_COUNTED_READS_MAX: usize = 64;
 /// The Lease Time of all objects: how long a client should use its copy before it asks again.

@@ -1,11 +1,11 @@
 //! The last destroyed objects of KMIP clients, so that a client can tell a destroyed key from a wrong identifier. Each
-//! partition has its own bound, so none displaces those of another.
+//! partition has its own bound, and none displaces those of a partition that has fewer.
 
 use crate::apply::Applied;
 use crate::{Author, DeletionKind, RequestContext, State, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{LogIndex, ObjectId, PartitionId, Tombstone};
-use keyraft_core::limits::KMIP_TOMBSTONES_MAX;
+use keyraft_core::limits::{KMIP_GROUP_TOMBSTONES_MAX, KMIP_TOMBSTONES_MAX};
 use serde::{Deserialize, Serialize};
 
 /// An entry destroys one object, so its index orders the tombstones by age.
@@ -19,6 +19,17 @@ pub(crate) struct Tombstones(
 impl Tombstones {
     fn of(&self, partition: PartitionId) -> impl Iterator<Item = (&Position, &(ObjectId, Tombstone))> {
         self.0.range((partition, LogIndex(0))..=(partition, LogIndex(u64::MAX)))
+    }
+
+    fn add(&mut self, position: Position, row: (ObjectId, Tombstone)) {
+        self.0.insert(position, row);
+        self.keep_newest(position.0, KMIP_TOMBSTONES_MAX);
+        if self.0.len() > KMIP_GROUP_TOMBSTONES_MAX {
+            let all = Vec::from_iter(self.0.keys().copied());
+            if let Some([oldest, ..]) = all.chunk_by(|a, b| a.0 == b.0).max_by_key(|rows| rows.len()) {
+                self.0.remove(oldest);
+            }
+        }
     }
 
     fn keep_newest(&mut self, partition: PartitionId, count: usize) {
@@ -49,9 +60,38 @@ impl State {
     ) -> Applied {
         let effects = self.delete_objects(self.applied, request, author, vec![object], kind, tombstone.at)?;
         if effects.objects.contains(&object) {
-            self.tombstones.0.insert((author.partition, self.applied), (object, tombstone));
-            self.tombstones.keep_newest(author.partition, KMIP_TOMBSTONES_MAX);
+            self.tombstones.add((author.partition, self.applied), (object, tombstone));
         }
         Ok(effects)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::clock::UnixMillis;
+    use keyraft_core::domain::ObjectClass;
+
+    #[test]
+    fn full_group_forgets_the_oldest_of_its_largest_partition() {
+        let row = (
+            ObjectId(1),
+            Tombstone {
+                class: ObjectClass::Data,
+                is_opaque: false,
+                was_compromised: false,
+                at: UnixMillis(0),
+            },
+        );
+        let positions =
+            (0..1000).flat_map(|id| (0..100).map(move |index| (PartitionId(id), LogIndex(index))));
+        let mut all = Tombstones(
+            positions.take(KMIP_GROUP_TOMBSTONES_MAX - 1).map(|position| (position, row)).collect(),
+        );
+        let (largest, new) = (PartitionId(7), PartitionId(1000));
+        all.add((largest, LogIndex(100)), row);
+        all.add((new, LogIndex(101)), row);
+        assert_eq!((all.0.len(), all.of(new).count()), (KMIP_GROUP_TOMBSTONES_MAX, 1));
+        assert!(!all.0.contains_key(&(largest, LogIndex(0))));
     }
 }

@@ -3,6 +3,8 @@ import ctypes
 import hashlib
 import os
 import struct
+import subprocess
+from pathlib import Path
 from unittest import TestCase
 
 from cryptography.hazmat.primitives import hashes, keywrap
@@ -31,6 +33,8 @@ KW, KWP = T.BlockCipherMode.NISTKeyWrap, T.BlockCipherMode.AESKeyWrapPadding
 KEK, VALUE = bytes(range(32)), bytes(range(100, 132))
 WRAPPED = keywrap.aes_key_wrap(KEK, VALUE)
 ENCODED = keywrap.aes_key_wrap(KEK, bytes(T.KeyValue(T.KeyMaterial(VALUE))))
+A = pkcs11.Attribute
+TEMPLATE = {A.CLASS: pkcs11.ObjectClass.SECRET_KEY, A.KEY_TYPE: pkcs11.KeyType.AES, A.VALUE: KEK, A.TOKEN: True}
 kek = db.register(aes_key(KEK), usage("WrapKey", "UnwrapKey"), ACTIVE, T.CryptographicParameters(KW))
 
 
@@ -78,8 +82,7 @@ def with_aes() -> None:
     neighbour.refused("Sensitive", "Get", key, T.KeyWrapType.NotWrapped)
     assert (digest(key), digest(key, neighbour)) == (None, hashlib.sha256(VALUE).digest())
 
-    readable = db.register(symmetric(T.KeyMaterial(WRAPPED), by(kek, None)), T.Sensitive(False))
-    assert (get(readable), db.material(readable, T.KeyWrapType.NotWrapped)) == (WRAPPED, VALUE)
+    assert get(db.register(symmetric(T.KeyMaterial(WRAPPED), by(kek, None)))) == WRAPPED
     db.refused("NotExtractable", "Get", db.register(symmetric(WRAPPED, by(kek)), T.Extractable(False)))
 
 
@@ -134,6 +137,15 @@ def with_ttlv() -> None:
     assert "No Encoding" in refused("EncodingOptionError", symmetric(WRAPPED, wrapping))
 
 
+def sensitive_key_stays_sensitive() -> None:
+    wrapped = get(db.create(aes(), T.Sensitive(True)), by(kek))
+    refused("PermissionDenied", symmetric(wrapped, by(kek)), T.Sensitive(False))
+    refused("EncodingOptionError", symmetric(wrapped, by(kek, encoding=None)))
+    copy = db.register(symmetric(wrapped, by(kek)))
+    keyraft("key", "release", copy.value, "--partition", "db", "--to", "db", "--yes")
+    db.refused("Sensitive", "Get", copy, T.KeyWrapType.NotWrapped)
+
+
 def digests() -> None:
     for described, has_digest in [(aes(), True), *[([HMAC, T.CryptographicLength(n)], n == 512) for n in (512, 576)]]:
         key = db.create(described, T.Sensitive(True))
@@ -143,18 +155,21 @@ def digests() -> None:
 
 
 def restrictions_of_the_module(session: pkcs11.Session) -> None:
-    A, stored = pkcs11.Attribute, 0xCB520002
+    stored = 0xCB520002
     for attribute in [A.UNWRAP_TEMPLATE, stored]:
         session.attribute_mapper.register_handler(attribute, bytes, bytes)
     true = ctypes.c_bool(True)
-    session.create_object({
-        A.CLASS: pkcs11.ObjectClass.SECRET_KEY, A.KEY_TYPE: pkcs11.KeyType.AES, A.VALUE: KEK, A.TOKEN: True,
-        A.LABEL: "strict", A.UNWRAP_TEMPLATE: struct.pack("LPL", A.SENSITIVE, ctypes.addressof(true), 1)})
+    demands = struct.pack("LPL", A.SENSITIVE, ctypes.addressof(true), 1)
+    session.create_object({**TEMPLATE, A.LABEL: "strict", A.UNWRAP_TEMPLATE: demands})
     (strict,) = db.locate(name("strict"))
-    assert "Extractable = false" in refused("PermissionDenied", symmetric(WRAPPED, by(strict)))
-    refused("InvalidField", symmetric(WRAPPED, by(strict)), T.Sensitive(False), T.Extractable(False))
-    refused("EncodingOptionError", symmetric(ENCODED, by(strict, encoding=None)))
-    assert digest(db.register(symmetric(WRAPPED, by(strict)), T.Extractable(False))) is None
+    for restricted in [strict, db.locate(name("trusted"))[0]]:
+        assert "Extractable = false" in refused("PermissionDenied", symmetric(WRAPPED, by(restricted)))
+        refused("PermissionDenied", symmetric(ENCODED, by(restricted, encoding=None)))
+        key = db.register(symmetric(WRAPPED, by(restricted)), T.Extractable(False))
+        assert digest(key) is None
+        with TestCase().assertRaises(subprocess.CalledProcessError):
+            keyraft("key", "release", key.value, "--partition", "db", "--to", "db", "--yes")
+        db.refused("NotExtractable", "Get", key, T.KeyWrappingSpecification(by(kek)))
 
     key = db.create(aes(), T.Sensitive(True), name("guarded"))
     guarded = session.get_key(label="guarded")
@@ -164,8 +179,14 @@ def restrictions_of_the_module(session: pkcs11.Session) -> None:
     assert digest(key) is None
 
 
-for check in [with_aes, wrong_requests, with_pairs, with_ttlv, digests]:
+for check in [with_aes, wrong_requests, with_pairs, with_ttlv, sensitive_key_stays_sensitive, digests]:
     check()
 os.environ["KEYRAFT_CONFIG"] = os.path.abspath("db/client.toml")
-with pkcs11.lib(os.environ["KMIP_MODULE"]).get_token(token_label="db").open(rw=True, user_pin="unused") as opened:
+Path("officer-pin").write_text("officer-1234")
+Path("officer-pin").chmod(0o600)
+keyraft("pin", "set", "--so", "--partition", "db", "--pin-file", "officer-pin")
+token = pkcs11.lib(os.environ["KMIP_MODULE"]).get_token(token_label="db")
+with token.open(rw=True, so_pin="officer-1234") as opened:
+    opened.create_object({**TEMPLATE, A.LABEL: "trusted", A.PRIVATE: False, A.TRUSTED: True})
+with token.open(rw=True, user_pin="unused") as opened:
     restrictions_of_the_module(opened)
