@@ -184,7 +184,7 @@ for check in [with_aes, wrong_requests, with_pairs, with_ttlv, sensitive_key_sta
 os.environ["KEYRAFT_CONFIG"] = os.path.abspath("db/client.toml")
 Path("officer-pin").write_text("officer-1234")
 Path("officer-pin").chmod(0o600)
-keyraft("pin", "set", "--so", "--partition", "db", "--pin-file", "officer-pin")
+keyraft("pin", "set", "--role", "so", "--partition", "db", "--pin-file", "officer-pin")
 token = pkcs11.lib(os.environ["KMIP_MODULE"]).get_token(token_label="db")
 with token.open(rw=True, so_pin="officer-1234") as opened:
     opened.create_object({**TEMPLATE, A.LABEL: "trusted", A.PRIVATE: False, A.TRUSTED: True})
