@@ -15,23 +15,29 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     // A member that lost records would look faster than it is.
     group.set_option("audit_full", "stop").await?;
     let mut rows = Vec::new();
-    for callers in [1, 8] {
+    // With the smaller limit, the members also sort the records of old files into their shares, and delete them.
+    for (callers, keep_mib) in [(1, "1024"), (8, "1024"), (8, "8")] {
+        group.run(0, &["option", "set", "audit_keep_mib", keep_mib, "--yes"]).await?;
         print_progress(format!("audit: {callers} callers"));
         let (mut plain, mut recorded) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
             for (value, rates) in [("false", &mut plain), ("true", &mut recorded)] {
-                group.set_option("audit_uses", value).await?;
+                group.run(0, &["audit", "set", "--uses", value]).await?;
                 let task = Task { callers, seconds };
                 rates.push(run_measurement(&group, &task, async || Ok(())).await?.mean_rate());
             }
         }
         let ratio = load::median(recorded.iter().zip(&plain).map(|(with, without)| with / without).collect());
         let [plain, recorded] = [plain, recorded].map(|rates| table::rate(load::median(rates)));
-        rows.push(vec![callers.to_string(), plain, recorded, format!("{ratio:.2}")]);
+        rows.push(vec![callers.to_string(), keep_mib.into(), plain, recorded, format!("{ratio:.2}")]);
     }
     let heading = format!(
         "Recorded uses: signatures per second, three members, medians of {rounds} alternating rounds"
     );
-    table::print(&heading, &["callers", "not recorded", "recorded", "ratio (goal: 0.8)"], &rows);
+    table::print(
+        &heading,
+        &["callers", "audit_keep_mib", "not recorded", "recorded", "ratio (goal: 0.9)"],
+        &rows,
+    );
     Ok(())
 }

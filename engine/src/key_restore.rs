@@ -35,8 +35,11 @@ impl KeyRestores {
             KeyRestoreRequest::Prepare(origins) => {
                 BackupAnswer::Prepared(self.prepare(&origins).await?.into())
             }
-            KeyRestoreRequest::Create { change, partition, generation, objects } => {
-                BackupAnswer::Restored(self.create(change, partition, generation, &objects, until).await?)
+            KeyRestoreRequest::Create { change, partition, generation, objects, source } => {
+                let is_recorded = source.is_some_and(|source| source.is_recorded);
+                BackupAnswer::Restored(
+                    self.create(change, partition, generation, &objects, is_recorded, until).await?,
+                )
             }
             KeyRestoreRequest::Find { partition, generation, objects } => {
                 let objects = self.open(generation, TO_FIND, &objects)?;
@@ -98,6 +101,7 @@ impl KeyRestores {
         partition: PartitionId,
         generation: Generation,
         sealed: &Envelope,
+        is_recorded: bool,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         let _running = self.objects.lock_restores().await;
@@ -122,7 +126,7 @@ impl KeyRestores {
         let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
         let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
         let permit = self.objects.operator_permit(partition)?;
-        let to = Destination { protected: sent.protected, ..Destination::new(&permit) };
+        let to = Destination { protected: sent.protected, is_recorded, ..Destination::new(&permit) };
         let created = self.objects.create_and_replicate(context, &source, &to, until).await?;
         // The first attempt of a repeated request may have created only one half of a pair.
         if created.len() == origins.len() {

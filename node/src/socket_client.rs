@@ -6,7 +6,7 @@ use crate::restart_note::RestartNote;
 use keyraft_client::{CallError, Connection};
 use keyraft_core::clock::Clock;
 use keyraft_engine::transport::{LinkError, check_socket_path};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind};
+use keyraft_protocol::{Answer, ApiError, AuditRequest, ClientRequest, FailureKind};
 use parking_lot::Mutex;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,8 @@ pub struct SocketClient {
 struct Connections {
     path: PathBuf,
     idle: Arc<Mutex<Vec<Connection>>>,
+    /// Named to the member for its audit log.
+    sudo_user: Option<String>,
 }
 
 impl Deref for SocketClient {
@@ -37,7 +39,19 @@ impl Deref for SocketClient {
 impl SocketClient {
     /// Connects when it is first used.
     pub fn new(path: PathBuf) -> Self {
-        let connections = Connections { path, idle: Arc::default() };
+        Self::with_sudo_user(path, None)
+    }
+
+    /// The same for a command that a person may have run with sudo or doas.
+    pub fn for_person(path: PathBuf) -> Self {
+        Self::with_sudo_user(
+            path,
+            ["SUDO_USER", "DOAS_USER"].iter().find_map(|name| std::env::var(name).ok()),
+        )
+    }
+
+    fn with_sudo_user(path: PathBuf, sudo_user: Option<String>) -> Self {
+        let connections = Connections { path, idle: Arc::default(), sudo_user };
         let shared = connections.clone();
         Self {
             connections,
@@ -83,20 +97,34 @@ impl SocketClient {
 impl Connections {
     fn open(&self) -> Result<Connection, ApiError> {
         check_socket_path(&self.path).map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
-        Connection::open_for_commands(&self.path).map_err(|error| {
-            let path = self.path.display();
-            let why = match error {
-                CallError::Failed(failure) if failure.kind == FailureKind::Forbidden => {
-                    return ApiError::new(failure.kind, format!("{path}: refused: {}", failure.message));
-                }
-                error if error.is_timeout() => "not reachable: no answer in time".into(),
-                error => error.to_string(),
-            };
-            let text =
-                format!("{path}: {why}. Is the member running ('keyraft serve'), and is this its socket?");
-            // Nothing was sent, so the request can be repeated.
-            ApiError::new(FailureKind::NotPrimary { primary: None }, text)
-        })
+        Connection::open_for_commands(&self.path).and_then(|connection| self.name_person(connection)).map_err(
+            |error| {
+                let path = self.path.display();
+                let why = match error {
+                    CallError::Failed(failure) if failure.kind == FailureKind::Forbidden => {
+                        return ApiError::new(failure.kind, format!("{path}: refused: {}", failure.message));
+                    }
+                    error if error.is_timeout() => "not reachable: no answer in time".into(),
+                    error => error.to_string(),
+                };
+                let text = format!(
+                    "{path}: {why}. Is the member running ('keyraft serve'), and is this its socket?"
+                );
+                // Nothing was sent, so the request can be repeated.
+                ApiError::new(FailureKind::NotPrimary { primary: None }, text)
+            },
+        )
+    }
+
+    fn name_person(&self, mut connection: Connection) -> Result<Connection, CallError> {
+        let Some(name) = self.sudo_user.clone() else { return Ok(connection) };
+        match connection
+            .call(&ClientRequest::Audit(AuditRequest::SudoUser(name)), keyraft_core::limits::OVERALL)
+        {
+            // A member refuses it if it is older, or if the caller is no operator.
+            Ok(_) | Err(CallError::Failed(_)) => Ok(connection),
+            Err(error) => Err(error),
+        }
     }
 
     /// None if the member had closed the connection, so that it has not received the request.

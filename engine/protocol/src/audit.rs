@@ -1,6 +1,6 @@
-//! The heads of audit logs, which members hold for each other.
+//! The heads of audit logs, which members hold for each other, and the requests that read these logs.
 
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 /// The last synced record of an audit log. Its hash depends on all records before it.
@@ -41,4 +41,72 @@ pub struct HeldAuditHeads {
     pub latest: Option<AuditHead>,
     /// Earlier heads that the log did not continue. Each shows that its files were changed.
     pub abandoned: Vec<AuditHead>,
+}
+
+/// A client's request about the audit log. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum AuditRequest {
+    /// A local command names the user who has run it with sudo. The answer is Done.
+    SudoUser(String),
+    /// Asks whose uses a partition records, beginning with this key.
+    RecordedUses(PartitionId, ObjectId),
+    /// Lets a member write the records that wait, and lists its files.
+    Files(MemberId),
+    /// Reads a member's file from this byte on.
+    Read(MemberId, AuditFileName, u64),
+}
+
+/// The answer to an [`AuditRequest`]. The order of the variants is the wire format.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum AuditAnswer {
+    /// The answer to RecordedUses.
+    RecordedUses(RecordedUses),
+    /// The answer to Files.
+    Files(AuditListing),
+    /// The answer to Read.
+    Page(#[serde(with = "keyraft_core::codec::bytes")] Vec<u8>),
+    /// The member has deleted the file since it was listed.
+    Deleted,
+    /// Why the member cannot be asked. An error would make the caller try the other members.
+    Unavailable(String),
+}
+
+/// Whose uses a partition records, whatever the option `audit_uses` says.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RecordedUses {
+    /// True if it records those of all its keys.
+    pub partition: bool,
+    /// The keys that have the setting themselves, ascending.
+    pub keys: Vec<ObjectId>,
+    /// The first key that did not fit.
+    pub next: Option<ObjectId>,
+}
+
+/// The files of a member's audit log.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AuditListing {
+    /// Each with its length. Those of a share, and those of the chain, are in ascending order.
+    pub files: Vec<(AuditFileName, u64)>,
+    /// False if the member has records that it cannot write at the moment.
+    pub is_written: bool,
+}
+
+/// Names a file of an audit log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AuditFileName {
+    /// The share whose older records it keeps. None for a file of the chain.
+    pub share: Option<String>,
+    /// Its first record.
+    pub first: u64,
+}
+
+/// Where restored objects come from, according to the holder of the recovery key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RestoreSource {
+    /// The backup.
+    pub backup: super::BackupSummary,
+    /// Their ids in it.
+    pub objects: Vec<ObjectId>,
+    /// True if their uses were recorded.
+    pub is_recorded: bool,
 }

@@ -131,6 +131,7 @@ pub struct BackupStatus {
 
 /// A step of a restore into the running group. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum KeyRestoreRequest {
     /// Asks how the one or two objects with these origins have to be wrapped.
     Prepare(Vec<ObjectId>),
@@ -144,6 +145,8 @@ pub enum KeyRestoreRequest {
         generation: Generation,
         /// The objects under its envelope key, which proves that the sender has the recovery key.
         objects: Envelope,
+        /// For the audit log. Needs feature level 8.
+        source: Option<super::RestoreSource>,
     },
     /// Asks for the locked SMK of the generation in the answer to Prepare. Needs feature level 7.
     LockedSmk(Generation),

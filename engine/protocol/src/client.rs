@@ -194,6 +194,8 @@ pub enum ClientRequest {
     Dependencies,
     /// Reads, approves or cancels the requests that need approval.
     Approval(Box<super::ApprovalCall>),
+    /// Reads audit logs, or what they record. Needs a member with feature level 8.
+    Audit(super::AuditRequest),
 }
 
 impl ClientRequest {
@@ -382,6 +384,8 @@ pub enum Answer {
     Approval(super::ApprovalAnswer),
     /// The answer to [`ManagementRequest::OperatorRoles`].
     OperatorRoles(std::collections::BTreeMap<Name, keyraft_core::domain::OperatorRole>),
+    /// The answer to Audit.
+    Audit(super::AuditAnswer),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -8,7 +8,8 @@ mod activity; // recent activity, for the dashboard
 mod addresses; // leases for virtual addresses
 mod approval; // approvals
 mod approval_table; // which requests need approval
-mod audit; // the heads of audit logs
+mod audit; // the heads and the files of audit logs
+mod audit_details; // the parameters of requests in audit records
 mod backup; // reading a backup
 mod ceremony; // locked groups
 mod certificates; // the expiry of certificates, and the KMIP CA
@@ -50,7 +51,11 @@ pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Perc
 pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
 pub use approval::{ApprovalAnswer, ApprovalCall, ApprovalRow};
 pub use approval_table::{Guarded, GuardedCall};
-pub use audit::{AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads};
+pub use audit::{
+    AuditAnswer, AuditFileName, AuditHead, AuditHeadRequest, AuditHeadUpdate, AuditListing, AuditRequest,
+    HeldAuditHeads, RecordedUses, RestoreSource,
+};
+pub use audit_details::AuditDetails;
 pub use backup::{
     BackupAnswer, BackupId, BackupPage, BackupRequest, BackupStatus, BackupSummary, KeyRestoreRequest,
     LeftOutObject, OpenedBackup, RestoreTarget,

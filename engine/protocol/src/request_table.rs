@@ -130,7 +130,7 @@ impl ClientRequest {
             Self::StepDown { to } => {
                 change(Base).audited("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
             }
-            Self::SetOption(option) => change(option.feature()).audited("option set", format!("{option:?}")),
+            Self::SetOption(option) => change(option.feature()).audited("option set", self.audit_details()),
             Self::SetPin { partition, role, keep_old_seconds: 0, .. } => change(Base)
                 .audited("pin set", role)
                 .needs_partitions_if(partition.to_string() != PartitionId::DEFAULT_NAME),
@@ -139,7 +139,7 @@ impl ClientRequest {
             }
             Self::AddClient { name, .. } => change(Base).audited("client add", name),
             Self::RemoveClient(name) => change(Base).audited("client remove", name),
-            Self::ChangeAddress(address) => change(Base).audited("address", format!("{address:?}")),
+            Self::ChangeAddress(address) => change(Base).audited("address", self.audit_details()),
             Self::RotateSmk { after } => change(Base).audited("smk rotate", format!("after {after}")),
             Self::Adopt(adoption, partition) => {
                 change(Base).audited("adopt", adoption.content).shown_as("key adopt").in_partition(*partition)
@@ -148,16 +148,16 @@ impl ClientRequest {
             Self::Management(request) => match &**request {
                 ManagementRequest::Change { change, .. } => management_change_row(change),
                 ManagementRequest::Enroll(_, Enrollment { name, purpose, .. }) => match purpose {
-                    EnrollmentPurpose::Add(new) => {
-                        change(ClientRecords).audited("client add", format!("{name}: {new:?}"))
+                    EnrollmentPurpose::Add(_) => {
+                        change(ClientRecords).audited("client add", self.audit_details())
                     }
                     EnrollmentPurpose::Renew { overlap_seconds } => change(ClientRecords)
                         .audited("client renew", format!("{name}: overlap {overlap_seconds} s")),
                 },
                 ManagementRequest::ClientDetails => listing(ClientRecords),
                 ManagementRequest::Partitions => diagnostic(Partitions),
-                ManagementRequest::Certify { name, purpose, .. } => {
-                    change(purpose.feature()).audited(purpose.label(), format!("{name}: {purpose:?}"))
+                ManagementRequest::Certify { purpose, .. } => {
+                    change(purpose.feature()).audited(purpose.label(), self.audit_details())
                 }
                 ManagementRequest::AddOperator { name, is_read_only: false, .. } => {
                     change(Base).audited("operator add", name)
@@ -202,8 +202,10 @@ impl ClientRequest {
                 .shown_as("backup create"),
             Self::KeyRestore(step) => match &**step {
                 KeyRestoreRequest::Prepare(_) => row(BackupRecords, Primary, Nothing),
-                KeyRestoreRequest::Create { partition, .. } => {
-                    change(BackupRecords).audited("backup restore", "").in_partition(*partition)
+                KeyRestoreRequest::Create { partition, source, .. } => {
+                    change(if source.is_some() { Auditing } else { BackupRecords })
+                        .audited("backup restore", self.audit_details())
+                        .in_partition(*partition)
                 }
                 KeyRestoreRequest::Find { .. } => row(Fingerprints, Primary, Nothing).during_upgrade(),
                 KeyRestoreRequest::LockedSmk(_) => row(LockedGroups, Primary, Nothing),
@@ -237,6 +239,10 @@ impl ClientRequest {
             Self::Lock(request) => lock_row(request),
             // An isolated member may have missed the removal of an operator, so those with a certificate need a quorum.
             Self::OwnList(_) => listing(MemberReports).during_upgrade(),
+            Self::Audit(super::AuditRequest::SudoUser(_)) => {
+                diagnostic(Auditing).during_upgrade().sent_by(Senders::LocalOperators)
+            }
+            Self::Audit(_) => listing(Auditing).in_conflict(true).during_upgrade(),
             Self::FailedLookups => diagnostic(MemberReports).during_upgrade(),
             Self::Certificates => diagnostic(KmipAuthority),
             Self::Scrub(request) => match request {
@@ -323,12 +329,12 @@ fn row(feature: Feature, route: Route, in_doubt: InDoubt) -> RequestInfo {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the feature comes from a match without a wildcard")]
 fn management_change_row(change: &ManagementChange) -> RequestInfo {
     let row = row(change.feature(), Route::Primary, InDoubt::Modification);
+    let details = super::AuditDetails::of_change(change).to_string();
     let (detail, command) = match change {
         ManagementChange::Partition(_, change) => (change.detail(), change.label()),
-        ManagementChange::Client(name, change) => (format!("{name}: {}", change.detail()), change.label()),
-        ManagementChange::PutHostConfig { .. } => (format!("{change:?}"), "settings push"),
-        ManagementChange::EditHostConfig { edit, .. } => (format!("{change:?}"), command_of(edit)),
-        _ => (format!("{change:?}"), change.label()),
+        ManagementChange::PutHostConfig { .. } => (details, "settings push"),
+        ManagementChange::EditHostConfig { edit, .. } => (details, command_of(edit)),
+        _ => (details, change.label()),
     };
     row.audited(change.label(), detail).shown_as(command)
 }

@@ -88,6 +88,7 @@ requests! {
         R::Explain { client, last }, A::Operations { rows, silent } => (rows, silent);
     audit_heads(member: MemberId) -> Vec<(MemberId, Result<HeldAuditHeads, ApiError>)> =
         R::AuditHeads(member), A::AuditHeads(rows) => rows;
+    audit(request: super::AuditRequest) -> super::AuditAnswer = R::Audit(request), A::Audit(answer) => answer;
     topology(renew: Option<Vec<u8>>) -> SignedTopology =
         R::Topology { application: None, host_config: None, renew }, A::Topology(signed) => signed;
 

@@ -12,10 +12,7 @@ pub fn directory(data: &Path) -> PathBuf {
 
 /// The files in an audit log's directory, oldest first. None if the directory does not exist.
 pub fn list_files(dir: &Path) -> io::Result<Vec<AuditFile>> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
+    let Some(entries) = unless_deleted(fs::read_dir(dir))? else { return Ok(Vec::new()) };
     let mut files = Vec::new();
     for entry in entries {
         let path = entry?.path();
@@ -24,6 +21,14 @@ pub fn list_files(dir: &Path) -> io::Result<Vec<AuditFile>> {
     }
     files.sort_by_key(|file| file.first);
     Ok(files)
+}
+
+/// Old files are deleted while others read them.
+pub(super) fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// One file of an audit log.
@@ -38,6 +43,11 @@ pub struct AuditFile {
 impl AuditFile {
     pub(super) fn new(dir: &Path, first: u64) -> Self {
         Self { first, path: dir.join(format!("{first:020}.jsonl")) }
+    }
+
+    /// Its length, or 0 if it was deleted since it was listed.
+    pub(super) fn length(&self) -> io::Result<u64> {
+        Ok(unless_deleted(fs::metadata(&self.path))?.map_or(0, |file| file.len()))
     }
 
     /// Reads the file up to an interrupted write. That leaves a line without its end, or after a power failure blocks

@@ -4,28 +4,41 @@
 //! Invariants: a head is only published after its record was synced. Synced bytes are never changed. A file is only
 //! deleted after all other members hold a head that allows it.
 
+mod fetch; // sends the files to operators
 mod files; // names and reads the files
+mod fingerprints; // the fingerprints of the keys in records
+mod gaps; // what the logs of a group lack (pure)
 mod heads; // the heads that this member holds for the others
+mod kept; // keeps the records of each share when a file is deleted
+mod own_records; // what a member records without a request
+mod person; // who is behind a local command
 mod queue; // records that wait for the disk (pure)
+mod reader; // reads and merges logs
 mod record; // a record and its line (pure)
 mod recording; // records requests
 mod requests; // what is recorded about each request (pure)
 mod task; // writes the log, and exchanges its head
 #[cfg(test)]
 mod tests;
+mod uses; // which uses are recorded, and which keys have signed
 mod verify; // checks a chain against heads
 mod write_status; // how far the log is on disk, and who waits for more
-mod writer; // appends, rotates and deletes files
+mod writer; // appends to the files
 
 pub use files::{AuditFile, FileContent, directory, list_files};
+pub use gaps::{Gap, GapKind, GapSearch};
 pub use heads::HeadFile;
+pub use kept::path_of;
 pub use queue::Queue;
-pub use record::{Class, Outcome, Record};
+pub use reader::{Line, merge_by_time, read_log};
+pub use record::{Class, Outcome, Record, sha256_hex, share};
 pub(crate) use requests::{add_answer, describe_call, describe_request, describe_values};
+pub use uses::KeyInUse;
 pub use verify::{Verification, continues, verify};
 pub use writer::Writer;
 
 use crate::context::Context;
+use crate::keyring::Keyring;
 use crate::quorum::Quorum;
 use crate::reconciler::ObjectIndex;
 use crate::telemetry::LogThrottle;
@@ -33,6 +46,7 @@ use crate::transport::ConnectionId;
 use keyraft_core::domain::{MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_protocol::AuditHead;
+use keyraft_token::Token;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -47,6 +61,16 @@ pub(crate) struct AuditLog {
     index: Arc<ObjectIndex>,
     quorum: Arc<Quorum>,
     dir: PathBuf,
+    /// Exists while records wait for a disk that fails, so that the next process knows of their loss.
+    unwritten: PathBuf,
+    /// The ids of the group and of this member, as records have them.
+    names: (String, String),
+    fingerprints: fingerprints::Fingerprints,
+    keys_in_use: RwLock<uses::KeysInUse>,
+    /// The list of members that this process has recorded last.
+    member_list: Mutex<Option<Record>>,
+    /// What the local commands that are connected claim about the person behind sudo.
+    sudo_users: Mutex<BTreeMap<ConnectionId, (keyraft_policy::Caller, String)>>,
     queue: Mutex<Queue>,
     /// Notified when the queue gets its first record.
     queued: Notify,
@@ -68,12 +92,25 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditLog {
-    pub fn new(cx: &Arc<Context>, index: &Arc<ObjectIndex>, quorum: &Arc<Quorum>, data: &Path) -> Arc<Self> {
+    /// Without `keys`, records have no fingerprints.
+    pub fn new(
+        cx: &Arc<Context>,
+        index: &Arc<ObjectIndex>,
+        quorum: &Arc<Quorum>,
+        keys: Option<(Arc<Keyring>, Token)>,
+        data: &Path,
+    ) -> Arc<Self> {
         Arc::new(Self {
             cx: cx.clone(),
             index: index.clone(),
             quorum: quorum.clone(),
             dir: directory(data),
+            unwritten: data.join("audit-unwritten"),
+            names: (cx.group.to_string(), cx.me.to_string()),
+            fingerprints: fingerprints::Fingerprints::new(cx.clone(), keys),
+            keys_in_use: RwLock::default(),
+            member_list: Mutex::default(),
+            sudo_users: Mutex::default(),
             queue: Mutex::default(),
             queued: Notify::default(),
             awaited: Notify::default(),

@@ -2,17 +2,28 @@
 
 use keyraft_core::domain::{ObjectId, pkcs11_names};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, RetryAdvice};
+use keyraft_protocol::{ApiError, AuditDetails, RetryAdvice};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use std::fmt::Display;
+
+/// The shares that are no partitions. No partition can have such a name.
+pub mod share {
+    /// What operators and members do to the group.
+    pub const GROUP: &str = "_group";
+    /// The records `key in use`.
+    pub const KEYS: &str = "_keys";
+    /// The requests of callers that have no right to them.
+    pub const OTHER: &str = "_other";
+}
 
 /// How a request is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// A change, a login or an export. One record is on disk before it is executed, and one before it is answered.
     Change,
-    /// A use of a key. With the option `audit_uses`, it gets one record, which its answer does not wait for.
+    /// A use of a key. If its uses are recorded, it gets one record, which its answer does not wait for.
     Use,
 }
 
@@ -72,6 +83,36 @@ pub struct Record {
     /// The return value (CKR_) and the message of an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The group's id. Release 0.2.0 wrote none of the fields from here to `prev`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// The user as whom a local caller has logged in to the machine, according to the kernel.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login_uid: Option<u32>,
+    /// The user who has run a local command with sudo, according to that command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sudo_user: Option<String>,
+    /// The fingerprint of the first object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
+    /// The hash of what a token was given to sign.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_sha256: Option<String>,
+    /// The hash of a signature or MAC, in the form of PKCS#11.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signature_sha256: Option<String>,
+    /// Further parameters, for programs to read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub details: BTreeMap<String, String>,
+    /// Whose space it takes: a partition's, or one of [`share`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<String>,
+    /// The hash of the previous record of this share, which links the records that outlast their files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share_prev: Option<String>,
+    /// In the first record of a file: the hash of the last record of each share before it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub share_heads: BTreeMap<String, String>,
     /// The hash of the previous record, hexadecimal. Zeros in the first.
     pub prev: String,
 }
@@ -94,6 +135,21 @@ impl Record {
         self
     }
 
+    /// Sets a field of its details.
+    #[must_use]
+    pub fn with(mut self, name: &str, value: impl Display) -> Self {
+        self.set(name, value);
+        self
+    }
+
+    pub(crate) fn with_all(self, details: AuditDetails) -> Self {
+        details.0.into_iter().fold(self, |record, (name, value)| record.with(name, value))
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: impl Display) {
+        self.details.insert(name.into(), bounded(&value.to_string()).unwrap_or_default());
+    }
+
     pub(crate) fn add_detail(&mut self, detail: impl Display) {
         let before = self.detail.take().map(|before| before + ", ").unwrap_or_default();
         self.detail = bounded(&format!("{before}{detail}"));
@@ -114,10 +170,15 @@ impl Record {
 }
 
 /// Callers choose these texts. None for an empty one.
-fn bounded(text: &str) -> Option<String> {
+pub(super) fn bounded(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text[..text.floor_char_boundary(limits::AUDIT_TEXT_MAX_BYTES)].into())
 }
 
 pub(super) fn hash_line(line: &[u8]) -> [u8; 32] {
     Sha256::digest(line).into()
+}
+
+/// A hash as records have it.
+pub fn sha256_hex(bytes: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(&Sha256::digest(bytes))
 }

@@ -2,8 +2,10 @@
 
 use super::requests::{
     attempted_use, called_partition, first_disclosed_name, generates_key, partition_change, requested_name,
+    slot_request,
 };
-use super::{AuditLog, Class, Outcome, Record};
+use super::uses::{Signing, share_of};
+use super::{AuditLog, Class, Outcome, Record, share};
 use crate::audit;
 use crate::telemetry::step_ended;
 use crate::transport::ConnectionId;
@@ -27,6 +29,7 @@ pub struct AuditedRequest {
     value_name: Option<String>,
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
+    signing: Option<Signing>,
 }
 
 impl AuditLog {
@@ -36,9 +39,16 @@ impl AuditLog {
         client: &Admitted<'_>,
         request: &mut ClientRequest,
     ) -> ApiResult<AuditedRequest> {
-        let mut description = self.describe(request, self.records_uses());
+        let (partition, call) = (called_partition(request), slot_request(request));
+        let is_recorded = call.is_some_and(|call| self.records_use(partition, call));
+        let signing = call.and_then(|call| Signing::of(partition, call, is_recorded));
+        let mut description = self.describe(request, is_recorded);
         if let Some((class, record)) = &mut description {
             record.who.clone_from(&client.who().0);
+            // An application's login names the person, so its uses need not ask the kernel again.
+            if *class == Class::Change || !matches!(request, ClientRequest::Slot(_)) {
+                self.add_person(client.caller(), record);
+            }
             // An operator can always let the group continue. The records wait in the queue.
             let is_exempt = matches!(request, ClientRequest::SetOption(GroupOption::AuditFull(_)));
             if !is_exempt {
@@ -62,7 +72,8 @@ impl AuditLog {
             description,
             values: ValueRequest::of(client.caller(), request),
             value_name: requested_name(request),
-            partition: called_partition(request),
+            partition,
+            signing,
             attempted: attempted_use(request),
         })
     }
@@ -71,7 +82,7 @@ impl AuditLog {
     pub async fn finish_request(
         &self,
         client: &Admitted<'_>,
-        AuditedRequest { description, values, value_name, partition, attempted }: AuditedRequest,
+        AuditedRequest { description, values, value_name, partition, attempted, signing }: AuditedRequest,
         by: MemberId,
         result: ApiResult<Answer>,
     ) -> ApiResult<Answer> {
@@ -88,6 +99,7 @@ impl AuditLog {
                     who: who.0.clone(),
                     partition: self.shown_partition(partition),
                     objects: Vec::from_iter(object),
+                    share: Some(share::OTHER.into()),
                     ..Record::new(action)
                 };
                 self.record_result(
@@ -97,15 +109,17 @@ impl AuditLog {
                     &result,
                 );
             }
-        } else if let Some((class, record)) = description {
-            let position = self.record_result(class, record, by, &result);
+        } else if let Some((class, mut record)) = description {
+            self.add_result(&mut record, by, &result);
+            self.add_secret_fingerprint(class, &mut record).await;
+            let position = self.enqueue_record(class, record);
             if class == Class::Change {
                 // The result is returned in any case, because the change has happened.
                 self.wait_until_synced(position).await;
                 step_ended("audit-result");
             }
         }
-        let mut answer = result?;
+        let mut answer = self.release_signature(signing, result)?;
         if let Some(values) = values {
             let name = value_name.or_else(|| first_disclosed_name(&answer));
             self.release_values(client, partition, (values, name), by, &mut answer).await?;
@@ -125,6 +139,9 @@ impl AuditLog {
         let enqueue = |class: Class, keys: &[KeyRef], failure: Option<&ApiError>| {
             let mut record = Record { who: client.who().0.clone(), ..audit::describe_values(keys) };
             record.partition = self.shown_partition(partition);
+            record.share = Some(share_of(record.partition.as_deref()));
+            self.add_person(client.caller(), &mut record);
+            self.add_fingerprint(&mut record);
             if let Some(failure) = failure {
                 record.set_failure(failure);
             }
@@ -162,16 +179,18 @@ impl AuditLog {
         call: &SlotCall,
         execute: impl FnOnce() -> Option<ApiResult<Answer>>,
     ) -> Option<ApiResult<Answer>> {
-        if !self.records_uses() {
-            return execute();
+        let is_recorded = self.records_use(call.partition(), &call.request);
+        // Only the other path can wait for a token to compute a fingerprint.
+        if is_recorded && (self.check_may_record().is_err() || self.needs_token_for(&call.request)) {
+            return None;
         }
-        self.check_may_record().ok()?;
         let result = execute()?;
-        if let Some((class, record)) = audit::describe_call(call, true) {
-            let (who, partition) = (call.who.0.clone(), self.shown_partition(call.partition()));
-            self.record_result(class, Record { who, partition, ..record }, self.cx.me, &result);
+        if is_recorded && let Some((class, mut record)) = audit::describe_call(call, true) {
+            (record.who, record.partition) = (call.who.0.clone(), self.shown_partition(call.partition()));
+            record.share = Some(share_of(record.partition.as_deref()));
+            self.record_result(class, record, self.cx.me, &result);
         }
-        Some(result)
+        Some(self.release_signature(Signing::of(call.partition(), &call.request, is_recorded), result))
     }
 
     /// Executes a request for another member, which has recorded it with its caller. A change is recorded here too,
@@ -185,6 +204,7 @@ impl AuditLog {
         let mut description = self.describe(&request, false);
         if let (Some((_, record)), ClientRequest::Slot(call)) = (&mut description, &request) {
             record.add_detail(format!("for {}", call.who));
+            record.set("principal", &call.who);
         }
         let result = execute(request).await;
         if let Some((class, record)) = description {
@@ -194,17 +214,12 @@ impl AuditLog {
     }
 
     /// Records a change that a user of the socket may not request. `status` tries reads that it can do without.
-    pub fn record_forbidden_change(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
+    pub fn record_forbidden_change(&self, caller: &Caller, request: &ClientRequest, failure: &ApiError) {
         if let Some((_, mut record)) = self.describe(request, false) {
             // Any local user can send these, so they have to be small.
             record.objects = record.objects.iter().copied().take(limits::OBJECTS_PER_REQUEST_MAX).collect();
-            // Like a use, so that these records cannot displace those of real changes.
-            self.record_result(
-                Class::Use,
-                Record { who: who.0, ..record },
-                self.cx.me,
-                &Err(failure.clone()),
-            );
+            self.add_person(caller, &mut record);
+            self.record_refusal(caller.principal(), record, failure);
         }
     }
 
@@ -214,13 +229,16 @@ impl AuditLog {
         let description = self.describe(request, true);
         let record = description.map_or_else(|| Record::new("operator request"), |(_, record)| record);
         if self.forbidden.should_log_for(&who, record.action.clone(), self.cx.clock.now()) {
-            self.record_result(
-                Class::Use,
-                Record { who: who.0, ..record },
-                self.cx.me,
-                &Err(failure.clone()),
-            );
+            self.record_refusal(who, record, failure);
         }
+    }
+
+    /// Like a use, and in a share of its own, so that these records cannot displace those of real changes.
+    fn record_refusal(&self, who: Principal, mut record: Record, failure: &ApiError) {
+        (record.who, record.share) = (who.0, Some(share::OTHER.into()));
+        record.set_failure(failure);
+        self.add_label(&mut record);
+        self.enqueue_record(Class::Use, record);
     }
 
     /// Records the first call of a connection that is logged in by its certificate. Its ticket proves nothing, so
@@ -233,8 +251,13 @@ impl AuditLog {
         {
             let record =
                 Record::new("login").with_detail(ticket.role).with_detail("by the connection's certificate");
+            let record = record.with("role", ticket.role).with("login", "certificate");
             let partition = self.shown_partition(call.partition());
-            self.enqueue_record(Class::Change, Record { who: call.who.0.clone(), partition, ..record });
+            let share = self.share_of_request(request);
+            self.enqueue_record(
+                Class::Change,
+                Record { who: call.who.0.clone(), partition, share, ..record },
+            );
         }
     }
 
@@ -254,8 +277,12 @@ impl AuditLog {
             Ok(JoinAnswer::Admitted { delivery, .. }) => {
                 record.who = member_principal(delivery.member);
                 record.add_detail(self.cx.named(delivery.member));
+                record.set("member", delivery.member);
             }
-            Err(failure) if is_proof && failure.kind == FailureKind::Forbidden => record.set_failure(failure),
+            Err(failure) if is_proof && failure.kind == FailureKind::Forbidden => {
+                record.set_failure(failure);
+                record.share = Some(share::OTHER.into());
+            }
             _ => return result,
         }
         self.wait_until_synced(self.enqueue_record(Class::Change, record)).await;
@@ -264,31 +291,11 @@ impl AuditLog {
 
     /// Records the message of KMIP's Log. The record is all that the client asks for, so it has to be on disk.
     pub async fn record_message(&self, who: Principal, partition: PartitionId, text: &str) -> ApiResult<()> {
-        let record = Record::new("client message").with_detail(text);
-        let record = Record { who: who.0, partition: self.shown_partition(partition), ..record };
+        let record = Record::new("client message").with_detail(text).with("message", text);
+        let partition = self.shown_partition(partition);
+        let record = Record { who: who.0, share: Some(share_of(partition.as_deref())), partition, ..record };
         let is_written = self.wait_until_synced(self.enqueue_record(Class::Change, record)).await;
         if is_written { Ok(()) } else { Err(self.not_written()) }
-    }
-
-    /// Records what this member has done without a request.
-    pub fn audit_event(&self, action: &str, detail: impl std::fmt::Display) {
-        self.record_own(Record::new(action).with_detail(detail));
-    }
-
-    /// Records that the time of deleted objects has ended.
-    pub fn audit_expiry(&self, mut expired: Vec<(PartitionId, ObjectId)>) {
-        expired.sort_unstable();
-        let partitions = expired.chunk_by(|a, b| a.0 == b.0);
-        for part in partitions.flat_map(|all| all.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)) {
-            let (partition, objects) =
-                (self.shown_partition(part[0].0), part.iter().map(|(_, id)| *id).collect());
-            self.record_own(Record { partition, objects, ..Record::new("key expire") });
-        }
-    }
-
-    pub(super) fn record_own(&self, record: Record) {
-        self.enqueue_record(Class::Change, Record { who: member_principal(self.cx.me), ..record });
-        self.awaited.notify_one();
     }
 
     /// Why the audit log is not written and what follows from that, for the operator.
@@ -308,7 +315,7 @@ impl AuditLog {
 
     /// Why this member refuses uses of keys for the sake of its audit log.
     pub fn audit_refusal(&self) -> Option<ApiError> {
-        self.check_may_record().err().filter(|_| self.records_uses())
+        self.check_may_record().err().filter(|_| self.cx.state.read(|state| state.options().audit_uses))
     }
 
     pub(super) fn report_audit_problem(&self, problem: String) {
@@ -330,23 +337,21 @@ impl AuditLog {
             _ => called_partition(request),
         };
         record.partition = record.partition.or_else(|| self.shown_partition(partition));
+        record.share = self.share_of_request(request);
         if partition_change(request).is_some() {
             let entries = record.objects.iter().filter_map(|object| self.index.entry(*object));
             let mut labels: Vec<_> = entries.map(|entry| format!("'{}'", entry.label)).collect();
             labels.dedup();
             if labels.len() > 1 {
                 record.add_detail(format!("labels {}", labels.join(" ")));
+                record.set("labels", labels.join(" "));
             }
         }
         Some((class, record))
     }
 
-    fn shown_partition(&self, partition: PartitionId) -> Option<String> {
+    pub(super) fn shown_partition(&self, partition: PartitionId) -> Option<String> {
         self.cx.state.read(|state| state.shown_partition(partition))
-    }
-
-    fn records_uses(&self) -> bool {
-        self.cx.state.read(|state| state.options().audit_uses)
     }
 
     fn stops_without_audit(&self) -> bool {
@@ -355,14 +360,19 @@ impl AuditLog {
 
     /// The error sends the caller to another member.
     pub fn check_may_record(&self) -> ApiResult<()> {
+        self.check_open()?;
+        let finding = self.stops_without_audit().then(|| self.audit_finding()).flatten();
+        finding.map_or(Ok(()), |finding| Err(ApiError::new(FailureKind::NotInSync, finding)))
+    }
+
+    pub(super) fn check_open(&self) -> ApiResult<()> {
         if self.status.read().is_closed {
             return Err(ApiError::new(
                 FailureKind::Stopping,
                 format!("{} is shutting down", self.cx.named(self.cx.me)),
             ));
         }
-        let finding = self.stops_without_audit().then(|| self.audit_finding()).flatten();
-        finding.map_or(Ok(()), |finding| Err(ApiError::new(FailureKind::NotInSync, finding)))
+        Ok(())
     }
 
     /// A key is generated while the first record of its request is written. This waits for such records, and must be
@@ -378,6 +388,7 @@ impl AuditLog {
     fn enqueue_intent(&self, record: &mut Record) -> Option<u64> {
         record.request = Some(self.requests.fetch_add(1, Ordering::Relaxed));
         self.add_label(record);
+        self.add_fingerprint(record);
         self.enqueue_record(Class::Change, Record { outcome: Outcome::Requested, ..record.clone() })
     }
 
@@ -402,31 +413,30 @@ impl AuditLog {
         ApiError::new(FailureKind::NotInSync, self.audit_finding().unwrap_or_else(late))
     }
 
-    fn record_result(
-        &self,
-        class: Class,
-        mut record: Record,
-        by: MemberId,
-        result: &ApiResult<Answer>,
-    ) -> Option<u64> {
+    fn record_result(&self, class: Class, mut record: Record, by: MemberId, result: &ApiResult<Answer>) {
+        self.add_result(&mut record, by, result);
+        self.enqueue_record(class, record);
+    }
+
+    fn add_result(&self, record: &mut Record, by: MemberId, result: &ApiResult<Answer>) {
         match result {
-            Ok(answer) => audit::add_answer(&mut record, answer),
+            Ok(answer) => audit::add_answer(record, answer),
             Err(failure) => record.set_failure(failure),
         }
         record.executed_by = (by != self.cx.me).then(|| by.to_string());
-        self.add_label(&mut record);
-        self.enqueue_record(class, record)
+        self.add_label(record);
+        self.add_fingerprint(record);
     }
 
-    fn add_label(&self, record: &mut Record) {
+    pub(super) fn add_label(&self, record: &mut Record) {
         if let Some(entry) = record.objects.first().and_then(|object| self.index.entry(*object)) {
             record.set_label(&entry.label);
         }
     }
 
     /// Returns the record's position for [`Self::wait_until_synced`], or None if it is lost.
-    fn enqueue_record(&self, class: Class, mut record: Record) -> Option<u64> {
-        (record.time_ms, record.member) = (self.cx.clock.unix().0, self.cx.me.to_string());
+    pub(super) fn enqueue_record(&self, class: Class, record: Record) -> Option<u64> {
+        let record = self.stamped(record);
         let mut queue = self.queue.lock();
         if queue.is_empty() {
             self.queued.notify_one();
@@ -435,7 +445,7 @@ impl AuditLog {
     }
 
     /// False if the record is not on disk. Does not wait for a disk that is known to fail.
-    async fn wait_until_synced(&self, position: Option<u64>) -> bool {
+    pub(super) async fn wait_until_synced(&self, position: Option<u64>) -> bool {
         let Some(position) = position else { return false };
         let synced = self.status.write().wait_for(position);
         self.awaited.notify_one();
@@ -444,9 +454,10 @@ impl AuditLog {
 
     pub fn forget_login(&self, connection: ConnectionId) {
         self.certificate_logins.lock().remove(&connection);
+        self.sudo_users.lock().remove(&connection);
     }
 }
 
-fn member_principal(member: MemberId) -> String {
+pub(super) fn member_principal(member: MemberId) -> String {
     Caller::Member(member).principal().0
 }

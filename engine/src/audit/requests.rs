@@ -3,7 +3,8 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::record::{Class, Outcome, Record};
+use super::record::{Class, Outcome, Record, sha256_hex};
+use super::uses::is_signature;
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, UseKind,
@@ -12,16 +13,16 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_policy::key_owner;
 use keyraft_protocol::{
-    AdoptionOutcome, Answer, BackupAnswer, ClientRequest, CreateMethod, KeyAdoptionAnswer, KeyCopyAnswer,
-    KeyCopyRequest, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotAnswer, SlotCall, SlotRequest,
-    StreamAction, StreamStep, ValueAnswer, ValueCall,
+    AdoptionOutcome, Answer, BackupAnswer, BackupSummary, ClientRequest, CreateMethod, KeyAdoptionAnswer,
+    KeyCopyAnswer, KeyCopyRequest, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotAnswer,
+    SlotCall, SlotRequest, StreamAction, StreamStep, ValueAnswer, ValueCall,
 };
 use std::fmt::Display;
 
 /// None for a request that is not recorded.
 type Description = Option<(Class, Record)>;
 
-/// Describes a request. `uses` is the option `audit_uses`.
+/// Describes a request. `uses` is true if the uses of its key are recorded.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the request table has no wildcard")]
 pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
     match request {
@@ -29,11 +30,12 @@ pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
         ClientRequest::Operator(call) => describe_slot_request(&call.request, uses),
         ClientRequest::CompareAndSet(request) => {
             let record = Record { objects: vec![request.object], ..Record::new("compare-and-set") };
-            Some((Class::Change, record.with_detail(attribute_text(request.attribute, &request.value))))
+            let attribute = attribute_text(request.attribute, &request.value);
+            change(record.with_detail(&attribute).with("attributes", attribute))
         }
         _ => {
             let (action, detail) = request.info().audit?;
-            let mut record = Record::new(action).with_detail(detail);
+            let mut record = Record::new(action).with_detail(detail).with_all(request.audit_details());
             if let ClientRequest::KeyCopy(step) = request
                 && let KeyCopyRequest::Export { objects, .. } | KeyCopyRequest::ExportLocked { objects, .. } =
                     &**step
@@ -84,9 +86,10 @@ pub fn attempted_use(request: &ClientRequest) -> Option<(&'static str, Option<Ob
     (!matches!(call.request, SlotRequest::Info)).then_some(("access", None))
 }
 
-fn slot_request(request: &ClientRequest) -> Option<&SlotRequest> {
+/// The call to a slot that a request makes.
+pub fn slot_request(request: &ClientRequest) -> Option<&SlotRequest> {
     if let ClientRequest::Slot(call) = request {
-        (!call.is_to_member_slot()).then_some(&call.request)
+        Some(&call.request)
     } else if let ClientRequest::Operator(call) = request {
         Some(&call.request)
     } else {
@@ -94,17 +97,22 @@ fn slot_request(request: &ClientRequest) -> Option<&SlotRequest> {
     }
 }
 
+fn group_request(request: &ClientRequest) -> Option<&SlotRequest> {
+    slot_request(request)
+        .filter(|_| !matches!(request, ClientRequest::Slot(call) if call.is_to_member_slot()))
+}
+
 /// True for a request that has no effect before its key is proposed to the log.
 pub fn generates_key(request: &ClientRequest) -> bool {
     matches!(
-        slot_request(request),
+        group_request(request),
         Some(SlotRequest::Create { by, .. }) if matches!(**by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. })
     )
 }
 
 /// The name in a get of a value. Reads of values do not wait for the index of objects, which may lack the label.
 pub fn requested_name(request: &ClientRequest) -> Option<String> {
-    let ValueCall::Get { name, .. } = slot_request(request)?.values()? else { return None };
+    let ValueCall::Get { name, .. } = group_request(request)?.values()? else { return None };
     Some(name.clone())
 }
 
@@ -123,7 +131,10 @@ pub fn first_disclosed_name(answer: &Answer) -> Option<String> {
 /// Describes an application's call to a slot.
 pub fn describe_call(call: &SlotCall, uses: bool) -> Description {
     let (class, record) = describe_slot_request(&call.request, uses)?;
-    Some((class, if call.is_to_member_slot() { record.with_detail("own slot") } else { record }))
+    Some((
+        class,
+        if call.is_to_member_slot() { record.with_detail("own slot").with("own_slot", true) } else { record },
+    ))
 }
 
 /// Describes an answer that contains the values of these keys in clear.
@@ -136,12 +147,14 @@ pub fn describe_values(keys: &[KeyRef]) -> Record {
 /// Adds what only the answer shows.
 pub fn add_answer(record: &mut Record, answer: &Answer) {
     if let Answer::ComparedAndSet(false) = answer {
-        record.add_detail("not set: the value differs");
+        add_result(record, "differs", "not set: the value differs");
     } else if let Answer::Backup(BackupAnswer::Begun(_, summary)) = answer {
-        record.add_detail(format!("{} objects at {}", summary.objects, summary.index));
+        add_backup(record, summary);
     } else if let Answer::Backup(BackupAnswer::Opened(opened)) = answer {
-        let quorum = if opened.has_quorum { "" } else { ", without a quorum" };
-        record.add_detail(format!("{} objects at {}{quorum}", opened.summary.objects, opened.summary.index));
+        add_backup(record, &opened.summary);
+        if !opened.has_quorum {
+            add_result(record, "without-quorum", "without a quorum");
+        }
     } else if let Answer::Backup(BackupAnswer::Restored(objects)) = answer {
         record.objects.extend(objects);
     } else if let Answer::KeyCopy(answer) = answer
@@ -150,42 +163,57 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
         record.objects.extend(objects);
     } else if let Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) = answer {
         record.set_label(&row.label);
-        record.add_detail(format!("{:?}", row.outcome));
+        match &row.outcome {
+            AdoptionOutcome::Adopted => add_result(record, "adopted", "adopted"),
+            AdoptionOutcome::Present(object) => {
+                add_result(record, "exists", format!("exists as object {object}"))
+            }
+            AdoptionOutcome::MemberOnly(why) => {
+                add_result(record, "member-only", format!("only on this member: {why}"))
+            }
+            AdoptionOutcome::Skipped(why) => add_result(record, "skipped", format!("skipped: {why}")),
+        }
         if matches!(row.outcome, AdoptionOutcome::Skipped(_)) {
             record.outcome = Outcome::Refused;
         }
     }
     let (Answer::Slot(reply) | Answer::Operator { reply, .. }) = answer else { return };
-    if let SlotAnswer::Created(created) = &reply.answer {
+    if let SlotAnswer::Output(output) = &reply.answer {
+        let is_hashed =
+            record.action == use_name(&UseKind::Sign) && output.0.len() >= limits::AUDIT_SIGNATURE_MIN_BYTES;
+        record.signature_sha256 = is_hashed.then(|| sha256_hex(&output.0));
+    } else if let SlotAnswer::Created(created) = &reply.answer {
         created.iter().for_each(|created| add_key(record, &created.key));
         if created.is_empty() {
             record.outcome = Outcome::Refused;
-            record.add_detail("not created: a name is in use");
+            add_result(record, "exists", "not created: a name is in use");
         }
     } else if let SlotAnswer::Values(ValueAnswer::Written(outcome)) = reply.answer {
         match outcome {
             ValueOutcome::Changed { revision, object } => {
                 record.objects.push(object);
                 record.add_detail(format!("revision {revision}"));
+                record.set("revision", revision);
             }
-            ValueOutcome::Absent => record.add_detail("there is no such value"),
+            ValueOutcome::Absent => add_result(record, "absent", "there is no such value"),
             ValueOutcome::ConditionFailed(_) => {
                 record.outcome = Outcome::Refused;
-                record.add_detail("the condition does not hold");
+                add_result(record, "differs", "the condition does not hold");
             }
         }
     } else if let SlotAnswer::Ticket(ticket) = &reply.answer
         && ticket.pin.is_none()
     {
         record.add_detail("by certificate");
+        record.set("login", "certificate");
     } else if let SlotAnswer::SendSealed(_) = reply.answer {
         record.outcome = Outcome::Failed;
-        record.add_detail("the caller has to send the session object");
+        add_result(record, "repeat", "the caller has to send the session object");
     }
 }
 
-fn change(action: &str, detail: impl Display) -> Description {
-    Some((Class::Change, Record::new(action).with_detail(detail)))
+fn change(record: Record) -> Description {
+    Some((Class::Change, record))
 }
 
 fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
@@ -199,48 +227,47 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         })
     };
     match request {
-        SlotRequest::Login { role, .. } => change("login", role),
-        SlotRequest::SetPin { .. } => change("set-pin", ""),
-        SlotRequest::InitPin { .. } => change("init-pin", ""),
-        SlotRequest::InitToken { .. } => change("init-token", ""),
+        SlotRequest::Login { role, .. } => change(Record::new("login").with_detail(role).with("role", role)),
+        SlotRequest::SetPin { .. } => change(Record::new("set-pin")),
+        SlotRequest::InitPin { .. } => change(Record::new("init-pin")),
+        SlotRequest::InitToken { .. } => change(Record::new("init-token")),
         SlotRequest::Create { keep, by, .. } => {
-            let class = if *keep == Persistence::Session { Class::Use } else { Class::Change };
-            match &**by {
-                CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => {
-                    with_keys(class, "generate", &[])
-                }
-                CreateMethod::Batch(_) if !by.is_import() => with_keys(class, "generate", &[]),
-                CreateMethod::Create { .. } | CreateMethod::Batch(_) => with_keys(class, "create", &[]),
-                // Later records name only the copy, so this one says which key that is.
-                CreateMethod::Copy { of: of @ KeyRef::Object(_), .. } => {
-                    with_keys(Class::Change, "copy", &[of])
-                }
-                CreateMethod::Copy { of, .. } => with_keys(class, "copy", &[of]),
-                CreateMethod::Unwrap { unwrapping, .. } => with_keys(class, "unwrap", &[unwrapping]),
-                CreateMethod::Derive { base, .. } => with_keys(class, "derive", &[base]),
-                CreateMethod::Encapsulate { public, .. } => with_keys(class, "encapsulate", &[public]),
-                CreateMethod::Decapsulate { private, .. } => with_keys(class, "decapsulate", &[private]),
-            }
+            // Later records name only a copy, so this one says which key that is.
+            let is_change = *keep != Persistence::Session
+                || matches!(**by, CreateMethod::Copy { of: KeyRef::Object(_), .. });
+            let class = if is_change { Class::Change } else { Class::Use };
+            let (class, record) = with_keys(class, creation_name(by), by.used_key().as_slice())?;
+            Some((
+                class,
+                if *keep == Persistence::Protected { record.with("protected", true) } else { record },
+            ))
         }
         SlotRequest::SetAttributes { key, attributes, .. } => {
             let class = if matches!(key, KeyRef::Object(_)) { Class::Change } else { Class::Use };
             if let Some(client) = key_owner::released_to(attributes) {
                 let (class, record) = with_keys(class, "key release", &[key])?;
-                return Some((class, record.with_detail(format!("to client:{client}"))));
+                return Some((
+                    class,
+                    record.with_detail(format!("to client:{client}")).with("client", client),
+                ));
             }
             let (class, record) = with_keys(class, "set-attributes", &[key])?;
             let shown = attributes.iter().take(limits::AUDIT_TEXT_MAX_BYTES);
             let texts: Vec<_> = shown.map(|(attribute, value)| attribute_text(*attribute, value)).collect();
-            Some((class, record.with_detail(texts.join(", "))))
+            Some((class, record.with_detail(texts.join(", ")).with("attributes", texts.join(" "))))
         }
         SlotRequest::Destroy { object, .. } | SlotRequest::Manage(KeyManagement::Destroy(_, object)) => {
             with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])
         }
-        SlotRequest::Use { key, kind, .. } => with_keys(Class::Use, use_name(kind), &[key]),
+        SlotRequest::Use { key, kind, mechanism, data } => {
+            let (class, mut record) = with_keys(Class::Use, use_name(kind), &[key])?;
+            // The data of a MAC is often a secret that can be guessed, such as a password or a card number.
+            record.data_sha256 = is_signature(kind, mechanism).then(|| sha256_hex(&data.0));
+            Some((class, record))
+        }
         SlotRequest::Stream { key, kind, step, .. } => {
-            let detail = stream_detail(step)?;
-            with_keys(Class::Use, use_name(kind), &[key])
-                .map(|(class, record)| (class, record.with_detail(detail)))
+            let (class, record) = with_keys(Class::Use, use_name(kind), &[key])?;
+            Some((class, describe_step(record, step)?))
         }
         SlotRequest::Wrap { wrapping, key: key @ KeyRef::Object(_), .. } => {
             with_keys(Class::Change, "wrap", &[key, wrapping])
@@ -248,12 +275,13 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         SlotRequest::Wrap { wrapping, key, .. } => with_keys(Class::Use, "wrap", &[key, wrapping]),
         SlotRequest::Manage(KeyManagement::ForceDestroy(_, object)) => {
             let (class, record) = with_keys(Class::Change, "destroy", &[&KeyRef::Object(*object)])?;
-            Some((class, record.with_detail("by force")))
+            Some((class, record.with_detail("by force").with("force", true)))
         }
         SlotRequest::Manage(KeyManagement::Restore(_, deleted)) => {
             let ids: Vec<_> =
                 deleted.iter().take(limits::OBJECTS_PER_REQUEST_MAX).map(ToString::to_string).collect();
-            change("key restore", format!("of the deleted {}", ids.join(" and ")))
+            let record = Record::new("key restore").with("source_objects", ids.join(" "));
+            change(record.with_detail(format!("of the deleted {}", ids.join(" and "))))
         }
         SlotRequest::Values(call) => {
             let ValueCall::Write { name, data, .. } = &**call else { return None };
@@ -280,13 +308,42 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
 }
 
 /// The beginning is recorded too, because an encryption has output even if it never ends.
-fn stream_detail(step: &StreamStep) -> Option<String> {
+fn describe_step(record: Record, step: &StreamStep) -> Option<Record> {
     match step {
-        StreamStep::Begin { .. } => Some("stream begins".into()),
-        StreamStep::Continue { offset, action: StreamAction::Finish { from: 0 }, .. } => {
-            Some(format!("stream ends after {offset} bytes"))
-        }
+        StreamStep::Begin { .. } => Some(record.with_detail("stream begins").with("stream", "begin")),
+        StreamStep::Continue { offset, action: StreamAction::Finish { from: 0 }, .. } => Some(
+            record
+                .with_detail(format!("stream ends after {offset} bytes"))
+                .with("stream", "end")
+                .with("bytes", offset),
+        ),
         StreamStep::Continue { .. } | StreamStep::Close(_) => None,
+    }
+}
+
+fn add_backup(record: &mut Record, backup: &BackupSummary) {
+    record.add_detail(format!("{} objects at {}", backup.objects, backup.index));
+    record.set("count", backup.objects);
+    record.set("backup_index", backup.index.0);
+    record.set("backup_time_ms", backup.created.0);
+}
+
+/// Says what became of a request that has no error, in a word for programs and a text for people.
+fn add_result(record: &mut Record, word: &str, text: impl Display) {
+    record.set("result", word);
+    record.add_detail(text);
+}
+
+fn creation_name(by: &CreateMethod) -> &'static str {
+    match by {
+        CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => "generate",
+        CreateMethod::Batch(_) if !by.is_import() => "generate",
+        CreateMethod::Create { .. } | CreateMethod::Batch(_) => "create",
+        CreateMethod::Copy { .. } => "copy",
+        CreateMethod::Unwrap { .. } => "unwrap",
+        CreateMethod::Derive { .. } => "derive",
+        CreateMethod::Encapsulate { .. } => "encapsulate",
+        CreateMethod::Decapsulate { .. } => "decapsulate",
     }
 }
 
@@ -304,7 +361,11 @@ fn add_key(record: &mut Record, key: &KeyRef) {
         KeyRef::Object(object) => record.objects.push(*object),
         // The complete name would allow a reader to use the object.
         KeyRef::Session { name, .. } => {
-            record.add_detail(format!("session object {}", HEXLOWER.encode(&name.0[..4])))
+            let name = HEXLOWER.encode(&name.0[..4]);
+            record.add_detail(format!("session object {name}"));
+            let before =
+                record.details.remove("session_objects").map(|names| names + " ").unwrap_or_default();
+            record.set("session_objects", before + &name);
         }
     }
 }

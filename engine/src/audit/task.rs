@@ -1,6 +1,6 @@
 //! Writes the audit log in batches, and exchanges its head with the other members.
 
-use super::{AuditLog, HeadFile, Record, Writer};
+use super::{AuditLog, HeadFile, Record, Writer, kept};
 use crate::audit;
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal};
@@ -14,7 +14,9 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads,
 };
 use parking_lot::Mutex;
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -27,6 +29,8 @@ struct Disk {
     writer: Option<Writer>,
     /// Records that were taken from the queue, and are not synced yet.
     batch: Vec<Record>,
+    /// False if [`AuditLog::unwritten`] may exist.
+    is_unmarked: bool,
 }
 
 impl AuditLog {
@@ -79,11 +83,24 @@ impl AuditLog {
     fn write_batches(&self, disk: &mut Disk) -> io::Result<usize> {
         let end = self.cx.clock.now() + limits::AUDIT_BURST_MAX;
         loop {
-            let count = self.write_batch(disk)?;
+            let result = self.write_batch(disk);
+            self.mark_unwritten(disk, result.is_err());
+            let count = result?;
             if !self.status.read().is_awaited() || self.cx.clock.now() >= end {
                 return Ok(count);
             }
         }
+    }
+
+    /// A process that never writes a record would leave no trace in the log. Blocks.
+    fn mark_unwritten(&self, disk: &mut Disk, has_failed: bool) {
+        // The failure of the log itself is reported, and a mark that stays only adds a gap.
+        if has_failed {
+            _ = File::options().append(true).create(true).mode(0o600).open(&self.unwritten);
+        } else if !disk.is_unmarked {
+            _ = std::fs::remove_file(&self.unwritten);
+        }
+        disk.is_unmarked = !has_failed;
     }
 
     /// Returns the number of records. Blocks.
@@ -98,12 +115,6 @@ impl AuditLog {
         }
         // Until then, the option and the member list may be old, so no file is given up.
         let is_confirmed = self.quorum.is_confirmed();
-        if is_confirmed
-            && let Err(error) = writer.delete_before(self.needed_from())
-            && self.warnings.should_log(Event::AuditNotDeleted, self.cx.clock.now())
-        {
-            warn!(code = Event::AuditNotDeleted.code(), %error, "an old file of the audit log cannot be deleted");
-        }
         let keep = self.cx.state.read(|state| state.options().audit_keep_mib);
         let head = writer.append(&mut disk.batch, if is_confirmed { keep.bytes() } else { u64::MAX })?;
         let count = std::mem::take(&mut disk.batch).len();
@@ -114,11 +125,32 @@ impl AuditLog {
     }
 
     fn record_lost_records(&self) {
-        let Some(record) = self.queue.lock().take_loss() else { return };
-        if self.warnings.should_log(Event::AuditRecordsLost, self.cx.clock.now()) {
-            error!(code = Event::AuditRecordsLost.code(), count = record.detail, "audit records were lost");
+        let count = self.queue.lock().push_losses(|record| self.stamped(self.own(record)));
+        if count > 0 && self.warnings.should_log(Event::AuditRecordsLost, self.cx.clock.now()) {
+            error!(code = Event::AuditRecordsLost.code(), count, "audit records were lost");
         }
-        self.record_own(record);
+    }
+
+    /// Deletes the files that the head has given up. It runs beside the writer, because it reads each of them.
+    async fn delete_old_files(&self) {
+        let mut deleted_before = 1;
+        loop {
+            let before = self.needed_from().min(self.status.read().head.map_or(0, |head| head.kept_from));
+            if before > deleted_before && self.quorum.is_confirmed() {
+                let (dir, keep) =
+                    (self.dir.clone(), self.cx.state.read(|state| state.options().audit_keep_mib));
+                match spawn_blocking(move || kept::delete_oldest(&dir, before, keep.bytes())).await.flatten()
+                {
+                    Ok(true) => continue,
+                    Ok(false) => deleted_before = before,
+                    Err(error) if self.warnings.should_log(Event::AuditNotDeleted, self.cx.clock.now()) => {
+                        warn!(code = Event::AuditNotDeleted.code(), %error, "an old file of the audit log cannot be deleted");
+                    }
+                    Err(_) => {}
+                }
+            }
+            next_tick(limits::AUDIT_HEAD_INTERVAL).await;
+        }
     }
 
     /// The oldest record that another member may still expect in the log.
@@ -245,15 +277,17 @@ impl AuditLog {
         let publish = async {
             loop {
                 next_tick(limits::AUDIT_HEAD_INTERVAL).await;
+                self.audit_member_list();
                 self.publish_head().await;
             }
         };
         tokio::select! {
             () = write => {}
             () = publish => {}
+            () = self.delete_old_files() => {}
         }
         self.status.write().is_closed = true;
-        self.audit_event("member stop", "");
+        self.record_own(Record::new(super::own_records::MEMBER_STOP));
         if !self.write_queue(&disk).await {
             error!(
                 code = Event::AuditRecordsLost.code(),

@@ -29,6 +29,14 @@ fn log_with(actions: &[&str]) -> (TempDir, Vec<AuditFile>, AuditHead) {
     (dir, files, heads[heads.len() - 1])
 }
 
+fn delete_before(dir: &Path, seq: u64, keep_bytes: u64) {
+    while kept::delete_oldest(dir, seq, keep_bytes).expect("deletes") {}
+}
+
+fn in_share(share: &str) -> Record {
+    Record { share: Some(share.into()), group: Some("g".into()), ..Record::new("sign") }
+}
+
 fn problems(dir: &Path, head: AuditHead) -> String {
     verify(dir, &[(HOLDER, head)]).expect("reads").problems.join("\n")
 }
@@ -97,9 +105,9 @@ fn old_files_are_deleted_only_as_far_as_heads_allow() {
     let (dir, _, old) = log_with(&["login"]);
     let mut writer = Writer::open(dir.path()).expect("opens");
     let head = (0..12).fold(old, |_, _| append(&mut writer, "sign", SMALL));
-    writer.delete_before(old.kept_from).expect("deletes");
+    delete_before(dir.path(), old.kept_from, SMALL);
     assert_eq!(problems(dir.path(), old), "");
-    writer.delete_before(u64::MAX).expect("deletes");
+    delete_before(dir.path(), head.kept_from, SMALL);
     assert_eq!(problems(dir.path(), head), "");
     assert!(problems(dir.path(), old).contains("the beginning was cut"));
     let files = list_files(dir.path()).expect("lists");
@@ -131,8 +139,69 @@ fn full_queue_prefers_changes_and_counts_lost_records() {
         (0..limits::AUDIT_QUEUE_MAX).filter(|_| queue.push(Class::Use, Record::default()).is_none()).count();
     assert!(lost > 0 && queue.is_congested());
     assert!(queue.push(Class::Change, Record::default()).is_some());
-    assert_eq!(queue.take_loss().and_then(|record| record.detail), Some(lost.to_string()));
-    assert_eq!(queue.take_loss(), None);
+    assert!(queue.push(Class::Use, in_share("ca")).is_some() && queue.end().is_none());
+    assert_eq!([(); 2].map(|()| queue.push_losses(|record| record)), [lost as u64, 0]);
+    let last = std::iter::from_fn(|| queue.take_batch().pop()).last();
+    assert_eq!(last.and_then(|record| record.detail), Some(lost.to_string()));
+}
+
+#[test]
+fn quiet_share_outlasts_a_busy_one_and_every_change_of_its_records_is_found() {
+    const KEEP: u64 = 20_000;
+    let dir = tempdir().expect("a directory");
+    let (dir, mut head) = (dir.path(), None);
+    for round in 0..40 {
+        let mut batch = vec![in_share("web"); 5];
+        batch.splice(..0, [0, 3].contains(&round).then(|| in_share("ca")));
+        let written =
+            *head.insert(Writer::open(dir).expect("opens").append(&mut batch, KEEP).expect("writes"));
+        // A crash before the deletion makes the member keep the same lines again.
+        let oldest = list_files(dir).expect("lists").remove(0).path;
+        let bytes = fs::read(&oldest).expect("reads");
+        kept::delete_oldest(dir, written.kept_from, KEEP).expect("deletes");
+        fs::write(oldest, bytes).expect("writes");
+        assert_eq!(problems(dir, written), "");
+        delete_before(dir, written.kept_from, KEEP);
+        assert_eq!(problems(dir, written), "");
+    }
+    let read =
+        || Vec::from_iter(read_log(dir, 0).expect("lists").filter_map(|line| line.expect("reads").record));
+    let gaps = || {
+        let mut search = GapSearch::default();
+        read().iter().for_each(|record| search.add(HOLDER, record));
+        Vec::from_iter(
+            search
+                .finish(keyraft_core::domain::ClusterEpoch(1), &[HOLDER])
+                .into_iter()
+                .filter_map(|gap| gap.share),
+        )
+    };
+    let numbers = Vec::from_iter(read().iter().map(|record| record.seq));
+    assert!(
+        numbers.starts_with(&[1, 17]) && numbers.is_sorted_by(|a, b| a < b) && numbers.len() < 150,
+        "{numbers:?}"
+    );
+    assert_eq!(gaps(), ["web"]);
+    let path = AuditFile::new(&dir.join("kept/ca"), 1).path;
+    let original = fs::read(&path).expect("reads");
+    for at in 0..original.len() {
+        fs::write(&path, [&original[..at], &[original[at] ^ 1], &original[at + 1..]].concat())
+            .expect("writes");
+        assert_ne!(problems(dir, head.expect("was written")), "", "byte {at}");
+    }
+    fs::remove_file(path).expect("removes");
+    assert_eq!(gaps(), ["ca", "web"]);
+}
+
+#[test]
+fn name_of_a_file_stays_in_the_directory() {
+    let path = |share: &str| {
+        path_of("audit".as_ref(), &keyraft_protocol::AuditFileName { share: Some(share.into()), first: 1 })
+    };
+    assert_eq!(
+        ["ca", share::GROUP, "", "..", "/ca", "a/b"].map(|share| path(share).is_ok()),
+        [true, true, false, false, false, false]
+    );
 }
 
 #[test]

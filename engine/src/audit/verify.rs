@@ -2,11 +2,13 @@
 
 use super::files::{AuditFile, FileContent, list_files};
 use super::queue::RECORDS_LOST;
-use super::record::{Record, hash_line};
+use super::record::{Record, hash_line, sha256_hex};
+use super::{kept, reader};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::AuditHead;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -23,11 +25,16 @@ pub struct Verification {
     pub problems: Vec<String>,
     /// The first traces of crashes and full disks.
     pub notes: Vec<String>,
+    /// The hashes of the records that precede the first one in each share.
+    share_heads: BTreeMap<String, String>,
 }
 
 /// Checks the audit log in a directory against heads, each with the member that holds it.
 pub fn verify(dir: &Path, heads: &[(MemberId, AuditHead)]) -> io::Result<Verification> {
     let mut result = check_chain(&list_files(dir)?, heads)?;
+    for (share, files) in kept::list_shares(dir)? {
+        result.check_kept(&share, files)?;
+    }
     for (holder, AuditHead { kept_from, .. }) in heads {
         if let Some(first) = result.first.filter(|first| first > kept_from) {
             result.add_problem(format!(
@@ -66,6 +73,28 @@ fn check_chain(files: &[AuditFile], heads: &[(MemberId, AuditHead)]) -> io::Resu
 }
 
 impl Verification {
+    /// The kept records of a share must lead to the hash with which the chain begins.
+    fn check_kept(&mut self, share: &str, files: Vec<AuditFile>) -> io::Result<()> {
+        let mut last = None;
+        for line in reader::read_kept(files, self.first.unwrap_or(u64::MAX)) {
+            let line = line?;
+            match line.record {
+                None => self.add_problem(format!("kept/{share} has a line that is not a record")),
+                Some(Record { seq, share_prev, .. }) if last.is_some() && share_prev != last => {
+                    self.add_problem(format!("kept/{share}: records up to {seq} were removed or edited"))
+                }
+                Some(_) => {}
+            }
+            last = Some(sha256_hex(&line.bytes));
+        }
+        if last.is_some() && last.as_ref() != self.share_heads.get(share) {
+            self.add_problem(format!(
+                "kept/{share} does not lead to the chain: its records were cut or edited"
+            ));
+        }
+        Ok(())
+    }
+
     fn check_file(&mut self, file: &AuditFile, content: &FileContent, heads: &[(MemberId, AuditHead)]) {
         let name = file.path.display();
         for (index, line) in content.lines().enumerate() {
@@ -85,9 +114,13 @@ impl Verification {
 
     /// Continues from this line also if it does not fit, so that later problems are found too.
     fn check_line(&mut self, line: &[u8], heads: &[(MemberId, AuditHead)]) -> Result<(), String> {
-        let Record { seq, prev, action, .. } = Record::parse(line).ok_or("this line is not a record")?;
+        let Record { seq, prev, action, share_heads, .. } =
+            Record::parse(line).ok_or("this line is not a record")?;
         let (is_first, last, last_hash) = (self.first.is_none(), self.last, self.hash);
         self.first.get_or_insert(seq);
+        if is_first {
+            self.share_heads = share_heads;
+        }
         (self.last, self.hash) = (seq, hash_line(line));
         if action == RECORDS_LOST {
             self.add_note(format!("record {seq} counts records that could not be written"));

@@ -1,10 +1,11 @@
-//! Appends batches of records to the newest file, begins new files, and deletes the oldest.
+//! Appends batches of records to the newest file, and begins new files.
 
-use super::files::{AuditFile, list_files};
-use super::record::{Record, hash_line};
+use super::files::{AuditFile, FileContent, list_files};
+use super::record::{Record, hash_line, share};
 use data_encoding::HEXLOWER;
 use keyraft_core::limits;
 use keyraft_protocol::AuditHead;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -12,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// The device and the inode of a file.
 type FileId = (u64, u64);
+/// The hash of the last record of each share.
+type ShareHeads = BTreeMap<String, [u8; 32]>;
 
 /// The end of an audit log. All its functions block.
 pub struct Writer {
@@ -23,8 +26,7 @@ pub struct Writer {
     open: Option<(File, FileId)>,
     /// A file with the remains of a failed write, and its length before that.
     failed: Option<(File, u64)>,
-    /// No file begins before this record.
-    deleted_before: u64,
+    shares: ShareHeads,
 }
 
 impl Writer {
@@ -33,6 +35,7 @@ impl Writer {
     pub fn open(dir: &Path) -> io::Result<Self> {
         let files = list_files(dir)?;
         let (mut head, mut current) = (AuditHead { kept_from: 1, seq: 0, hash: [0; 32] }, None);
+        let mut shares = ShareHeads::new();
         for file in files.iter().rev() {
             let content = file.read()?;
             let last =
@@ -47,25 +50,18 @@ impl Writer {
             File::open(dir)?.sync_all()?;
             head = AuditHead { kept_from: files[0].first, seq: seq.max(file.first), hash };
             current = Some((file.clone(), content.bytes.len() as u64));
+            shares = share_heads_after(&content);
             break;
         }
-        Ok(Self { dir: dir.into(), head, current, open: None, failed: None, deleted_before: head.kept_from })
+        Ok(Self { dir: dir.into(), head, current, open: None, failed: None, shares })
     }
 
     /// Numbers, chains, writes and syncs records. After an error, none of them counts, and the call can be repeated.
     /// `keep_bytes` is the size beyond which the head gives up the oldest files.
     pub fn append(&mut self, records: &mut [Record], keep_bytes: u64) -> io::Result<AuditHead> {
         self.undo_failed_write()?;
-        let (mut head, mut bytes) = (self.head, Vec::new());
-        for record in records {
-            head.seq = head.seq.saturating_add(1);
-            (record.seq, record.prev) = (head.seq, HEXLOWER.encode(&head.hash));
-            let start = bytes.len();
-            bytes.extend(keyraft_core::escape::line(&serde_json::to_string(record)?).into_bytes());
-            bytes.push(b'\n');
-            head.hash = hash_line(&bytes[start..]);
-        }
         let (name, length, found) = self.select_file(keep_bytes);
+        let (bytes, mut head, shares) = self.chain(records, length == 0)?;
         // Records never go to a file that was moved, deleted or replaced. It is closed first, which may free its space.
         let open = self.open.take().filter(|(_, id)| Some(*id) == found);
         if length == 0 {
@@ -83,21 +79,45 @@ impl Writer {
         }
         (self.head, self.current) = (head, Some((name, length + bytes.len() as u64)));
         self.open = Some((file, id));
+        self.shares.extend(shares);
         Ok(head)
     }
 
-    /// Deletes the files that the head has given up, as far as they begin before this record.
-    pub fn delete_before(&mut self, seq: u64) -> io::Result<()> {
-        let seq = seq.min(self.head.kept_from);
-        if seq > self.deleted_before {
-            for file in list_files(&self.dir)?.iter().filter(|file| file.first < seq) {
-                fs::remove_file(&file.path)?;
-                // One at a time, so that a power failure leaves no gap.
-                File::open(&self.dir)?.sync_all()?;
+    /// Numbers and chains records. Returns their lines, and the heads of the log and of their shares after them.
+    fn chain(
+        &self,
+        records: &mut [Record],
+        begins_file: bool,
+    ) -> io::Result<(Vec<u8>, AuditHead, ShareHeads)> {
+        let (mut head, mut bytes, mut shares) = (self.head, Vec::new(), ShareHeads::new());
+        for record in records {
+            head.seq = head.seq.saturating_add(1);
+            (record.seq, record.prev) = (head.seq, HEXLOWER.encode(&head.hash));
+            record.share_heads.clear();
+            if begins_file && bytes.is_empty() {
+                record
+                    .share_heads
+                    .extend(self.shares.iter().map(|(name, hash)| (name.clone(), HEXLOWER.encode(hash))));
             }
-            self.deleted_before = seq;
+            if let Some(name) = &mut record.share {
+                if self.shares.len() >= limits::AUDIT_SHARES_MAX && !self.shares.contains_key(name) {
+                    *name = share::OTHER.into();
+                }
+                record.share_prev =
+                    shares.get(name).or_else(|| self.shares.get(name)).map(|hash| HEXLOWER.encode(hash));
+            }
+            let start = bytes.len();
+            serde_json::to_writer(&mut bytes, record)?;
+            // JSON has escaped the lower control characters. Without an early exit, this loop is vectorized.
+            if bytes[start..].iter().fold(0u8, |highest, byte| highest.max(*byte)) > b'~' {
+                let line = bytes.split_off(start);
+                bytes.extend(keyraft_core::escape::line(&String::from_utf8_lossy(&line)).into_bytes());
+            }
+            bytes.push(b'\n');
+            head.hash = hash_line(&bytes[start..]);
+            shares.extend(record.share.clone().map(|name| (name, head.hash)));
         }
-        Ok(())
+        Ok((bytes, head, shares))
     }
 
     /// The file for the next batch, with its length, and its id if it is continued. A file that does not end with the
@@ -118,7 +138,7 @@ impl Writer {
     fn oldest_to_keep(&self, keep_bytes: u64) -> io::Result<u64> {
         let mut total = 0u64;
         for file in list_files(&self.dir)?.iter().rev() {
-            total = total.saturating_add(fs::metadata(&file.path)?.len().min(limits::AUDIT_READ_MAX_BYTES));
+            total = total.saturating_add(file.length()?.min(limits::AUDIT_READ_MAX_BYTES));
             if total >= keep_bytes {
                 return Ok(file.first.min(self.head.seq));
             }
@@ -134,6 +154,18 @@ impl Writer {
         self.failed = None;
         Ok(())
     }
+}
+
+fn share_heads_after(content: &FileContent) -> ShareHeads {
+    let first = content.lines().next().and_then(Record::parse).unwrap_or_default();
+    let decode = |(name, hash): (String, String)| {
+        Some((name, HEXLOWER.decode(hash.as_bytes()).ok()?.try_into().ok()?))
+    };
+    let mut last = BTreeMap::new();
+    last.extend(content.lines().filter_map(|line| Some((super::kept::Place::of(line)?.share, line))));
+    let mut heads: ShareHeads = first.share_heads.into_iter().filter_map(decode).collect();
+    heads.extend(last.into_iter().map(|(name, line)| (name.to_string(), hash_line(line))));
+    heads
 }
 
 fn open_to_append(path: &Path) -> io::Result<(File, FileId)> {

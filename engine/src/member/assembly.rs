@@ -98,7 +98,7 @@ pub(super) fn assemble(
     });
     let scrubber = feature!(Scrubber, cx, replica, progress, quorum, comparisons, config.dir);
     let processes = feature!(Processes, cx, discovery, identity.roster);
-    let audit = AuditLog::new(&cx, &index, &quorum, &config.dir);
+    let audit = AuditLog::new(&cx, &index, &quorum, Some((keyring.clone(), token.clone())), &config.dir);
     let quotas = feature!(Quotas, cx, quorum);
     let primary =
         Arc::new(Primary::new(cx.clone(), progress.clone(), quorum.clone(), audit.clone(), node_health));
@@ -186,7 +186,7 @@ pub(super) fn assemble(
     let key_copies =
         feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects, ceremonies);
 
-    audit.audit_event("member start", format!("group {}, epoch {}", cx.group, cx.epoch));
+    audit.audit_start();
     let me = cx.me;
     let reconciler = Reconciler {
         replica,

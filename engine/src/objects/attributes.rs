@@ -55,7 +55,8 @@ impl Objects {
         let content = self.change_local_object(&old.content, record, old.generation, generation).await?;
         let record = Some(visible(&content.record));
         // A token finds a session object by its name, so a changed object needs a new name.
-        let key = self.seal_session(self.new_session_name(permit.partition())?, generation, content)?;
+        let name = self.new_session_name(permit.partition())?.recorded_if(self.audit.is_recorded_key(key));
+        let key = self.seal_session(name, generation, content)?;
         Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
     }
 

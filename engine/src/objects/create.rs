@@ -58,7 +58,12 @@ impl Objects {
                 };
                 let unique_name = self.unique_name_of_unwrapped(by, permit);
                 let condition = condition.or(unique_name.as_ref());
-                let to = Destination { permit, protected: keep == Persistence::Protected, condition };
+                let to = Destination {
+                    permit,
+                    protected: keep == Persistence::Protected,
+                    is_recorded: self.audit.copies_recorded_key(by),
+                    condition,
+                };
                 let created = match self.check_own_abilities(call) {
                     Ok(()) => self.create_and_replicate(context, &source, &to, until).await,
                     Err(refusal) => Err(refusal),
@@ -94,7 +99,8 @@ impl Objects {
             }
             _ => self.plan_create(by, permit).await?,
         };
-        let created = self.create_session_objects(&source, permit).await?;
+        let created =
+            self.create_session_objects(&source, self.audit.copies_recorded_key(by), permit).await?;
         self.serving.check_lease()?;
         self.check_source_exists(permit.partition(), by)?;
         Ok(created)
@@ -146,6 +152,7 @@ impl Objects {
     async fn create_session_objects(
         &self,
         source: &ObjectSource,
+        is_recorded: bool,
         permit: &Permit<'_>,
     ) -> ApiResult<Vec<CreatedObject>> {
         let is_readable = matches!(source, ObjectSource::Key { plan, .. } | ObjectSource::Value { plan, .. }
@@ -157,7 +164,7 @@ impl Objects {
             self.check_session_key_type(content.record.algorithm, content.wrapped.is_none())?;
         }
         let seal = |mut content: EnvelopeContent| {
-            let unique = self.new_session_name(permit.partition())?;
+            let unique = self.new_session_name(permit.partition())?.recorded_if(is_recorded);
             set_storage_attributes(&mut content.record, false, data_encoding::HEXLOWER.encode(&unique.0));
             let record = visible_to_creator(&content.record);
             Ok(CreatedObject {

@@ -25,13 +25,15 @@ use std::time::Instant;
 pub(crate) struct Destination<'a> {
     pub permit: &'a Permit<'a>,
     pub protected: bool,
+    /// True if they are copies of keys whose uses the audit log records.
+    pub is_recorded: bool,
     /// If it does not hold for what the caller can see, no objects are created.
     pub condition: Option<&'a Condition>,
 }
 
 impl<'a> Destination<'a> {
     pub fn new(permit: &'a Permit<'a>) -> Self {
-        Self { permit, protected: false, condition: None }
+        Self { permit, protected: false, is_recorded: false, condition: None }
     }
 }
 
@@ -61,6 +63,7 @@ impl Objects {
                     deleted: kept.iter().map(|(name, _)| name.object).collect(),
                     objects,
                 },
+                _ if to.is_recorded => ObjectChange::CreateRecorded { objects, protected: to.protected },
                 _ => ObjectChange::Create { objects, protected: to.protected },
             };
             let put = Command::of_objects(context, author.clone(), change);

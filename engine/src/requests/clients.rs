@@ -181,6 +181,7 @@ impl Dispatcher {
             ClientRequest::SetWeight { member, weight } => {
                 self.cx.propose_simple(Command::SetWeight { member, weight }).await
             }
+            ClientRequest::Audit(request) => self.audit.execute(request).boxed().await,
             ClientRequest::AuditHeads(member) => Ok(self.audit.audit_heads(member).await),
             // It was recorded when it arrived.
             ClientRequest::FixedMember => Ok(Answer::Done),

@@ -105,7 +105,7 @@ impl Service {
             }
             (caller @ Caller::Local { .. }, Request::Client(mut request)) => {
                 let client = self.admit(&caller, &mut request).inspect_err(|refusal| {
-                    self.0.audit.record_forbidden_change(caller.principal(), &request, refusal);
+                    self.0.audit.record_forbidden_change(&caller, &request, refusal);
                 })?;
                 self.0.execute_and_record(client, request).await.map(Response::Client)
             }
@@ -225,6 +225,7 @@ impl Handler for Service {
             request,
         );
         self.0.objects.record_stream_connection(connection, request);
+        self.0.audit.note_sudo_user(connection, caller, request);
     }
 
     fn admits(&self, bearer: &CertSubject) -> bool {

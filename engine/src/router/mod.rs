@@ -183,7 +183,7 @@ mod tests {
     async fn router() -> Router {
         let cx = Context::of_single_primary().await;
         let quorum = Arc::new(Quorum::new(cx.clone(), Arc::default()));
-        Router::new(cx.clone(), AuditLog::new(&cx, &Arc::default(), &quorum, "unused".as_ref()))
+        Router::new(cx.clone(), AuditLog::new(&cx, &Arc::default(), &quorum, None, "unused".as_ref()))
     }
 
     #[tokio::test]

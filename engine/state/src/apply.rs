@@ -73,6 +73,9 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
                 ObjectChange::Create { objects, protected } => {
                     state.create_objects(index, &request, &author, objects, protected)
                 }
+                ObjectChange::CreateRecorded { objects, protected } => state
+                    .create_objects(index, &request, &author, objects, protected)
+                    .inspect(|created| state.record_uses_of_created(created)),
                 ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
                 ObjectChange::Restrict { object, locks } => {
                     state.restrict_object(&request, &author, object, locks)

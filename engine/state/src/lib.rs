@@ -197,6 +197,7 @@ pub struct State {
     is_marked_formed: bool,
 
     objects: OrdMap<ObjectId, Object>,
+    recorded_uses: partitions::recorded_uses::RecordedUses,
     pending: OrdSet<RequestId>,
     /// The lowest id that was never reserved.
     next_object: u64,
@@ -298,6 +299,11 @@ impl State {
     /// One member.
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.get(&id)
+    }
+
+    /// The id of the next member. A lower one that is not listed never will be.
+    pub fn next_member_id(&self) -> MemberId {
+        MemberId(self.next_member)
     }
 
     /// True if [`Command::MarkFormed`] was applied.

@@ -60,7 +60,8 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["client list", "client show", "client config", "client authority", "client quota list"]),
     (READS, &["partition list", "partition show", "backup verify", "member list", "kmip-ca show"]),
     (READS, &["option list", "option get", "operator list", "host-config show", "host-config list"]),
-    (READS, &["address list", "domain list", "audit verify", "audit export"]),
+    (READS, &["address list", "domain list", "audit verify", "audit export", "audit find", "audit show"]),
+    (Neutral("it only changes what the audit log records"), &["audit set"]),
     (READS, &["value get", "value list", "value watch"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
     (USES, &["key csr", "kms-plugin"]),
@@ -148,6 +149,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         | R::Dependencies
         | R::Addresses
         | R::AuditHeads(_)
+        | R::Audit(_)
         | R::Activity
         | R::Copies
         | R::DependentApplications
@@ -243,6 +245,7 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
             | P::Unprotect(_)
             | P::Purge(_),
         ) => Drawn,
+        C::Partition(_, P::RecordUses(..)) => Neutral("it only changes what the audit log records"),
         C::Partition(_, P::RefuseUnlocked(_)) => Neutral("all keys of a life can be locked"),
         C::CreateHostConfig { .. }
         | C::PutHostConfig { .. }

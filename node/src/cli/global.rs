@@ -92,7 +92,7 @@ impl Global {
         if let Some(folder) = &self.operator {
             return connect_as_operator(folder, self.via.as_deref(), self.deadline()).await;
         }
-        SocketClient::new(self.socket_path()?).connect().await
+        SocketClient::for_person(self.socket_path()?).connect().await
     }
 
     pub(crate) fn socket_path(&self) -> Result<PathBuf> {

@@ -4,6 +4,7 @@ use super::file::{Fault, KeyPath};
 use super::plan::Request;
 use crate::command::client::enrollment::{CertificateOptions, Folder, certificates_pem};
 use crate::command::credentials::pending_key;
+use crate::command::diagnose::audit::uses::set_recording;
 use crate::command::key::creation::Creation;
 use crate::command::key::creation::entries::Entry;
 use crate::command::prelude::*;
@@ -83,6 +84,15 @@ impl Executor<'_> {
                 let folder = Folder { name, out, is_for_kmip: *is_for_kmip, options };
                 self.warnings
                     .extend(folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?.warnings);
+            }
+            Request::RecordUses { partition, label, is_on } => {
+                set_recording(
+                    client,
+                    partition,
+                    label.as_ref().map(|label| format!("label:{label}")).as_deref(),
+                    *is_on,
+                )
+                .await?;
             }
             Request::RemoveClient(name) => clients::remove(&client, name).await?,
         }

@@ -110,6 +110,7 @@ fn partition(
         unlocked_keys: group
             .is_locked
             .then(|| if contents.refuses_unlocked { "refuse" } else { "allow" }.into()),
+        audit_uses: contents.recorded.partition.then_some(true),
         quotas: quotas(&row.quotas),
         ..PartitionTable::default()
     };
@@ -123,7 +124,10 @@ fn partition(
                 table.key_rings.entry(name).or_insert(RingTable { generate: None, protected: Some(true) });
             ring.protected = ring.protected.filter(|_| namesakes.iter().all(|key| protection(key).is_some()));
         } else if let Some((label, declared)) = key(first).filter(|_| namesakes.len() == 1) {
-            table.keys.insert(label, KeyTable { protected: protection(first), ..declared });
+            // Protection implies it, so only an exception is written.
+            let audit_uses =
+                Some(contents.is_recorded(first)).filter(|is_on| *is_on != protection(first).is_some());
+            table.keys.insert(label, KeyTable { protected: protection(first), audit_uses, ..declared });
         } else {
             left_out += namesakes.len();
         }
@@ -155,6 +159,7 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
         sensitive: unless(true, A::SENSITIVE),
         modifiable: unless(true, A::MODIFIABLE),
         protected: None,
+        audit_uses: None,
         generate: None,
         only: (!is_usual).then_some(only),
     };

@@ -50,6 +50,7 @@ tables! {
     PartitionTable {
         keep_deleted: Option<String>,
         unlocked_keys: Option<String>,
+        audit_uses: Option<bool>,
         initial_pin_file: Option<PathBuf>,
         initial_so_pin_file: Option<PathBuf>,
         quotas: Scalars,
@@ -64,6 +65,7 @@ tables! {
         sensitive: Option<bool>,
         modifiable: Option<bool>,
         protected: Option<bool>,
+        audit_uses: Option<bool>,
         only: Option<Vec<String>>,
         generate: Option<bool>,
     }

@@ -1,6 +1,7 @@
 //! Reads what a group has.
 
 use super::file::{Declared, PartitionTable};
+use crate::command::diagnose::audit::uses::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
 use crate::command::prelude::*;
 use crate::setup::machine_client;
@@ -10,7 +11,7 @@ use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, ObjectClass, Principal,
     Resource,
 };
-use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow};
+use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;
 
 /// The state of a group.
@@ -39,6 +40,7 @@ pub(super) struct Contents {
     pub protected: BTreeSet<ObjectId>,
     pub deleted: Vec<ObjectRow>,
     pub refuses_unlocked: bool,
+    pub recorded: RecordedUses,
 }
 
 impl Present {
@@ -73,6 +75,8 @@ impl Present {
                 Some(Some(table)) => contents.read_named(&objects, table).await?,
                 None => contents.read_keys(&objects).await?,
             }
+            contents.recorded =
+                recorded_uses(Requests { partition: row.id, ..client }, &present.status).await?;
             contents.protected.extend(objects.protected().await?);
             contents.refuses_unlocked =
                 present.is_locked && objects.locks(&[]).await?.is_some_and(|locks| locks.refuses_unlocked);
@@ -121,6 +125,10 @@ impl Present {
 }
 
 impl Contents {
+    pub fn is_recorded(&self, key: &ObjectRow) -> bool {
+        self.recorded.keys.binary_search(&key.object).is_ok()
+    }
+
     pub fn with(&self, attribute: A, value: &[u8]) -> &[ObjectRow] {
         self.named.get(&(attribute, value.to_vec())).map_or(&[], Vec::as_slice)
     }

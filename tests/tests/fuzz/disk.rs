@@ -38,11 +38,24 @@ fn vote_and_marks() {
 
 #[test]
 fn audit_records() {
-    let record = Record { objects: vec![CONTENT.object], ..Record::new("sign") }.with_detail("own slot");
+    let record = Record { objects: vec![CONTENT.object], ..Record::new("sign") }
+        .with_detail("own slot")
+        .with("own_slot", true);
     fuzz(vec![serde_json::to_vec(&record).expect("encodes")], |bytes| {
         let line =
             Record::parse(bytes).map(|record| keyraft_node::command::diagnose::audit::syslog_line(&record));
         line.inspect(|line| assert_eq!(line.lines().count(), 1)).is_some()
+    });
+}
+
+#[test]
+fn signed_documents() {
+    let signature = keyraft_client::objects::ecdsa::to_der(&[7; 64]);
+    let document = [&[0x30, 77, 0x30, 0, 0x30, 0, 3, 71, 0], &signature[..]].concat();
+    let pem = keyraft_core::text::to_pem("X509 CRL", &document).into_bytes();
+    fuzz(vec![signature, document, pem], |bytes| {
+        let signed = keyraft_node::command::diagnose::audit::Signed::parse(bytes);
+        signed.inspect(|signed| assert!(signed.signature_hashes().is_ok())).is_ok()
     });
 }
 

@@ -83,8 +83,13 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
 
 pub fn requests() -> Vec<ClientRequest> {
     let change = Change { request: request(), watermark: 3 };
-    let restore =
-        KeyRestoreRequest::Create { change, partition: CA, generation: GENERATION, objects: envelope() };
+    let restore = KeyRestoreRequest::Create {
+        change,
+        partition: CA,
+        generation: GENERATION,
+        objects: envelope(),
+        source: None,
+    };
     let mut requests = vec![
         ClientRequest::Backup(BackupRequest::LeftOut),
         ClientRequest::Backup(BackupRequest::Status),

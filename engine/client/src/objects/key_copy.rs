@@ -98,6 +98,7 @@ impl<R: SendRequest> ObjectClient<R> {
         &self,
         generation: Generation,
         objects: &Envelope,
+        source: Option<keyraft_protocol::RestoreSource>,
     ) -> Result<Vec<ObjectId>, ApiError> {
         let create = |change| {
             let step = KeyRestoreRequest::Create {
@@ -105,6 +106,7 @@ impl<R: SendRequest> ObjectClient<R> {
                 partition: self.partition,
                 generation,
                 objects: objects.clone(),
+                source: source.clone(),
             };
             self.requests.send(ClientRequest::KeyRestore(Box::new(step)))
         };

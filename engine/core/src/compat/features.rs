@@ -69,6 +69,8 @@ pub enum Feature {
     KmipUnwrapping,
     /// Partitions remember the destroyed objects of KMIP clients.
     Tombstones,
+    /// Uses are recorded for partitions and keys, and members send their audit logs.
+    Auditing,
     /// Values by name, with revisions and watches.
     Values,
     /// Requests with a join secret.
@@ -91,6 +93,7 @@ impl Feature {
             | Self::OperatorRoles
             | Self::Fingerprints
             | Self::Scrubs
+            | Self::Auditing
             | Self::Erasure
             | Self::MemberReports
             | Self::ProtectedMoves

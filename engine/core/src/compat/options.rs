@@ -11,6 +11,13 @@ macro_rules! options {
         crate::numbered_fields!(stored Options {} optional { $($number => $field),+ });
 
         impl GroupOption {
+            /// Its name in commands.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant(_) => stringify!($field),)+
+                }
+            }
+
             /// What a group needs before it is set.
             pub fn feature(self) -> Feature {
                 match self {

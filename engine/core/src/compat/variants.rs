@@ -145,6 +145,7 @@ impl PartitionChange {
             | Self::Unprotect(_)
             | Self::Purge(_) => Feature::Partitions,
             Self::RefuseUnlocked(_) => Feature::LockedGroups,
+            Self::RecordUses(RecordedScope::Partition | RecordedScope::Keys(_), _) => Feature::Auditing,
         }
     }
 }

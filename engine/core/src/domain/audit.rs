@@ -39,3 +39,12 @@ impl Default for AuditKeep {
         Self(AUDIT_KEEP_DEFAULT_MIB)
     }
 }
+
+/// Whose uses the audit log records. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RecordedScope {
+    /// All keys and session objects of a partition.
+    Partition,
+    /// These keys, and the copies that are made of them from now on.
+    Keys(Vec<super::ObjectId>),
+}

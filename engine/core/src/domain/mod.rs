@@ -30,7 +30,7 @@ pub use ability::{Ability, members_by_ability};
 pub use approval::*;
 pub use attribute::{AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use attribute_record::AttributeRecord;
-pub use audit::{AuditFull, AuditKeep};
+pub use audit::{AuditFull, AuditKeep, RecordedScope};
 pub use backup::BackupPoint;
 pub use ceremony::{CeremonyId, CeremonyPurpose, Receiver, TokenReport, list_ways_out};
 pub use client::{CertificateUse, ClientCertificate, ClientChange, ClientDetails, KeyDefaults, NewClient};

@@ -36,3 +36,25 @@ pub const AUDIT_HEADS_MAX_BYTES: usize = 4 << 20;
 pub const AUDIT_FINDINGS_MAX: usize = 100;
 /// How often `audit verify` begins again because the member has deleted its oldest file meanwhile.
 pub const AUDIT_VERIFY_RETRIES: usize = 3;
+/// Records that each share may add to a nearly full queue, for each batch that is written.
+pub const AUDIT_SHARE_RESERVE: usize = 256;
+/// The shares that a log tells apart, including those of deleted partitions.
+pub const AUDIT_SHARES_MAX: usize = 2 * super::PARTITIONS_MAX;
+/// Size after which the kept records of a share continue in a new file, bytes.
+pub const AUDIT_KEPT_FILE_BYTES: u64 = 1 << 20;
+/// The part of a file that one request fetches, bytes.
+pub const AUDIT_PAGE_BYTES: u64 = 512 << 10;
+/// How long a member waits for another one's list of files, or for a page.
+pub const AUDIT_FETCH_WAIT: Duration = Duration::from_secs(6);
+/// The keys of which a member remembers the fingerprint, and that they have signed today.
+pub const AUDIT_KEYS_MAX: usize = 100_000;
+/// How long a record waits for a token to compute the fingerprint of a secret key.
+pub const AUDIT_FINGERPRINT_WAIT: Duration = Duration::from_secs(1);
+/// A shorter MAC gets no hash in its record, because trying all values would find it, bytes.
+pub const AUDIT_SIGNATURE_MIN_BYTES: usize = 16;
+/// The certificate, CRL or signature that `audit find` reads, bytes.
+pub const AUDIT_DOCUMENT_MAX_BYTES: usize = 256 << 20;
+/// The former members that are named as gaps.
+pub const AUDIT_FORMER_MEMBERS_MAX: usize = 65_536;
+/// Pause before a token that has not computed a fingerprint is asked for it again.
+pub const AUDIT_FINGERPRINT_PAUSE: Duration = Duration::from_secs(600);

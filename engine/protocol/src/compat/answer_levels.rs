@@ -45,6 +45,7 @@ fn of_client(answer: &Answer) -> Feature {
         A::Certificates(_) | A::KmipAuthorities(_) => KmipAuthority,
         A::OwnList(_) | A::FailedLookups(_) | A::Standing(_) => MemberReports,
         A::ConflictReport(_) => Histories,
+        A::Audit(_) => Auditing,
         A::Scrub(_) => Scrubs,
         A::Dependencies(_) => NumberedFields,
     }

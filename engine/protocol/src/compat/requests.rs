@@ -3,8 +3,8 @@
 use super::Codec;
 use super::twins::twins;
 use crate::{
-    ApiResult, ClientRequest, JoinRequest, KeyAdoptionRequest, KeyCopyRequest, ManagementRequest,
-    MemberRequest, ProcessRequest, Request, SlotRequest,
+    ApiResult, ClientRequest, JoinRequest, KeyAdoptionRequest, KeyCopyRequest, KeyRestoreRequest,
+    ManagementRequest, MemberRequest, ProcessRequest, Request, SlotRequest,
 };
 use keyraft_core::domain::{Feature, PartitionId, ServingRole};
 use serde::{Deserialize, Deserializer};
@@ -44,6 +44,14 @@ twins! {
     KeyCopyRequest without [3] {
         2 (target, objects) = [Import { target, objects, partition: PartitionId::DEFAULT, protected: false }];
         3 (target, objects, partition, protected) = [Import { target, objects, partition, protected }];
+    }
+}
+
+twins! {
+    KeyRestoreRequest without [4] {
+        1 (change, partition, generation, objects) = [Create { change, partition, generation, objects, source: None }];
+        4 (change, partition, generation, objects, source) =
+            [Create { change, partition, generation, objects, source: Some(source) }];
     }
 }
 

@@ -311,6 +311,13 @@ pub enum ObjectChange {
     Value(crate::ValueWrite),
     /// Like Remove, and the partition remembers the object.
     Destroy(ObjectId, DeletionKind, keyraft_core::domain::Tombstone),
+    /// Like Create, for copies of keys whose uses the audit log records.
+    CreateRecorded {
+        /// One object, or a key pair.
+        objects: Vec<NewObject>,
+        /// True if they are protected.
+        protected: bool,
+    },
 }
 
 /// How a deletion was requested. The order of the variants is the log format.
@@ -349,7 +356,10 @@ impl Command {
     /// The objects that this command creates.
     pub fn new_objects(&self) -> &[NewObject] {
         match self {
-            Self::ChangeObjects { change: ObjectChange::Create { objects, .. }, .. } => objects,
+            Self::ChangeObjects {
+                change: ObjectChange::Create { objects, .. } | ObjectChange::CreateRecorded { objects, .. },
+                ..
+            } => objects,
             _ => &[],
         }
     }

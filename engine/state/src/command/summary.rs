@@ -17,7 +17,11 @@ impl fmt::Display for Command {
             Self::ReachInSync { member, reached } => write!(f, "ReachInSync {member} {reached}"),
             Self::LeaveInSync { member, reason } => write!(f, "LeaveInSync {member} ({reason})"),
             Self::ReserveIds { member, count } => write!(f, "ReserveIds {count} for {member}"),
-            Self::ChangeObjects { request, change: ObjectChange::Create { objects, .. }, .. } => {
+            Self::ChangeObjects {
+                request,
+                change: ObjectChange::Create { objects, .. } | ObjectChange::CreateRecorded { objects, .. },
+                ..
+            } => {
                 write!(f, "CreateObjects {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {}", o.content.object))
             }

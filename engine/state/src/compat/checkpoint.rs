@@ -22,6 +22,7 @@ struct NewerParts {
     history: History,
     approvals: std::sync::Arc<crate::approvals::Approvals>,
     operator_limits: crate::access::operators::OperatorLimits,
+    recorded_uses: crate::partitions::recorded_uses::RecordedUses,
     erasure: Erasure,
     tombstones: Tombstones,
     values: Values,
@@ -30,7 +31,7 @@ struct NewerParts {
 
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
-    8 => tombstones, 9 => operator_limits
+    6 => recorded_uses, 8 => tombstones, 9 => operator_limits
 });
 
 impl NewerParts {
@@ -39,6 +40,7 @@ impl NewerParts {
             history: state.history.clone(),
             approvals: state.approvals.clone(),
             operator_limits: state.operator_limits.clone(),
+            recorded_uses: state.recorded_uses.clone(),
             erasure: state.erasure.clone(),
             tombstones: state.tombstones.clone(),
             values: state.values.clone(),
@@ -51,6 +53,7 @@ impl NewerParts {
             history: state.history,
             approvals: state.approvals,
             operator_limits: state.operator_limits,
+            recorded_uses: state.recorded_uses,
             erasure: state.erasure,
             tombstones: state.tombstones,
             values: state.values,
@@ -83,7 +86,7 @@ macro_rules! released_parts {
 
 released_parts! {
     State {
-        feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _,
+        feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _, recorded_uses: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         approvals: _, operator_limits: _, tombstones: _,

@@ -188,6 +188,7 @@ impl ObjectChange {
             Replace(_) | Remove { .. } | Restore { .. } => Partitions,
             Restrict { .. } => Erasure,
             ObjectChange::Destroy(..) => Tombstones,
+            ObjectChange::CreateRecorded { .. } => Feature::Auditing,
             ObjectChange::Value(_) => Values,
         }
     }

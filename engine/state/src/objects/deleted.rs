@@ -192,6 +192,7 @@ impl State {
             self.record_origins(vec![(new, self.origin(*old))]);
             self.deleted.kept.update(*old, |row| row.restoring = Some(request.id));
             self.place(new, Placement { protected, creator_owns: false, ..self.placement(new) });
+            self.record_uses_of(new, self.records_uses_of(*old));
         }
         Ok(effects)
     }

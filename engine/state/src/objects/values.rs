@@ -247,7 +247,9 @@ impl State {
         let mut is_value_write = false;
         let ids = match command {
             Command::ChangeObjects { change, .. } => match change {
-                ObjectChange::Create { .. } | ObjectChange::Restore { .. } => Vec::new(),
+                ObjectChange::Create { .. }
+                | ObjectChange::CreateRecorded { .. }
+                | ObjectChange::Restore { .. } => Vec::new(),
                 ObjectChange::Replace(object) | ObjectChange::Restrict { object, .. } => {
                     vec![object.content.object]
                 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod grants; // the roles of clients in partitions
 pub(crate) mod partition_rejection; // why a change in a partition is rejected
+pub(crate) mod recorded_uses; // whose uses the audit log records
 
 use crate::apply::malformed;
 use crate::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State};
@@ -272,8 +273,11 @@ impl State {
     }
 
     pub(crate) fn place(&mut self, object: ObjectId, at: Placement) {
+        let before = self.partitions.placements.get(&object).copied();
+        let before = before.or_else(|| self.object(object).map(|_| Placement::default()));
         self.unplace(object);
         self.partitions.placements.insert(object, at);
+        self.record_uses_after(object, before);
         if let Some(Partition { placed, .. }) = self.partitions.all.get_mut(&at.partition) {
             placed.objects += 1;
             placed.bytes += u64::from(at.bytes);
@@ -352,6 +356,7 @@ impl State {
             PartitionChange::Unprotect(objects) => {
                 self.change_placements(id, objects, |at| Placement { protected: false, ..at })
             }
+            PartitionChange::RecordUses(scope, is_on) => self.set_recording(id, scope, is_on),
             PartitionChange::Purge(objects) => self.purge_objects(id, &objects),
             PartitionChange::RefuseUnlocked(true) if !self.is_locked() => Err(malformed(
                 "the group is not locked, so all keys would be refused: see 'keyraft lock --help'",

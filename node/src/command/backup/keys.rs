@@ -119,7 +119,17 @@ impl<'a> KeyRestore<'a> {
             existing.extend(ids_of(&self.find_namesakes(object, partition).await?.1));
         }
         let (partition, objects) = self.objects_of(partition)?;
-        let created = objects.restore_from_backup(target.generation, &sealed).await?;
+        let state = self.backup.state();
+        let is_recorded = |old: &BackupObject| {
+            state.records_uses_of(old.name.object)
+                || state.partition_named(&old.partition).is_ok_and(|(id, _)| state.records_uses_in(id))
+        };
+        let source = self.has_fingerprints.then(|| keyraft_protocol::RestoreSource {
+            backup: self.backup.summary(),
+            objects: missing.iter().map(|old| old.name.object).collect(),
+            is_recorded: missing.iter().any(is_recorded),
+        });
+        let created = objects.restore_from_backup(target.generation, &sealed, source).await?;
         for (object, new) in missing.iter().zip(created) {
             self.report(object, (new, partition), !existing.contains(&new));
         }

@@ -1,4 +1,4 @@
-//! Keys and key rings. They are created and protected, and never changed in any other way.
+//! Keys and key rings. They are created and protected, their uses are recorded, and they are never changed in any other way.
 
 use super::{Planned, Planner, Request, Verb};
 use crate::command::key::creation::plan::{USAGES, attributes};
@@ -12,8 +12,8 @@ use crate::output::describe_object;
 use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ClientId, FipsMixed, KeyAlgorithm, LogIndex, PartialKeys,
-    PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys, can_have_usage,
+    AttributeType as A, AttributeValue as V, ClientId, Feature, FipsMixed, KeyAlgorithm, LogIndex,
+    PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys, can_have_usage,
 };
 use std::collections::BTreeSet;
 
@@ -38,6 +38,17 @@ impl Planner<'_> {
     ) -> Planned {
         for (label, key) in &table.keys {
             self.put_key(&at.join("keys").join(label), label, key, &mut target)?;
+            let existing =
+                target.contents.with(A::LABEL, label.as_bytes()).iter().find(|row| row.class.is_resident());
+            let gets_protected = key.protected == Some(true)
+                && existing.is_none_or(|row| !target.contents.protected.contains(&row.object));
+            let is_on = gets_protected || existing.is_some_and(|row| target.contents.is_recorded(row));
+            self.record_uses(
+                &at.join("keys").join(label),
+                (target.name, Some(label)),
+                key.audit_uses,
+                is_on,
+            )?;
         }
         for (name, ring) in &table.key_rings {
             let (at, id) = (at.join("key_rings").join(name), format!("{ID_PREFIX}{name}"));
@@ -55,6 +66,36 @@ impl Planner<'_> {
             } else {
                 self.protect(&at, shown, &target, ring.protected, versions)?;
             }
+        }
+        Ok(())
+    }
+
+    /// `is_on` is the setting of the key, or else of the partition, after the steps so far.
+    pub(super) fn record_uses(
+        &mut self,
+        at: &KeyPath,
+        (partition, label): (&Name, Option<&String>),
+        wanted: Option<bool>,
+        is_on: bool,
+    ) -> Planned {
+        match (wanted, self.group.status.require(Feature::Auditing)) {
+            (Some(true), Err(missing)) => {
+                return Err(at
+                    .join("audit_uses")
+                    .refused(format!("this needs {missing}"), "upgrade all members"));
+            }
+            (Some(wanted), Ok(())) if wanted != is_on => {
+                let (kind, name) = label.map_or(("partition", partition.to_string()), |label| {
+                    ("key", format!("{partition}/{label}"))
+                });
+                let request = Request::RecordUses {
+                    partition: partition.clone(),
+                    label: label.cloned(),
+                    is_on: wanted,
+                };
+                self.add(Verb::Change.of(kind, name, format!("audit_uses {wanted}")), request);
+            }
+            _ => {}
         }
         Ok(())
     }

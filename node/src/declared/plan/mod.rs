@@ -111,6 +111,12 @@ pub(super) enum Request {
         is_for_kmip: bool,
     },
     RemoveClient(Name),
+    /// For a key by its label, which a step before it may create, or else for the partition.
+    RecordUses {
+        partition: Name,
+        label: Option<String>,
+        is_on: bool,
+    },
 }
 
 struct Planner<'a> {

@@ -2,6 +2,7 @@
 
 mod approvals; // commands that need several operators
 pub(crate) mod audit; // the audit log
+mod audit_find; // recorded uses, and the logs of all members
 mod certificates; // rotation of the CA, and renewal
 mod clients; // applications on other machines
 mod guards; // no second feature leads around a guard

@@ -146,8 +146,9 @@ async fn restore_of_keys_that_exist_returns_their_ids() {
     let member = Requests::new(&group.members[0].socket, STEP_LIMIT);
     let target = member.request(typed::prepare_key_restore(ids.clone())).await.expect("is prepared");
     let sealed = backup.rewrap(&token, &pair, &target, None, [1; 12]).await.expect("is sealed");
-    let restore =
-        async || member.objects().expect("has an id").restore_from_backup(target.generation, &sealed).await;
+    let restore = async || {
+        member.objects().expect("has an id").restore_from_backup(target.generation, &sealed, None).await
+    };
 
     assert_eq!(restore().await, Ok(ids.clone()));
     let private = pair.iter().position(|object| object.content.wrapped.is_some()).expect("has a private key");

@@ -112,13 +112,4 @@ impl ClientChange {
             Self::Connected(_) => "client certificate in use",
         }
     }
-
-    /// Its parameters, for audit records.
-    pub fn detail(&self) -> String {
-        match self {
-            Self::Add(certificate, new) => format!("key {}, {new:?}", certificate.tls),
-            Self::Renew(certificate, _) | Self::Connected(certificate) => format!("key {}", certificate.tls),
-            Self::SetKeys(keys) => keys.to_string(),
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! Partitions: the tokens that a group shows to its applications, and what each client may do in them.
 
-use crate::domain::{GroupId, Name, ObjectId, Principal, Resource, SessionObjectId};
+use crate::domain::{GroupId, Name, ObjectId, Principal, RecordedScope, Resource, SessionObjectId};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -76,6 +76,8 @@ pub enum PartitionChange {
     Purge(Vec<ObjectId>),
     /// Sets whether it refuses further keys that are not locked.
     RefuseUnlocked(bool),
+    /// Sets whether the audit log records uses.
+    RecordUses(RecordedScope, bool),
 }
 
 impl PartitionChange {
@@ -91,6 +93,7 @@ impl PartitionChange {
             Self::Protect(_) => "key protect",
             Self::Unprotect(_) => "key unprotect",
             Self::Purge(_) => "key purge",
+            Self::RecordUses(..) => "audit set",
         }
     }
 
@@ -110,6 +113,7 @@ impl PartitionChange {
             Self::RefuseUnlocked(refuses) => {
                 format!("unlocked-keys {}", if *refuses { "refuse" } else { "allow" })
             }
+            Self::RecordUses(_, is_on) => format!("audit_uses {is_on}"),
             Self::Move(_, to) => format!("to {to}"),
             Self::Delete | Self::Protect(_) | Self::Unprotect(_) | Self::Purge(_) => String::new(),
         }
@@ -120,6 +124,7 @@ impl PartitionChange {
         match self {
             Self::Move(objects, _)
             | Self::Protect(objects)
+            | Self::RecordUses(RecordedScope::Keys(objects), _)
             | Self::Unprotect(objects)
             | Self::Purge(objects) => objects,
             Self::Create(_)
@@ -127,6 +132,7 @@ impl PartitionChange {
             | Self::Delete
             | Self::Grant(..)
             | Self::Revoke(_)
+            | Self::RecordUses(RecordedScope::Partition, _)
             | Self::RefuseUnlocked(_) => &[],
         }
     }
@@ -134,6 +140,8 @@ impl PartitionChange {
 
 /// Ends the name of a session object, after the number of its partition. Names without it belong to `default`.
 const PARTITION_MARK: [u8; 4] = *b"part";
+/// Takes its place in the copy of a key whose uses are recorded. The member that records a use may only see the name.
+const RECORDED_MARK: [u8; 4] = *b"audt";
 
 /// A session object is encrypted with its name as associated data, so it cannot leave the partition in that name.
 impl SessionObjectId {
@@ -146,9 +154,25 @@ impl SessionObjectId {
         Self(random)
     }
 
+    /// The name for an object of the same partition whose uses the audit log records.
+    #[must_use]
+    pub fn recorded_if(mut self, is_recorded: bool) -> Self {
+        if is_recorded {
+            let partition = self.partition();
+            self.0[9..12].copy_from_slice(&partition.0.to_be_bytes()[1..]);
+            self.0[12..].copy_from_slice(&RECORDED_MARK);
+        }
+        self
+    }
+
+    /// True if the audit log records its uses in any partition.
+    pub fn is_recorded(self) -> bool {
+        self.0[12..] == RECORDED_MARK
+    }
+
     /// The partition in which it was created.
     pub fn partition(self) -> PartitionId {
-        if self.0[12..] != PARTITION_MARK {
+        if self.0[12..] != PARTITION_MARK && !self.is_recorded() {
             return PartitionId::DEFAULT;
         }
         PartitionId(u32::from_be_bytes([0, self.0[9], self.0[10], self.0[11]]))
@@ -164,6 +188,8 @@ mod tests {
         for random in [[0; 16], [0xff; 16], *b"123456789abcpart"] {
             for partition in [0, 1, 256, crate::limits::PARTITION_ID_MAX].map(PartitionId) {
                 assert_eq!(SessionObjectId::new_in(partition, random).partition(), partition);
+                let recorded = SessionObjectId::new_in(partition, random).recorded_if(true);
+                assert_eq!((recorded.partition(), recorded.is_recorded()), (partition, true));
             }
         }
         assert_eq!(SessionObjectId([7; 16]).partition(), PartitionId::DEFAULT, "as older members name them");

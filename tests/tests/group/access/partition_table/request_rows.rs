@@ -98,6 +98,7 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::Dependencies => [(R::Dependencies, LISTS)];
         R::Callers => [(R::Callers, LISTS)];
         R::Addresses => [(R::Addresses, LISTS)];
+        R::Audit(_) => [(R::Audit(keyraft_protocol::AuditRequest::Files(setup.status.answered_by)), LISTS)];
         R::AuditHeads(_) => [(R::AuditHeads(setup.status.answered_by), LISTS)];
         R::Activity => [(R::Activity, LISTS)];
         R::Copies => [(R::Copies, LISTS)];
@@ -205,6 +206,7 @@ fn changes() -> Vec<(C, Row)> {
         P::Protect(_) => [(P::Protect(objects()), TRIES)];
         P::Unprotect(_) => [(P::Unprotect(objects()), TRIES)];
         P::Purge(_) => [(P::Purge(objects()), TRIES)];
+        P::RecordUses(..) => [(P::RecordUses(keyraft_core::domain::RecordedScope::Partition, false), MANAGES)];
         P::RefuseUnlocked(_) => [(P::RefuseUnlocked(false), MANAGES)];
         P::Delete => [(P::Delete, MANAGES)];
     };
@@ -248,7 +250,7 @@ fn key_restores(setup: &Setup) -> Vec<(KeyRestoreRequest, Row)> {
         K::Prepare(_) => [(K::Prepare(vec![UNUSED_HANDLE]), MANAGES)];
         K::LockedSmk(_) => [(K::LockedSmk(generation), MANAGES)];
         K::Find { .. } => [(K::Find { partition: Some(CA), generation, objects: envelope() }, TRIES)];
-        K::Create { .. } => [(K::Create { change, partition: CA, generation, objects: envelope() }, TRIES)];
+        K::Create { .. } => [(K::Create { change, partition: CA, generation, objects: envelope(), source: None }, TRIES)];
     }
 }
 

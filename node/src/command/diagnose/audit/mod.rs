@@ -1,22 +1,42 @@
-//! `audit verify` and `audit export`. They read the files themselves, so they also work on a copy.
+//! `audit`. Without `--all`, `verify` and `export` read the files themselves, so they also work on a copy.
+
+mod all_members; // fetches, verifies and merges the logs of all members
+mod find; // `audit find`
+mod siem; // CEF and syslog
+mod signed; // the hashes of a certificate or a signature (pure)
+pub(crate) mod uses; // `audit set` and `audit show`
+
+pub use siem::syslog_line;
+pub use signed::Signed;
 
 use crate::command::member_lookup::find_member;
 use crate::command::prelude::*;
 use crate::command::report::write_out;
-use keyraft_core::clock::UnixMillis;
-use keyraft_engine::audit::{self, AuditFile, Outcome, Record, Verification};
+use all_members::Sources;
+use keyraft_engine::audit::{self, AuditFile, Record, Verification};
 use keyraft_engine::member::data_dir;
-use keyraft_protocol::HeldAuditHeads;
+use keyraft_protocol::{AuditHead, HeldAuditHeads};
 use std::io::IsTerminal;
 
-/// Verify or export the record of logins, changes and uses of keys
+/// Verify, export or search the record of logins, changes and uses of keys
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
     /// Check that no record of this member's audit log was removed, reordered or edited. If this member is stopped,
     /// name a running member with --socket or --operator
     Verify(AuditVerify),
-    /// Print the records of this member's audit log, one on each line
+    /// Print the records of this member's audit log, or those of all members, one on each line
     Export(AuditExport),
+    /// Say whether, when and for whom the group has signed a certificate or a CRL, or made a signature. The exit code is
+    /// 5 if it has not, and 9 if the logs cannot tell
+    Find(find::AuditFind),
+    /// Begin or end the recording of the uses of a key, or of all keys of a partition
+    Set(uses::AuditSet),
+    /// Show whose uses are recorded in a partition
+    Show {
+        /// The partition
+        #[arg(long, value_name = "NAME", default_value = "default")]
+        partition: Name,
+    },
 }
 
 /// Options of `audit verify`.
@@ -32,6 +52,12 @@ pub struct AuditVerify {
     /// whose hashes were computed again
     #[arg(long, conflicts_with = "member")]
     pub offline: bool,
+    /// Fetch and check the logs of all members, and name their gaps
+    #[arg(long, conflicts_with_all = ["dir", "offline"])]
+    pub all: bool,
+    /// The logs, with --all.
+    #[command(flatten)]
+    pub sources: Sources,
 }
 
 /// Options of `audit export`.
@@ -46,6 +72,12 @@ pub struct AuditExport {
     /// Only the records after the one with this number
     #[arg(long, value_name = "SEQ", default_value_t = 0)]
     pub after: u64,
+    /// Fetch and check the logs of all members, and merge them by time. Standard error names their gaps
+    #[arg(long, conflicts_with_all = ["dir", "after"])]
+    pub all: bool,
+    /// The logs, with --all.
+    #[command(flatten)]
+    pub sources: Sources,
 }
 
 /// The formats of `audit export`.
@@ -61,20 +93,84 @@ pub enum AuditFormat {
 
 impl Action for AuditCommand {
     const TASK: Task = Task::Diagnose(4);
-    const EXAMPLES: &[&str] = &["audit verify", "audit export --format syslog --after 1200"];
+    const EXAMPLES: &[&str] = &[
+        "audit find server.pem --key root --partition ca",
+        "audit export --all",
+        "audit verify",
+        "audit export --format syslog --after 1200",
+        "audit set --partition ca --uses true",
+        "audit show --partition ca",
+    ];
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         match self {
-            Self::Export(options) => export(global, options).map(|()| CommandOutput::default()),
+            Self::Export(AuditExport { all: false, sources, .. })
+            | Self::Verify(AuditVerify { all: false, sources, .. })
+                if sources.since.is_some() || !sources.copy.is_empty() =>
+            {
+                Err(CommandError::usage("--since and --copy concern the logs of all members", "add --all"))
+            }
+            Self::Export(options) if !options.all => {
+                export(global, options).map(|()| CommandOutput::default())
+            }
             Self::Verify(options) if options.offline => verify_offline(global, options),
-            Self::Verify(_) => self.at_member(global),
+            _ => self.at_member(global),
         }
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let Self::Verify(options) = self else { return Err(needs_no_member()) };
-        verify(client, global, options).await
+        match self {
+            Self::Verify(options) if options.all => {
+                let (view, problem) = options.sources.read(client, |_, _, _| Ok(())).await?.report();
+                with_problem(view, problem, global.json)
+            }
+            Self::Verify(options) => verify(client, global, options).await,
+            Self::Export(options) => export_all(client, global, options).await,
+            Self::Find(options) => options.run(client, global).await,
+            Self::Set(options) => options.run(client).await,
+            Self::Show { partition } => uses::show(client, partition).await,
+        }
     }
+}
+
+/// Writes records to standard output in pieces.
+#[derive(derive_new::new)]
+struct Printer {
+    format: AuditFormat,
+    #[new(default)]
+    text: Vec<u8>,
+}
+
+impl Printer {
+    fn print(&mut self, record: &Record, line: &[u8]) -> Result<()> {
+        match self.format {
+            AuditFormat::Json => self.text.extend_from_slice(line),
+            AuditFormat::Cef => self.text.extend(siem::cef_line(record).bytes()),
+            AuditFormat::Syslog => self.text.extend(syslog_line(record).bytes()),
+        }
+        if self.text.len() as u64 >= limits::AUDIT_PAGE_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        let mut text = std::mem::take(&mut self.text);
+        // Earlier releases stored some of these characters as they are, and the chain's hashes cover those bytes.
+        if self.format != AuditFormat::Json || std::io::stdout().is_terminal() {
+            text = keyraft_core::escape::lines(&String::from_utf8_lossy(&text)).into_bytes();
+        }
+        write_out(&text)
+    }
+}
+
+/// `audit export --all`. Standard output has only records.
+async fn export_all(client: Requests<'_>, global: &Global, options: &AuditExport) -> Result<CommandOutput> {
+    let (mut out, since) = (Printer::new(options.format), options.sources.since.unwrap_or(0));
+    let print = |_, record: &Record, line: &[u8]| {
+        if record.time_ms < since { Ok(()) } else { out.print(record, line) }
+    };
+    let (view, problem) = options.sources.read(client, print).await?.report();
+    out.flush()?;
+    eprintln!("{}", if global.json { view.json.to_string() } else { view.text });
+    problem.map_or(Ok(CommandOutput::default()), Err)
 }
 
 /// The answer of each member.
@@ -83,24 +179,16 @@ type Holders = Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>;
 /// `audit export`.
 fn export(global: &Global, options: &AuditExport) -> Result<()> {
     let dir = directory(global, options.dir.as_ref())?;
-    let mut damaged = 0;
-    for file in AuditFile::starting_at(&existing_files(&dir)?, options.after) {
-        let mut text = Vec::new();
-        for line in file.read().map_err(read_error(&file.path))?.lines() {
-            match (Record::parse(line), options.format) {
-                (None, _) => damaged += 1,
-                (Some(record), _) if record.seq <= options.after => {}
-                (Some(_), AuditFormat::Json) => text.extend_from_slice(line),
-                (Some(record), AuditFormat::Cef) => text.extend(cef_line(&record).bytes()),
-                (Some(record), AuditFormat::Syslog) => text.extend(syslog_line(&record).bytes()),
-            }
+    existing_files(&dir)?;
+    let (mut damaged, mut out) = (0, Printer::new(options.format));
+    for line in audit::read_log(&dir, options.after).map_err(read_error(&dir))? {
+        let line = line.map_err(read_error(&dir))?;
+        match &line.record {
+            Some(record) => out.print(record, &line.bytes)?,
+            None => damaged += 1,
         }
-        // Earlier releases stored some of these characters as they are, and the chain's hashes cover those bytes.
-        if !matches!(options.format, AuditFormat::Json) || std::io::stdout().is_terminal() {
-            text = keyraft_core::escape::lines(&String::from_utf8_lossy(&text)).into_bytes();
-        }
-        write_out(&text)?;
     }
+    out.flush()?;
     if damaged == 0 {
         return Ok(());
     }
@@ -119,6 +207,21 @@ fn verify_offline(global: &Global, options: &AuditVerify) -> Result<CommandOutpu
 async fn verify(client: Requests<'_>, global: &Global, options: &AuditVerify) -> Result<CommandOutput> {
     let (dir, member) = (directory(global, options.dir.as_ref())?, author(client, global, options).await?);
     let (mut result, holders) = verify_with_heads(client, &dir, member).await?;
+    let held_by = add_holders(&mut result, &holders, member);
+    if result.problems.is_empty() && held_by.is_empty() && holders.iter().any(|(holder, _)| *holder != member)
+    {
+        let what = format!("no other member confirms the audit log of {member}: {}", result.notes.join("; "));
+        return Err(CommandError::new(
+            Exit::TryAgain,
+            what,
+            "try again, or check the chain alone with --offline",
+        ));
+    }
+    report(global, &result, &held_by)
+}
+
+/// Adds what the other members say. Returns the record whose hash each holds.
+fn add_holders(result: &mut Verification, holders: &Holders, member: MemberId) -> Vec<(MemberId, u64)> {
     let mut held_by = Vec::new();
     for (holder, answer) in holders.iter().filter(|(holder, _)| *holder != member) {
         match answer {
@@ -135,16 +238,11 @@ async fn verify(client: Requests<'_>, global: &Global, options: &AuditVerify) ->
             Err(failure) => result.notes.push(format!("{holder} could not be asked: {failure}")),
         }
     }
-    if result.problems.is_empty() && held_by.is_empty() && holders.iter().any(|(holder, _)| *holder != member)
-    {
-        let what = format!("no other member confirms the audit log of {member}: {}", result.notes.join("; "));
-        return Err(CommandError::new(
-            Exit::TryAgain,
-            what,
-            "try again, or check the chain alone with --offline",
-        ));
-    }
-    report(global, &result, &held_by)
+    held_by
+}
+
+fn heads_of(holders: &Holders) -> Vec<(MemberId, AuditHead)> {
+    holders.iter().filter_map(|(holder, held)| Some((*holder, held.as_ref().ok()?.latest?))).collect()
 }
 
 /// Asks for the heads before it reads the files, so that a growing log contains all of them.
@@ -159,11 +257,7 @@ async fn verify_with_heads(
     loop {
         let oldest = oldest_file()?;
         let holders = client.request(typed::audit_heads(member)).await?;
-        let heads: Vec<_> = holders
-            .iter()
-            .filter_map(|(holder, held)| Some((*holder, held.as_ref().ok()?.latest?)))
-            .collect();
-        let result = audit::verify(dir, &heads);
+        let result = audit::verify(dir, &heads_of(&holders));
         let is_intact = result.as_ref().is_ok_and(|result| result.problems.is_empty());
         if is_intact || oldest == oldest_file()? || retries.next().is_none() {
             return Ok((result.map_err(read_error(dir))?, holders));
@@ -193,7 +287,7 @@ fn directory(global: &Global, copy: Option<&PathBuf>) -> Result<PathBuf> {
         None if global.operator.is_some() && !global.config.exists() => Err(CommandError::new(
             Exit::Config,
             "an audit log is read from its files, and this machine has no member",
-            "run this on the member's machine, or name a copy of its directory 'audit' with --dir",
+            "add --all, run this on the member's machine, or name a copy of its directory 'audit' with --dir",
         )),
         None => Ok(audit::directory(&Config::load(&global.config)?.data)),
     }
@@ -212,9 +306,6 @@ fn read_error(path: &Path) -> impl FnOnce(std::io::Error) -> CommandError + '_ {
     move |error| CommandError::io(format!("reading {}", path.display()), &error)
 }
 
-/// The facility "log audit" of RFC 5424.
-const FACILITY: u8 = 13;
-
 /// `audit verify`. `held_by` has the record whose hash each other member holds.
 fn audit_verification(result: &Verification, held_by: &[(MemberId, u64)]) -> CommandOutput {
     let Verification { first, last, hash, problems, notes } = result;
@@ -232,52 +323,6 @@ fn audit_verification(result: &Verification, held_by: &[(MemberId, u64)]) -> Com
 
     let json = Verified::new(result, held_by);
     CommandOutput::new(lines.join("\n"), json)
-}
-
-/// A record in the Common Event Format, with a line break.
-fn cef_line(record: &Record) -> String {
-    let objects: Vec<String> = record.objects.iter().map(ToString::to_string).collect();
-    let standard = [
-        ("externalId", Some(record.seq.to_string())),
-        ("rt", Some(record.time_ms.to_string())),
-        ("deviceExternalId", Some(record.member.clone())),
-        ("suser", Some(record.who.clone())),
-        ("outcome", output::to_json(record.outcome).as_str().map(String::from)),
-        ("reason", record.error.clone()),
-        ("msg", record.detail.clone()),
-    ];
-    let custom = [
-        ("cn1", "request", record.request.map(|number| number.to_string())),
-        ("cs1", "objects", (!objects.is_empty()).then(|| objects.join(","))),
-        ("cs2", "label", record.label.clone()),
-        ("cs3", "mechanism", record.mechanism.clone()),
-        ("cs4", "executed_by", record.executed_by.clone()),
-        ("cs5", "prev", Some(record.prev.clone())),
-        ("cs6", "partition", record.partition.clone()),
-    ];
-    let field = |key: &str, value: Option<String>| Some(format!("{key}={}", escape(&value?, '=')));
-    let standard = standard.map(|(key, value)| field(key, value));
-    let custom = custom.map(|(key, name, value)| Some(format!("{key}Label={name} {}", field(key, value)?)));
-    let fields: Vec<String> = standard.into_iter().chain(custom).flatten().collect();
-    let (version, action) = (env!("CARGO_PKG_VERSION"), escape(&record.action, '|'));
-    let severity = if is_warning(record) { 6 } else { 3 };
-    format!("CEF:0|keyraft|keyraft|{version}|{action}|{action}|{severity}|{}\n", fields.join(" "))
-}
-
-/// The same as a syslog message. The member's id is the host name.
-pub fn syslog_line(record: &Record) -> String {
-    let priority = FACILITY * 8 + if is_warning(record) { 4 } else { 6 };
-    let (time, host) = (format_utc(UnixMillis(record.time_ms)), printable(&record.member));
-    format!("<{priority}>1 {time} {host} keyraft - audit - {}", cef_line(record))
-}
-
-fn is_warning(record: &Record) -> bool {
-    !matches!(record.outcome, Outcome::Ok | Outcome::Requested)
-}
-
-/// A label must not be able to add a field or a line.
-fn escape(text: &str, separator: char) -> String {
-    printable(text).replace('\\', "\\\\").replace(separator, &format!("\\{separator}"))
 }
 
 fields! {

@@ -1,0 +1,302 @@
+//! What an auditor asks: which uses are recorded, whether the group has made a signature, and what the logs lack.
+
+use cryptoki_sys::CKM_ECDSA;
+use keyraft_core::domain::{
+    AttributeType, AttributeValue, ClientId, Curve, KeyAlgorithm, LogIndex, Mechanism, RequestId, UseKind,
+};
+use keyraft_engine::audit::{self, Outcome, Record};
+use keyraft_node::exit::Exit;
+use keyraft_protocol::{
+    Answer, Change, ClientRequest, CreateMethod, KeyRef, OperatorCall, Persistence, SecretBytes, SlotAnswer,
+    SlotRequest,
+};
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::{PIN, module, set_user_pin};
+use keyraft_tests::commands::{make_primary, remove_member, run, run_json};
+use keyraft_tests::group::{program, write_private};
+use keyraft_tests::keys::{create_at, sign_once};
+use keyraft_tests::{Group, STEP_LIMIT, eventually, root};
+use serde_json::{Value, json};
+use std::fs;
+
+const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
+const FOREIGN: &str = "openssl req -x509 -newkey ec -pkeyopt group:P-256 -noenc -keyout foreign.key -subj /CN=root -out foreign.pem";
+
+/// A copy of a formed group could begin with gaps.
+async fn form(members: usize) -> Group {
+    let mut group = Group::prepare(&vec![Embedded; members]);
+    group.create_group().await;
+    shell(&group, FOREIGN).await;
+    group
+}
+
+/// Runs a script in which `$K` is the command, and the module uses the first member.
+async fn shell(group: &Group, script: &str) {
+    let socket = group.members[0].socket.path();
+    write_private(&group.path("client.toml"), &format!("[[group]]\nsockets = [{socket:?}]\n"));
+    let mut command = tokio::process::Command::new("sh");
+    command
+        .args(["-exc", script])
+        .current_dir(group.path(""))
+        .env("K", program())
+        .env("KEYRAFT_SOCKET", socket);
+    command
+        .env("PIN", PIN)
+        .env("PKCS11_MODULE_PATH", module())
+        .env("KEYRAFT_CONFIG", group.path("client.toml"));
+    let output = command.output().await.expect("runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}
+
+async fn find(group: &Group, arguments: &str, verdict: &str) -> Value {
+    let output = group
+        .run(0, &Vec::from_iter(["--json", "audit", "find"].into_iter().chain(arguments.split(' '))))
+        .await;
+    let found: Value =
+        serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{arguments}: {}", output.text()));
+    let code = match verdict {
+        "made" => 0,
+        "not-made" => 5,
+        _ => 9,
+    };
+    assert_eq!((found["verdict"].as_str(), output.code), (Some(verdict), code), "{arguments}: {found:#}");
+    found
+}
+
+/// The only gap because of which the foreign certificate could be the group's.
+async fn only_gap(group: &Group, arguments: &str, kind: &str) -> Value {
+    let gaps = find(group, &format!("foreign.pem {arguments}"), "unknown").await["gaps"].take();
+    assert_eq!(json!([gaps[0]["kind"], gaps[1]]), json!([kind, null]), "{gaps:#}");
+    gaps[0].clone()
+}
+
+async fn all_records(group: &Group) -> Vec<Record> {
+    let output = group.run(0, &["audit", "export", "--all"]).await;
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    output.stdout.lines().map(|line| Record::parse(line.as_bytes()).expect(line)).collect()
+}
+
+#[tokio::test]
+async fn certificates_crls_and_signatures_of_real_programs_are_found() {
+    let group = form(1).await;
+    set_user_pin(&group).await;
+    let script = r#"
+        printf '[ca]\ndefault_ca=a\n[a]\ndatabase=index\ndefault_md=sha512\n' > ca.cnf; touch index
+        head -c 3000000 /dev/urandom > long
+        for key in ec:p384 rsa:2048; do
+            name=${key%:*}; with="-engine pkcs11 -keyform engine"; uri="pkcs11:object=$name;pin-value=$PIN"
+            id=$(printf $name | od -An -tx1 | tr -d ' ')
+            $K key create $key --label $name --id $id --protect
+            openssl req -x509 $with -key "$uri" -subj /CN=root -out $name.pem
+            openssl x509 -in $name.pem -outform der -out $name.der
+            openssl ca -config ca.cnf -gencrl -crldays 1 $with -keyfile "$uri" -cert $name.pem -out $name.crl
+        done
+        pkcs11-tool --module $PKCS11_MODULE_PATH -p $PIN --sign --id $id -m SHA384-RSA-PKCS-PSS -i long -o parts.sig
+        LC_ALL=C sed s/root/evil/ ec.der > forged.der
+        $K key create ed25519 --label ed --protect; $K key csr ed --subject /CN=ed --out ed.csr
+        $K key create hmac-sha256 --label mac --protect
+        $K key sign mac --in long --out long.mac; $K key sign mac --in ca.cnf --out short.mac
+        head -c 256 long > random.sig; $K operator add auditor --read-only --out auditor"#;
+    shell(&group, script).await;
+    for (key, files) in [
+        ("ec", &["ec.pem", "ec.der", "ec.crl --operator auditor --key ec"][..]),
+        ("rsa", &["rsa.pem", "rsa.der", "rsa.crl", "parts.sig", "parts.sig --data long"]),
+        ("ed", &["ed.csr"]),
+        ("mac", &["long.mac", "short.mac"]),
+    ] {
+        let fingerprint = run_json(&group, &format!("key show {key}")).await["fingerprint"].take();
+        for file in files {
+            let record = find(&group, file, "made").await["records"][0].take();
+            assert!(fingerprint.is_string() && record["fingerprint"] == fingerprint, "{record}");
+            assert_eq!(
+                (record["label"].as_str(), record["data_sha256"].is_null()),
+                (Some(key), key == "mac")
+            );
+        }
+    }
+    for doubtful in
+        ["forged.der", "parts.sig --data ca.cnf", "random.sig", "random.sig --key ec", "random.sig --key mac"]
+    {
+        find(&group, doubtful, "unknown").await;
+    }
+    find(&group, "foreign.pem", "not-made").await;
+    find(&group, "random.sig --key rsa", "not-made").await;
+    for wrong in [
+        "foreign.key",
+        "missing",
+        "ec.pem --key missing",
+        "ec.pem --key ec --partition none",
+        "ec.pem --copy m9=missing",
+        "ec.pem --since 2999-01-01",
+    ] {
+        run(&group, 0, &format!("audit find {wrong}"), Exit::Usage).await;
+    }
+}
+
+#[tokio::test]
+async fn no_signature_is_denied_while_a_gap_could_hide_it() {
+    let mut group = form(3).await;
+    make_primary(&group, 0).await;
+    shell(&group, "$K key create ec:p256 --label root --protect; $K key create ec:p256 --label web").await;
+    run(&group, 2, "key csr root --subject /CN=a --out root.csr", Exit::Done).await;
+    run(&group, 1, "key csr web --subject /CN=a --out web.csr", Exit::Done).await;
+    assert_eq!(find(&group, "root.csr", "made").await["records"][0]["member"], "m3");
+    find(&group, "web.csr", "unknown").await;
+    run_json(&group, "key protect web").await;
+    only_gap(&group, "--key web", "not-recorded").await;
+    find(&group, "foreign.pem --key root", "not-made").await;
+    let (all, id) = (all_records(&group).await, group.status(0).await.group.to_string());
+    for member in ["m1", "m2", "m3"] {
+        let numbers =
+            Vec::from_iter(all.iter().filter(|record| record.member == member).map(|record| record.seq));
+        assert!(!numbers.is_empty() && numbers.iter().copied().eq(1..=numbers.len() as u64), "{numbers:?}");
+    }
+    assert!(all.iter().all(|record| record.group.as_ref() == Some(&id)));
+    assert!(
+        all.iter()
+            .filter(|record| record.action == "key in use")
+            .map(|record| &record.member)
+            .eq(["m3", "m2"])
+    );
+
+    group.stop(2).await;
+    only_gap(&group, "--key root", "unavailable").await;
+    assert!(run(&group, 0, "audit export --all", Exit::TryAgain).await.contains("gap: m3 has not sent"));
+    remove_member(&group, "m3").await;
+    only_gap(&group, "--key root", "removed").await;
+    find(&group, "root.csr --copy m3=c/data/audit", "made").await;
+    find(&group, "foreign.pem --key root --copy m3=c/data/audit", "not-made").await;
+    shell(&group, "cp -r c/data/audit edited; sed -i /signature_sha256/s/uid:/client:/ edited/*").await;
+    find(&group, "root.csr --copy m3=edited", "unknown").await;
+    run(&group, 0, "audit verify --all --copy m3=edited", Exit::CheckFailed).await;
+
+    group.kill(1);
+    group.start(1).await;
+    group.wait_members_report(&[0, 1], 2).await;
+    let crash = only_gap(&group, "--key root --copy m3=c/data/audit", "crash").await;
+    find(
+        &group,
+        &format!("foreign.pem --key root --since {}", crash["until"].as_str().expect("has ended")),
+        "not-made",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn busy_partition_displaces_only_its_own_records() {
+    let group = form(1).await;
+    let script = "$K partition create ca; $K key create ec:p256 --label root --partition ca --protect
+        $K key csr root --partition ca --subject /CN=a --out root.csr
+        $K option set audit_keep_mib 1 --yes; $K audit set --uses true";
+    shell(&group, script).await;
+    let (socket, dir) = (&group.members[0].socket, audit::directory(&group.members[0].data()));
+    // JSON needs six bytes for each of these characters, so few records fill the files.
+    let key = create_at(socket, &"\u{1}".repeat(250), P256).await.expect("creates");
+    for _ in 0..1500 {
+        sign_once(socket, &key, None, STEP_LIMIT).await.expect("signs");
+    }
+    eventually(async || match audit::list_files(&dir).expect("lists")[0].first {
+        500.. => Ok(()),
+        first => Err(format!("the chain still begins with {first}")),
+    })
+    .await;
+    find(&group, "root.csr", "made").await;
+    find(&group, "foreign.pem --key root --partition ca", "not-made").await;
+    assert_eq!(
+        only_gap(&group, &format!("--key id:{}", key.token_object()), "deleted").await["share"],
+        "default"
+    );
+    assert!(run(&group, 0, "audit export", Exit::Done).await.contains("partition create"));
+}
+
+async fn call(group: &Group, request: SlotRequest) -> SlotAnswer {
+    let call = OperatorCall { at: None.into(), seen: LogIndex(0), request, time_left_ms: 0 };
+    match group.members[0].socket.call(ClientRequest::Operator(call.into()), STEP_LIMIT).await {
+        Ok(Answer::Operator { reply, .. }) => reply.answer,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn copies_of_a_recorded_key_are_recorded() {
+    let group = form(1).await;
+    let mut key = KeyRef::Object(
+        create_at(&group.members[0].socket, "root", P256).await.expect("creates").token_object(),
+    );
+    run_json(&group, "audit set --key root --uses true").await;
+    let client = ClientId { born: group.status(0).await.applied, nonce: 7 };
+    let steps =
+        [Some(Persistence::Replicated), Some(Persistence::Session), None, Some(Persistence::Replicated)];
+    for (sequence, keep) in (1..).zip(steps) {
+        let change = Change { request: RequestId { client, sequence }, watermark: 1 };
+        let template = [(AttributeType::LABEL, AttributeValue::Bytes(b"copy".to_vec()))].into();
+        let request = match keep {
+            Some(keep) => {
+                SlotRequest::Create { change, keep, by: CreateMethod::Copy { of: key, template }.into() }
+            }
+            None => SlotRequest::SetAttributes { change, key, attributes: template },
+        };
+        let SlotAnswer::Created(mut created) = call(&group, request).await else { panic!("no object") };
+        key = created.remove(0).key;
+        let (mechanism, data) = (Mechanism::plain(CKM_ECDSA), SecretBytes(vec![sequence as u8; 32].into()));
+        let signed =
+            call(&group, SlotRequest::Use { key: key.clone(), kind: UseKind::Sign, mechanism, data }).await;
+        let SlotAnswer::Output(signature) = signed else { panic!("no signature") };
+        fs::write(group.path("copy.sig"), &*signature.0).expect("writes");
+        find(&group, "copy.sig", "made").await;
+    }
+    find(&group, "foreign.pem", "not-made").await;
+}
+
+#[tokio::test]
+async fn setting_follows_its_key_until_an_operator_ends_it() {
+    let group = Group::form_recoverable(&[Embedded; 2]).await;
+    let script = r#"
+        is() { $K key sign root --partition ca --in client.toml --out sig; code=0; $K audit find sig || code=$?; rm sig; test $code = $1; }
+        $K partition create ca --keep-deleted 1d; $K audit set --uses true; $K key create ec:p384 --label root
+        $K key move root --to ca --yes; is 0
+        $K key delete root --partition ca --yes; $K key restore root --partition ca; is 0
+        $K backup create keys.backup; $K key show root --partition ca --json > old.json
+        $K key delete root --partition ca --yes; $K backup restore keys.backup --recovery-key recovery.key --key root; is 0
+        $K export > group.toml; $K apply group.toml --dry-run
+        $K audit set --partition ca --key root --uses false; $K audit set --uses false; echo >> client.toml; is 9
+        $K apply group.toml; is 0; $K audit show | grep 'all uses'
+        $K audit set --partition ca --key root --uses false
+        $K key protect root --partition ca; $K key unprotect root --partition ca; echo >> client.toml; is 0
+        printf '[partitions.new.keys]\na = { type = "aes:256", protected = true, audit_uses = false }\n' > new.toml
+        $K apply new.toml; $K apply new.toml --dry-run; $K audit show --partition new | grep 'no uses'"#;
+    shell(&group, script).await;
+    let old: Value =
+        serde_json::from_slice(&fs::read(group.path("old.json")).expect("reads")).expect("is JSON");
+    let all = all_records(&group).await;
+    let [backup, restore] = ["backup create", "backup restore"]
+        .map(|action| all.iter().find(|it| it.action == action && it.outcome == Outcome::Ok).expect(action));
+    assert_eq!(json!(restore.fingerprint), old["fingerprint"]);
+    assert!(restore.details["source_objects"].split(' ').any(|id| id.parse().ok() == old["object"].as_u64()));
+    for name in ["backup_index", "backup_time_ms"] {
+        assert_eq!(restore.details[name], backup.details[name]);
+    }
+}
+
+#[tokio::test]
+async fn local_commands_name_the_person_and_have_named_details() {
+    let group = form(1).await;
+    let logs_in = root("setting a login uid");
+    let login = if logs_in { "printf 4242 > /proc/self/loginuid" } else { "" };
+    shell(&group, &format!("{login}\nSUDO_USER=ann $K option set audit_uses true; unset SUDO_USER; $K client add web --out web")).await;
+    let all = all_records(&group).await;
+    let [option, client] =
+        ["option set", "client add"].map(|action| all.iter().find(|it| it.action == action).expect(action));
+    assert_eq!([&option.sudo_user, &client.sudo_user].map(Option::as_deref), [Some("ann"), None]);
+    assert!(!logs_in || [option.login_uid, client.login_uid] == [Some(4242); 2], "{option:?}");
+    assert_eq!(json!(option.details), json!({"option": "audit_uses", "value": "true"}));
+    assert_eq!(client.details["client"], "web");
+    let syslog = run(&group, 0, "audit export --all --format syslog", Exit::Done).await;
+    let id = group.status(0).await.group;
+    assert!(
+        syslog.contains(&format!(" ad.group={id} "))
+            && syslog.contains(" ad.details.option=audit_uses ")
+            && !syslog.contains('{'),
+        "{syslog}"
+    );
+}
