@@ -128,7 +128,7 @@ fn option_note(option: GroupOption) -> &'static str {
              such members"
         }
         GroupOption::AuditUses(true) => {
-            ": each use adds about 250 bytes to a member's audit log, whose oldest records are deleted beyond \
+            ": each use adds about 600 bytes to a member's audit log, whose oldest records are deleted beyond \
              audit_keep_mib"
         }
         GroupOption::WeakKeys(WeakKeys::Allow) => {
