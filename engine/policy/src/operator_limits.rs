@@ -5,8 +5,8 @@ use keyraft_core::domain::{
     Certification, ClientChange, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, Principal,
 };
 use keyraft_protocol::{
-    ApprovalCall, BackupRequest, ClientRequest as R, EnrollmentPurpose, KmipAuthorityRequest, LockRequest,
-    ManagementRequest as M, OwnListRequest, SlotRequest,
+    ApprovalCall, AuditRequest, BackupRequest, ClientRequest as R, EnrollmentPurpose, KmipAuthorityRequest,
+    LockRequest, ManagementRequest as M, OwnListRequest, SlotRequest,
 };
 use keyraft_state::{OperatorLimit, State};
 use std::collections::BTreeSet;
@@ -38,7 +38,8 @@ impl Own<'_> {
     fn permits(&self, request: &R) -> bool {
         match request {
             R::Operator(call) => self.partitions.contains(&call.at.partition),
-            R::OwnList(OwnListRequest::Objects { partition, .. }) => self.partitions.contains(partition),
+            R::OwnList(OwnListRequest::Objects { partition, .. })
+            | R::Audit(AuditRequest::RecordedUses(partition, _)) => self.partitions.contains(partition),
             R::CompareAndSet(request) => self.has_object(request.object),
             R::SetPin { partition, .. } => self.has_partition(partition),
             R::AddClient { .. } => self.partitions.contains(&PartitionId::DEFAULT),
@@ -75,7 +76,7 @@ impl Own<'_> {
                 P::Set(settings) => settings.quotas.is_empty(),
                 P::Create(_) | P::Delete => false,
                 P::Grant(..) | P::Revoke(_) | P::Protect(_) | P::Unprotect(_) | P::Purge(_) => true,
-                P::RefuseUnlocked(_) => true,
+                P::RefuseUnlocked(_) | P::RecordUses(..) => true,
             },
             C::BindClient { client, .. }
             | C::SetLogin { client, .. }

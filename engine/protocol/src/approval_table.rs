@@ -113,6 +113,7 @@ impl ClientRequest {
             Self::SetServingRole { .. } | Self::SetPriority { .. } | Self::SetWeight { .. } => None,
             Self::ChangeAddress(_) | Self::SetMemberAddress { .. } | Self::Scrub(_) => None,
             // These only read.
+            Self::Audit(_) => None,
             Self::Status | Self::StatusAtReadIndex | Self::Standing | Self::Check | Self::HealthReports => {
                 None
             }

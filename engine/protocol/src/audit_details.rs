@@ -3,13 +3,14 @@
 //! requests contain secrets.
 
 use crate::{
-    ClientRequest, DomainChange, Enrollment, EnrollmentPurpose, KeyAdoptionRequest, KeyCopyRequest,
-    KeyRestoreRequest, KmipAuthorityRequest, LockRequest, ManagementRequest,
+    ApprovalCall, ClientRequest, DomainChange, Enrollment, EnrollmentPurpose, KeyAdoptionRequest,
+    KeyCopyRequest, KeyRestoreRequest, KmipAuthorityRequest, LockRequest, ManagementRequest,
 };
 use keyraft_core::domain::option_table::OPTIONS;
 use keyraft_core::domain::{
-    AddressChange, Certification, ClientChange, GroupOption, HostConfig, HostConfigEdit, HostSettingsUpdate,
-    ManagementChange, NewClient, Options, PartitionChange, Resource, UNLIMITED, WithoutQuorum,
+    AddressChange, Certification, ClientChange, Fingerprint, GroupOption, HostConfig, HostConfigEdit,
+    HostSettingsUpdate, ManagementChange, NewClient, OperatorRole, OperatorScope, Options, PartitionChange,
+    Resource, RuleScope, UNLIMITED, WithoutQuorum,
 };
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -60,6 +61,7 @@ impl ClientRequest {
                 new.with("backup_index", point.index.0).with("backup_time_ms", point.created.0)
             }
             Self::KmipAuthority(KmipAuthorityRequest::Activate(key)) => new.with("tls_key", key),
+            Self::Approval(call) => new.approval(call),
             Self::KeyRestore(step) => new.restore(step),
             Self::KeyCopy(step) => new.copy(step),
             Self::Lock(request) => new.ceremony(request),
@@ -104,8 +106,30 @@ impl AuditDetails {
             C::ForgetMember(member) => new.with("member", member),
             C::Partition(_, change) => new.partition(change),
             C::Certify(name, key, purpose) => new.certification(name, purpose).with("tls_key", key),
+            C::SetOperatorScope(name, OperatorScope::Group) => new.with("operator", name),
+            C::SetOperatorScope(name, OperatorScope::Partitions(own)) => {
+                new.with("operator", name).with_some("partitions", own)
+            }
+            C::SetApprovalRule(scope, rule) => new
+                .with_some(
+                    "partitions",
+                    if let RuleScope::Partition(name) = scope { Some(name) } else { None },
+                )
+                .with_some("required", rule.iter().map(|rule| rule.required))
+                .with_some("operators", rule.iter().flat_map(|rule| &rule.operators))
+                .with_some("life_seconds", rule.iter().map(|rule| rule.life_seconds)),
             C::RevokeOldKeys(client) => new.with("client", client),
             C::Client(client, change) => new.with("client", client).client(change),
+        }
+    }
+
+    fn approval(self, call: &ApprovalCall) -> Self {
+        match call {
+            ApprovalCall::Approve(id, approval) => {
+                self.with("approval", id).with("tls_key", Fingerprint::of(&approval.public_key))
+            }
+            ApprovalCall::Cancel(id, _) => self.with("approval", id),
+            _ => self,
         }
     }
 
@@ -179,7 +203,7 @@ impl AuditDetails {
         match request {
             ManagementRequest::Change { change, .. } => Self::of_change(change),
             ManagementRequest::AddOperator { name, is_read_only, .. } => {
-                self.with("operator", name).with("read_only", is_read_only)
+                self.certification(name, &Certification::AddOperator(OperatorRole::of_group(*is_read_only)))
             }
             ManagementRequest::Certify { name, purpose, .. } => self.certification(name, purpose),
             ManagementRequest::Enroll(_, Enrollment { name, purpose, .. }) => match purpose {
@@ -201,6 +225,16 @@ impl AuditDetails {
                 .with_some("host_config", host_config),
             Certification::ReplaceClient { keep_old } => {
                 self.with("client", name).with("replace", true).with("keep_old", keep_old)
+            }
+            Certification::AddOperator(role) => {
+                let word = match role {
+                    OperatorRole::Full(_) => "full",
+                    OperatorRole::ReadOnly(_) => "read-only",
+                    OperatorRole::BackupOnly => "backup-only",
+                };
+                self.with("operator", name)
+                    .with("role", word)
+                    .with_some("partitions", role.partitions().into_iter().flatten())
             }
             Certification::ReplaceOperator => self.with("operator", name).with("replace", true),
         }

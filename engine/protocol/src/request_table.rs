@@ -139,7 +139,7 @@ impl ClientRequest {
             }
             Self::AddClient { name, .. } => change(Base).audited("client add", name),
             Self::RemoveClient(name) => change(Base).audited("client remove", name),
-            Self::ChangeAddress(address) => change(Base).audited("address", self.audit_details()),
+            Self::ChangeAddress(_) => change(Base).audited("address", self.audit_details()),
             Self::RotateSmk { after } => change(Base).audited("smk rotate", format!("after {after}")),
             Self::Adopt(adoption, partition) => {
                 change(Base).audited("adopt", adoption.content).shown_as("key adopt").in_partition(*partition)

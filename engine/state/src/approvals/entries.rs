@@ -63,7 +63,7 @@ impl State {
                     O::Replace(object) | O::Restrict { object, .. } => {
                         is_operator.then_some(A::Modify(partition, object.content.object))
                     }
-                    O::Create { .. } | O::Restore { .. } | O::Value(_) => None,
+                    O::Create { .. } | O::CreateRecorded { .. } | O::Restore { .. } | O::Value(_) => None,
                 }
             }
             C::ChangePin { author, role, change } => match change {

@@ -154,6 +154,7 @@ fn is_guarded(change: &PartitionChange) -> bool {
         P::Delete | P::Grant(..) | P::Move(..) | P::Unprotect(_) | P::Purge(_) => true,
         P::Set(settings) => settings.keep_deleted_seconds.is_some(),
         P::RefuseUnlocked(refuses) => !refuses,
+        P::RecordUses(_, is_on) => !is_on,
         P::Create(_) | P::Revoke(_) | P::Protect(_) => false,
     }
 }

@@ -308,7 +308,7 @@ fn read_error(path: &Path) -> impl FnOnce(std::io::Error) -> CommandError + '_ {
 
 /// `audit verify`. `held_by` has the record whose hash each other member holds.
 fn audit_verification(result: &Verification, held_by: &[(MemberId, u64)]) -> CommandOutput {
-    let Verification { first, last, hash, problems, notes } = result;
+    let Verification { first, last, hash, problems, notes, .. } = result;
     let mut lines: Vec<String> = problems.iter().map(|problem| format!("error: {problem}")).collect();
     if problems.is_empty() {
         lines.push(format!("OK: records {} to {last} form a chain, head {}", first.unwrap_or(0), hex(hash)));
