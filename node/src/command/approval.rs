@@ -68,6 +68,11 @@ impl Action for ApprovalCommand {
         "approval reset --partition ca",
     ];
 
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        crate::process::harden_process()?;
+        self.at_member(global)
+    }
+
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let scope =
             |partition: &Option<Name>| partition.clone().map_or(RuleScope::Group, RuleScope::Partition);
@@ -143,7 +148,6 @@ async fn set(
 
 fn sign(request: &ApprovalRequest, recovery_key: &[PathBuf], global: &Global) -> Result<Approval> {
     if !recovery_key.is_empty() {
-        crate::process::harden_process()?;
         let key = read_private(recovery_key)?;
         let signature =
             key.sign(&request.signed_bytes().map_err(CommandError::unexpected)?).map_err(|why| {

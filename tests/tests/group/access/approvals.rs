@@ -64,7 +64,8 @@ async fn each_dangerous_command_runs_after_one_request_and_uses_it_up() {
         option set weak_keys refuse
         backup create keys.backup";
     run_all(&group, "", free, Done).await;
-    run_all(&group, "", "client grant nobody ca\noperator remove nobody", NotFound).await;
+    run_all(&group, "", "client grant nobody --partition ca --role user\noperator remove nobody", NotFound)
+        .await;
     for (line, shown) in [
         (SIGN, "sign 32 bytes"),
         ("key csr root --partition ca --subject CN=root --out root.csr", "sign"),
@@ -82,7 +83,7 @@ async fn each_dangerous_command_runs_after_one_request_and_uses_it_up() {
         ("client add web --partition web --out web", "user of the partition 'web'"),
         ("client add db --kmip", "login by certificate, readable keys"),
         ("client renew db --out db-2", "its earlier keys stay valid"),
-        ("client grant web ca", "the role user"),
+        ("client grant web --partition ca --role user", "the role user"),
         ("client set web --login certificate", "without a PIN"),
         ("client add web --replace --out web-2", "the TLS key"),
         ("operator add job --backup-only --out job", "backups only"),
@@ -97,7 +98,7 @@ async fn each_dangerous_command_runs_after_one_request_and_uses_it_up() {
     }
     make_primary(&group, 0).await;
     run_approved(&group, "member leave m2", "its name is 'b'").await;
-    run_all(&group, "", "client revoke web ca\nclient remove web", Done).await;
+    run_all(&group, "", "client revoke web --partition ca\nclient remove web", Done).await;
     run_approved(&group, "approval reset", "remove the approval rule").await;
     run_json(&group, "invite").await;
 }
@@ -115,7 +116,8 @@ async fn approval_is_for_one_requester_and_one_signature_and_survives_a_failover
     let as_root = run(&group, 0, &format!("approval approve {}", request["request"]), Refused).await;
     assert!(as_root.contains("is no approver"), "{as_root}");
     run(&group, 0, &format!("approval cancel {}", request["request"]), Refused).await;
-    approve(&group, "ann", &request).await;
+    let first = group.status(0).await.members.remove(0).address;
+    approve(&group, &format!("ann --via {first}"), &request).await;
     assert_eq!(ask(&group, &by_ann).await["request"], request["request"]);
     run_json(&group, "smk rotate").await;
     wait_for_rotation(&group, 0).await;

@@ -26,7 +26,7 @@ async fn limited_operators_stay_within_their_limits() {
         partition create ca
         key create ec:p256 --label root
         client add both --out both
-        client grant both web
+        client grant both --partition web --role user
         operator add ann --out ann --partition web
         operator add eve --out eve --partition web --read-only
         operator add job --out job --backup-only";
@@ -55,7 +55,7 @@ async fn limited_operators_stay_within_their_limits() {
         client add both --replace --out more
         client set both --login certificate
         client remove both
-        client grant db ca
+        client grant db --partition ca --role user
         pin set --partition ca --pin-file so-pin
         key move tls --partition web --to ca
         partition create more";
