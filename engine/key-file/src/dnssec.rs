@@ -58,9 +58,10 @@ fn private_key(fields: &str) -> Result<Content> {
             keys::rsa_private([&n?, &e?, &d?, &p?, &q?, &dp?, &dq?, &qi?])
         }
         curve => {
-            // Any shorter number is a key too. ldns drops leading zeros, but hardly ever three.
+            // Any shorter number is a key too. ldns drops leading zeros, but then the base64 has its padding.
             let secret = bytes("PrivateKey")?;
-            let is_cut = matches!(curve, KeyAlgorithm::Ec(it) if secret.len() + 2 < it.coordinate_bytes());
+            let is_cut = matches!(curve, KeyAlgorithm::Ec(it) if secret.len() < it.coordinate_bytes())
+                && field("PrivateKey").is_some_and(|value| !value.ends_with('='));
             if is_cut { Err(DAMAGED) } else { keys::curve_private(curve, &secret) }
         }
     }

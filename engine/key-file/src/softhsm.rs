@@ -39,6 +39,11 @@ impl Object {
         self.0.get(&attribute) == Some(&V::Bool(true))
     }
 
+    /// True for what SoftHSM leaves behind when it refuses a template: an object that has only its defaults.
+    pub fn is_blank(&self) -> bool {
+        !self.flag(A::TOKEN) && self.0.keys().all(|name| self.bytes(*name).is_empty())
+    }
+
     /// None for a class that groups do not have.
     pub fn class(&self) -> Option<ObjectClass> {
         ObjectClass::of_number(number(&self.0, A::CLASS).ok()?)
@@ -104,7 +109,9 @@ impl TokenKey {
         let mut object = parse_file(file, &[A::CLASS, A::PRIVATE, A::MODIFIABLE])?;
         // Attributes are stored in the order of their numbers, so a cut between two of them would lift restrictions.
         let is_key = object.class().is_some_and(ObjectClass::is_resident);
-        if !object.flag(A::TOKEN) || is_key && !object.0.contains_key(&A::UNWRAP_TEMPLATE) {
+        if !(object.flag(A::TOKEN) || object.is_blank())
+            || is_key && !object.0.contains_key(&A::UNWRAP_TEMPLATE)
+        {
             return Err(INCOMPLETE);
         }
         let is_private = object.flag(A::PRIVATE);

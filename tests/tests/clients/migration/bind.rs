@@ -30,7 +30,7 @@ async fn zone_is_signed_on_with_the_imported_keys() {
         for (name, role) in names.lines().zip(["ksk", "zsk"]) {
             let file = group.path(&format!("{algorithm}/{name}.private"));
             assert_eq!(
-                run_json(&group, &format!("key import {}", file.display())).await["key_tag"],
+                run_json(&group, &format!("key import {} --label {name}", file.display())).await["key_tag"],
                 tag_of(name)
             );
             let shown = run_json(&group, &format!("key show {name}")).await;
@@ -66,7 +66,7 @@ async fn both_files_of_each_algorithm_have_the_same_key() {
         assert_eq!(read(record.as_bytes()).expect(name).items[0].content, Content::PublicKey(published));
         assert!(!key_file::may_hold_key(record.as_bytes()));
         let end = private.find("\nCreated").expect("has dates");
-        assert!((4..40).all(|cut| read(&private.as_bytes()[..end - cut]).is_err()), "{name}");
+        assert!((3..40).all(|cut| read(&private.as_bytes()[..end - cut]).is_err()), "{name}");
     }
     shell(&group, "cp K*+013+*.private mixed.private; cp K*+014+*.key mixed.key");
     let line = format!("key import {}", group.path("mixed.private").display());

@@ -40,8 +40,9 @@ async fn what_stays_behind_is_listed_and_a_later_run_adds_it() {
     shell(
         &group,
         "new_token
+         tool --keygen --key-type des3:24 || echo SoftHSM refuses this template, but keeps a file
          tool --keypairgen --key-type rsa:1024 --label weak --id 01
-         tool --keygen --key-type des3:24 --label des --id 02
+         tool --keypairgen --key-type EC:prime192v1 --label curve --id 02
          tool --keypairgen --key-type EC:prime256v1 --label taken --id 03
          keyraft key create ec:p256 --label taken --id 03
          tool --keygen --key-type aes:16 --label shared --id 04
@@ -52,7 +53,7 @@ async fn what_stays_behind_is_listed_and_a_later_run_adds_it() {
     let first = import(&group, "", Exit::Refused).await;
     assert_counts(
         &first,
-        &[("weak private skipped", 1), ("des secret skipped", 1), ("skipped its CKA_ID", 2)],
+        &[("weak private skipped", 1), ("skipped the curve is none", 2), ("skipped its CKA_ID", 2)],
     );
     assert_counts(
         &first,
@@ -61,10 +62,10 @@ async fn what_stays_behind_is_listed_and_a_later_run_adds_it() {
     shell(
         &group,
         "keyraft option set weak_keys allow; keyraft key delete taken --yes
-         tool --delete-object --type secrkey --id 02",
+         for class in privkey pubkey; do tool --delete-object --type $class --id 02; done",
     );
     let second = import(&group, "--protect", Exit::Done).await;
-    assert_counts(&second, &[("private imported", 2), ("shared secret present", 1)]);
+    assert_counts(&second, &[("private imported", 2), ("shared secret present", 1), ("failed creation", 1)]);
     assert_counts(&second, &[("NOT protected", second.matches(" present").count())]);
     assert_eq!(list(&group.members[0].socket).await.len(), 7);
 }

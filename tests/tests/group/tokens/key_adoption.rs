@@ -128,6 +128,10 @@ async fn check_member_only_keys_are_counted(group: &Group, replicated: usize) {
 fn originals(group: &Group) -> Vec<StoredObject> {
     let mut objects = softhsm_objects(&group.members[1]);
     objects.retain(|object| !object.label.starts_with("kr1:"));
+    // `pkcs11-tool` prints the handle of a data object, which changes.
+    for object in objects.iter_mut().filter(|object| object.kind.starts_with("Data object")) {
+        object.kind = "Data object".into();
+    }
     objects.sort_by_key(|object| (object.label.clone(), object.kind.clone()));
     objects
 }

@@ -28,13 +28,14 @@ pub(super) async fn run(
     global: &Global,
 ) -> Result<CommandOutput> {
     let directory = Directory::find(path, import.token.as_deref())?;
-    let (files, sources) = read(&directory, &user_pin(import, &directory)?)?;
     let mut warnings = directory.missing_files()?;
+    let (files, sources) = read(&directory, &user_pin(import, &directory)?, &mut warnings)?;
+    let count: usize = sources.values().map(Vec::len).sum();
     let objects = client.objects()?.protecting(import.traits.protect);
     let progress = spinner("importing", global.json);
     let (mut results, mut rows) = (Vec::new(), Vec::new());
     for (name, namesakes) in &sources {
-        let done = format!("{} of {} objects are done", results.len(), files.len());
+        let done = format!("{} of {count} objects are done", results.len());
         progress.set_message(done.clone());
         let outcomes = transfer(&objects, name, namesakes).await.map_err(|problem| CommandError {
             message: format!("{}. {done}, and the same command continues the import", problem.message),
@@ -59,7 +60,7 @@ pub(super) async fn run(
         let help = "stop the programs that use the token, and run the command again";
         Some(CommandError::new(Exit::TryAgain, "the token was changed during the import", help))
     } else {
-        let what = format!("{left} of {} objects were not imported, or not completely", files.len());
+        let what = format!("{left} of {count} objects were not imported, or not completely");
         let help =
             "keep the token. If you can remove a reason, run the command again: it adds what is missing";
         (left > 0).then(|| CommandError::refused(what, help))
@@ -82,18 +83,23 @@ fn user_pin(import: &KeyImport, directory: &Directory) -> Result<Zeroizing<Vec<u
     })
 }
 
-fn read(directory: &Directory, pin: &[u8]) -> Result<(Files, Sources)> {
+fn read(directory: &Directory, pin: &[u8], warnings: &mut Vec<String>) -> Result<(Files, Sources)> {
     keyraft_token::key_math::init();
     let key = directory.token.unlock(pin).map_err(|error| in_file(&directory.token_file(), error))?;
     let (files, mut sources) = (directory.read_objects()?, Sources::new());
-    if files.is_empty() {
-        let what = format!("the token {} has no objects", directory.describe());
-        return Err(CommandError::usage(what, "check that this is the right token, with all of its files"));
-    }
     for (path, content) in &files {
         let object = key.read(content).map_err(|error| in_file(path, error))?;
+        if object.is_blank() {
+            warnings
+                .push(format!("{} is left over from a failed creation, and has no value", path.display()));
+            continue;
+        }
         let source = Source::new(path, object).map_err(|error| in_file(path, error))?;
         sources.entry(source.name()).or_default().push(source);
+    }
+    if sources.is_empty() {
+        let what = format!("the token {} has no objects", directory.describe());
+        return Err(CommandError::usage(what, "check that this is the right token, with all of its files"));
     }
     // A key comes before its public key and its certificate, as in the import of a file.
     sources.values_mut().for_each(|all| all.sort_by_key(|it| std::cmp::Reverse(it.original.class())));

@@ -96,6 +96,9 @@ fn plan(original: &Object) -> Result<Plan, String> {
         return Err("it belongs to a keyraft member: 'keyraft key copy' copies the keys of a group".into());
     }
     let class = original.class().ok_or("groups have only keys, certificates and data objects")?;
+    if original.bytes(A::VALUE).len() > limits::ATTRIBUTE_MAX_BYTES {
+        return Err(format!("its value has more than {} bytes", limits::ATTRIBUTE_MAX_BYTES));
+    }
     let (template, left_out) = adoption::import_template(class, &original.0);
     let template = Object(template);
     let (algorithm, public_key) = match template::create(&template.0).map_err(|refusal| refusal.message)? {
