@@ -6,15 +6,17 @@ use crate::keyring::Keyring;
 use crate::local_changes::LocalChanges;
 use crate::quorum::Quorum;
 use crate::router::Router;
+use crate::transport::BackupSigner;
 use crate::transport::random_bytes;
-use keyraft_core::domain::{Generation, MemberId, WrapAlgorithm};
+use keyraft_client::tls::OwnCertificate;
+use keyraft_core::domain::{Feature, Generation, MemberId, WrapAlgorithm};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_custody::backup::{BackupWriter, Header};
+use keyraft_custody::backup::{BackupWriter, Signer};
 use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary,
-    ClientRequest, FailureKind, LeftOutObject, OpenedBackup,
+    Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupKeys, BackupRequest, BackupStatus,
+    BackupSummary, ClientRequest, FailureKind, LeftOutObject, OpenedBackup,
 };
 use keyraft_state::State;
 use keyraft_token::Token;
@@ -70,6 +72,7 @@ pub(crate) struct Backups {
     keyring: Arc<Keyring>,
     router: Arc<Router>,
     local_changes: Arc<LocalChanges>,
+    certificate: Arc<OwnCertificate>,
     #[new(default)]
     open: Arc<OpenBackups>,
 }
@@ -90,6 +93,10 @@ impl Backups {
             }
             BackupRequest::LeftOut => {
                 Ok(Answer::Backup(BackupAnswer::LeftOut(own_objects(&self.local_changes))))
+            }
+            BackupRequest::Keys => {
+                self.quorum.wait_read_index_with_retry().await?;
+                Ok(Answer::Backup(BackupAnswer::Keys(self.cx.state.read(backup_keys).into())))
             }
             BackupRequest::Status => {
                 Ok(Answer::Backup(BackupAnswer::Status(self.cx.state.read(backup_status))))
@@ -147,11 +154,9 @@ impl Backups {
     async fn begin_backup(&self, has_quorum: bool) -> ApiResult<OpenedBackup> {
         let checkpoint = self.cx.consensus.pin_applied();
         let state = &checkpoint.state;
-        let recipient = self.keyring.recovery_key()?.ok_or_else(|| {
-            let text = "this group was created without 'keyraft init --recovery-key', so nothing could decrypt \
-                        a backup. Only the tokens of its members have its keys";
-            ApiError::new(FailureKind::Refused, text)
-        })?;
+        // A backup often follows a rotation at once.
+        self.keyring.wait_for_generation(|_| state.generation()).await?;
+        let recipients = self.recipients(state)?;
         let keys = self.envelope_keys_of(state)?;
         let summary = BackupSummary {
             group: self.cx.group,
@@ -162,9 +167,13 @@ impl Backups {
         };
         let point = Some(state.backup_point(summary.created));
         let file_key = EnvelopeKey::generate().map_err(internal)?;
-        let encrypted = file_key.encrypt_to(&self.token, &recipient);
-        let header = Header { recipient, file_key: encrypted.map_err(|e| token_failure(self.cx.me, &e))? };
-        let encode = move || BackupWriter::new(header, file_key, summary, checkpoint, keys);
+        let encrypted =
+            recipients.into_iter().map(|to| file_key.encrypt_to(&self.token, &to).map(|key| (to, key)));
+        let file_keys = encrypted.collect::<Result<_, _>>().map_err(|e| token_failure(self.cx.me, &e))?;
+        // Until the upgrade is finished, the earlier release has to be able to restore the file.
+        let signer: Arc<dyn Signer> = Arc::new(BackupSigner(self.certificate.clone()));
+        let signer = state.supports(Feature::RecoveryKeys).then_some(signer);
+        let encode = move || BackupWriter::new(file_keys, signer, file_key, summary, checkpoint, keys);
         let writer = blocking::spawn_blocking(encode).await.map_err(internal)?.map_err(internal)?;
         let id =
             BackupId { member: self.cx.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };
@@ -174,6 +183,20 @@ impl Backups {
             "an operator reads a backup"
         );
         Ok(OpenedBackup { id, summary, has_quorum, point, left_out: Vec::new() })
+    }
+
+    /// The recovery keys that restore all of a state.
+    fn recipients(&self, state: &State) -> ApiResult<Vec<Vec<u8>>> {
+        let complete = state.complete_recovery_keys();
+        let text = if self.keyring.recovery_keys(state)?.is_empty() {
+            "this group was created without a recovery key, so nothing could decrypt a backup: add one with \
+             'keyraft recovery-key add'"
+        } else if complete.is_empty() {
+            "not all keys are rewrapped for the new recovery key yet: see 'keyraft smk show', and try again"
+        } else {
+            return Ok(complete);
+        };
+        Err(ApiError::new(FailureKind::Refused, text))
     }
 
     fn envelope_keys_of(&self, state: &State) -> ApiResult<BTreeMap<Generation, EnvelopeKey>> {
@@ -203,10 +226,19 @@ impl Backups {
     }
 }
 
+fn backup_keys(state: &State) -> BackupKeys {
+    BackupKeys {
+        recovery: state.recovery_keys(),
+        complete: state.complete_recovery_keys(),
+        former: state.former_recovery_keys().to_vec(),
+        signers: state.members().map(|(member, row)| (member, row.info.tls)).collect(),
+    }
+}
+
 /// How much of a state is backed up.
 pub(crate) fn backup_status(state: &State) -> BackupStatus {
     BackupStatus {
-        has_recovery_key: state.smks().any(|smk| smk.recovery.is_some()),
+        has_recovery_key: state.smks().any(|smk| !smk.recovery.is_empty()),
         last: state.last_backup(),
         newer_keys: state.keys_newer_than_backup(),
     }

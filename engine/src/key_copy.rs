@@ -126,7 +126,7 @@ impl KeyCopies {
         record: &AttributeRecord,
         key: &WrappedKey,
     ) -> ApiResult<WrappedKey> {
-        let cloning = Some(CloneRecipients { tokens: vec![recipient], recovery: None });
+        let cloning = Some(CloneRecipients { tokens: vec![recipient], recovery: Vec::new() });
         let cloned =
             self.token.rewrap(generation, TransferMode { cloning, ..generation.into() }, record, key).await;
         cloned.map_err(|error| token_failure(self.cx.me, &error))

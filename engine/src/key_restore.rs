@@ -8,7 +8,7 @@ use crate::quorum::Quorum;
 use crate::virtual_slot::key_lock;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Envelope, EnvelopeContent, Generation, KeyLock, ObjectId,
-    PartitionId, Unlocked, WrapAlgorithm,
+    PartitionId, RecoveryCopies, Unlocked, WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_custody::key_restore::{RestoredObjects, TO_CREATE, TO_FIND};
@@ -60,8 +60,8 @@ impl KeyRestores {
         let smk = smk.ok_or_else(rotated)?;
         Ok(RestoreTarget {
             generation,
-            recovery: smk
-                .recovery
+            recovery: Some(RecoveryCopies(smk.recovery))
+                .filter(|copies| !copies.0.is_empty())
                 .ok_or_else(|| refused("this group has no recovery key, and so no backups"))?,
             self_blob: smk.self_blob,
             cloning: self.keyring.transfer_mode(generation)?.cloning,

@@ -515,7 +515,7 @@ fn start_error(error: StartError) -> CommandError {
         | StartError::Backup(_)
         | StartError::TokenHasOtherKeys
         | StartError::NoRecoveryKey
-        | StartError::OtherRecoveryKey
+        | StartError::OtherRecoveryKey(_)
         | StartError::OtherMembersRunning(_)
         | StartError::OnlyVoter(_)
         | StartError::KeysNotCloned(_)

@@ -77,6 +77,8 @@ mutants! {
     TrustOwnState = "trust-own-state";
     /// A new epoch uses the ids of a lost one again, and a restore takes an object with a key's id for that key.
     TrustObjectIds = "trust-object-ids";
+    /// Older live generations stay encrypted to a replaced recovery key: the new one does not open a backup.
+    KeepOldRecoveryCopies = "keep-old-recovery-copies";
     /// A put is acknowledged once it is proposed: it may never be committed.
     AcknowledgePutEarly = "acknowledge-put-early";
     /// A linearizable get does not wait for the read index: it returns a stale value.

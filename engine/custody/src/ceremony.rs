@@ -1,5 +1,6 @@
 //! Answers the request of a ceremony with the private recovery key. The request may come from a stolen host, which knows
-//! the envelope key. So the caller must have had the operator confirm every receiver.
+//! the envelope key. So the caller must have had the operator confirm every receiver, and every other recovery key that
+//! gets an SMK.
 //!
 //! The MAC only keeps out those who never had the envelope key. A request can be answered only after it was checked,
 //! and the SMKs are unwrapped and wrapped within a token, which may be a temporary one in this process. A single key is
@@ -8,16 +9,18 @@
 use crate::envelope::{EnvelopeError, EnvelopeKey, tags};
 use crate::key_copy::{CopiedObjects, LockedExport, describe_contents};
 use keyraft_core::codec::CodecError;
-use keyraft_core::domain::{Fingerprint, KeyFingerprint, Receiver, RecoveryCopy, Unlocked};
+use keyraft_core::domain::{
+    Fingerprint, KeyFingerprint, Receiver, RecoveryCopy, Unlocked, list_recovery_keys,
+};
 use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, CopyAnswer, CopyRequest, CopySummary};
 use keyraft_token::{OaepHash, RecoveryKey, RecoverySession, TokenError};
 
 /// Why a request gets no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum AnswerError {
-    /// The group has the recovery key with this fingerprint.
-    #[error("the request is for another recovery key, with the fingerprint {0}")]
-    OtherRecoveryKey(Fingerprint),
+    /// The group has these recovery keys.
+    #[error("the request is for another recovery key, with the fingerprint {}", list_recovery_keys(.0, "or"))]
+    OtherRecoveryKey(Vec<Vec<u8>>),
     /// It exceeds a limit, or has a wrong MAC.
     #[error("the request was altered, and nothing was handed on: make a new one")]
     Altered,
@@ -45,7 +48,7 @@ impl CheckedRequest {
     /// Checks a request.
     pub fn new(request: &CeremonyRequest, recovery: &RecoveryKey) -> Result<Self, AnswerError> {
         unaltered(request.is_well_formed())?;
-        let key = envelope_key(&request.recovery, recovery)?;
+        let key = envelope_key(&request.recovery.copies.0, recovery)?;
         unaltered(tags::is_equal(&request.tag, &tags::request_tag(&key, request)?))?;
         Ok(Self { request: request.clone(), key })
     }
@@ -55,15 +58,22 @@ impl CheckedRequest {
         let mut answer =
             CeremonyAnswer { request: self.request, new: None, wrapped: Vec::new(), tag: [0; 32] };
         let receivers = answer.request.receivers.clone();
+        // After a disaster, a token like the members' has to unwrap what the recovery keys get.
+        let (recovery, hash) = (answer.request.recovery.clone(), hash_of(&receivers[0]));
         if answer.request.purpose.creates_smk() {
-            // After a disaster, a token like the members' has to unwrap it.
-            answer.new = Some(session.generate_locked_smk(hash_of(&receivers[0]))?);
+            answer.new = Some(session.generate_locked_smk(hash)?);
         }
-        for receiver in &receivers {
-            let row =
-                answer.smks().map(|smk| session.deliver(smk, &receiver.transport_key, hash_of(receiver)));
-            let row = row.collect::<Result<_, _>>()?;
+        let transport_keys = receivers.iter().map(|receiver| (&receiver.transport_key, hash_of(receiver)));
+        for (key, hash) in transport_keys.chain(recovery.new_keys.iter().map(|key| (key, hash))) {
+            let row = answer.smks().map(|smk| session.deliver(smk, key, hash)).collect::<Result<_, _>>()?;
             answer.wrapped.push(row);
+        }
+        // So far it is wrapped for the key that answers, which may be the one that is replaced.
+        if let Some(new) = &mut answer.new {
+            let keys = recovery.keys_afterwards();
+            let second =
+                keys.get(1).map(|key| session.deliver(new, key, hash).map(|smk| (Fingerprint::of(key), smk)));
+            (new.recovery, new.second) = (session.deliver(new, &keys[0], hash)?, second.transpose()?);
         }
         Ok(CeremonyAnswer { tag: tags::answer_tag(&self.key, &answer)?, ..answer })
     }
@@ -79,7 +89,7 @@ impl CheckedCopy {
     /// Checks a request.
     pub fn new(request: &CopyRequest, recovery: &RecoveryKey) -> Result<Self, AnswerError> {
         unaltered(request.is_well_formed())?;
-        let (summary, key) = (request.summary.clone(), envelope_key(&request.recovery, recovery)?);
+        let (summary, key) = (request.summary.clone(), envelope_key(&request.recovery.0, recovery)?);
         let export =
             LockedExport::open(&key, &summary, &request.objects).map_err(|_| AnswerError::Altered)?;
         unaltered(describe_contents(&export.contents) == summary.objects)?;
@@ -110,10 +120,9 @@ impl CheckedCopy {
 }
 
 /// Decrypts an envelope key. Its MAC shows that the author knew it, and has not put an SMK in its place.
-pub fn envelope_key(copy: &RecoveryCopy, recovery: &RecoveryKey) -> Result<EnvelopeKey, AnswerError> {
-    if copy.recipient != recovery.public() {
-        return Err(AnswerError::OtherRecoveryKey(Fingerprint::of(&copy.recipient)));
-    }
+pub fn envelope_key(copies: &[RecoveryCopy], recovery: &RecoveryKey) -> Result<EnvelopeKey, AnswerError> {
+    let other = || AnswerError::OtherRecoveryKey(copies.iter().map(|copy| copy.recipient.clone()).collect());
+    let copy = copies.iter().find(|copy| copy.recipient == recovery.public()).ok_or_else(other)?;
     let decrypted = recovery.decrypt(&copy.envelope_key)?;
     let key = EnvelopeKey::from_decrypted(decrypted).map_err(|_| AnswerError::Altered)?;
     unaltered(tags::is_equal(&copy.tag, &tags::recovery_tag(&key, &copy.recipient))).map(|()| key)

@@ -1,6 +1,6 @@
 //! Generates a recovery key.
 //!
-//! It opens every backup of a group and cannot be replaced. The result is wiped when it is dropped, and the caller has
+//! It opens every backup that is made for it. The result is wiped when it is dropped, and the caller has
 //! to keep it off the members' machines.
 
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};

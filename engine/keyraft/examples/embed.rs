@@ -10,7 +10,7 @@ async fn main() -> Result<(), Error> {
         .token_pin("1234-token")
         .domain("example", "a secret that all members share");
     // The first run creates the group. Later runs start the same member. For keys that cannot be replaced, add
-    // `recovery_key` to the options: without it, the group can never have a backup.
+    // `recovery_key` to the options: without it, the group has no backups.
     let member =
         if options.exists() { options.start().await? } else { options.create_group("example").await? };
 

@@ -30,7 +30,7 @@
 //! ```
 //!
 //! `recovery.pem` is the public half of an RSA key, from `keyraft recovery-key create` or from OpenSSL. Only its private half
-//! opens backups. **A group that is created without a [recovery key](MemberOptions::recovery_key) can never have a backup.**
+//! opens backups. **A group without a [recovery key](MemberOptions::recovery_key) has no backups.**
 //!
 //! The crate's directory `examples` has complete programs, among them a service for JWTs, a TLS server and a certificate
 //! authority.

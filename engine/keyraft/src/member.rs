@@ -250,7 +250,7 @@ impl Member {
     ///
     /// ```
     /// # doc_group::with_member(async |member| {
-    /// assert!(member.has_recovery_key().await?, "this group can never have a backup");
+    /// assert!(member.has_recovery_key().await?, "this group has no backups");
     /// # Ok(()) });
     /// ```
     ///

@@ -182,7 +182,7 @@ impl MemberOptions {
     /// Sets the public recovery key of a new group: RSA of 2048 to 4096 bits, as `openssl rsa -pubout` writes it, in PEM
     /// or DER. Its private key restores backups, and belongs on no member.
     ///
-    /// A group gets it only at its creation, and cannot get one later. A member that is given one
+    /// An existing group gets one only by `keyraft recovery-key add`. A member that is given one
     /// logs the warning KR2306 if its group has none.
     ///
     /// ```
@@ -372,7 +372,7 @@ impl MemberOptions {
 
     /// Creates a group with this member, starts it, and waits until it serves.
     ///
-    /// **Without a [`MemberOptions::recovery_key`], the group can never have a backup**, and its keys are lost with its
+    /// **Without a [`MemberOptions::recovery_key`], the group has no backups**, and its keys are lost with its
     /// tokens. This is logged as the warning KR2306.
     ///
     /// ```

@@ -24,6 +24,6 @@ pub(crate) fn parse(file: &[u8]) -> Result<Vec<u8>, Error> {
 pub(crate) fn warn_of_absence() {
     tracing::warn!(
         code = Event::NoRecoveryKey.code(),
-        "the group was created without a recovery key, so it can never have a backup: if all tokens are lost, all keys are lost too"
+        "the group was created without a recovery key, so it has no backups until 'keyraft recovery-key add': if all tokens are lost, all keys are lost too"
     );
 }

@@ -128,7 +128,12 @@ fn group_state(
         epoch,
         label: old.group.label.clone(),
         info: info.clone(),
-        smk: Smk { generation: GENERATION, self_blob: smk.self_blob.clone(), recovery, cloning: None },
+        smk: Smk {
+            generation: GENERATION,
+            self_blob: smk.self_blob.clone(),
+            recovery: Vec::from_iter(recovery),
+            cloning: None,
+        },
         authority: Authority { certificate, generation: GENERATION, sealed_key },
         options: old.state.options,
     };

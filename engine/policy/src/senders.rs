@@ -136,7 +136,7 @@ pub(crate) fn check_sender(state: &State, caller: &Caller, senders: Senders) -> 
              operator for which 'keyraft operator add' ran without --read-only"
         ),
         Caller::Operator(..) => {
-            "cloning domains are changed on the member's machine: run this there, without --operator".into()
+            "recovery keys and cloning domains are changed on the member's machine: run this there, without --operator".into()
         }
         _ => "this connection may not send this request".into(),
     };

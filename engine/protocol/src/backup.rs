@@ -3,8 +3,8 @@
 use super::slot::Change;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    BackupPoint, CloneRecipients, Envelope, Generation, GroupId, LockedSmk, LogIndex, MemberId, ObjectClass,
-    ObjectId, PartitionId, RecoveryCopy,
+    BackupPoint, CloneRecipients, Envelope, Fingerprint, Generation, GroupId, LockedSmk, LogIndex, MemberId,
+    ObjectClass, ObjectId, PartitionId, RecoveryCopies,
 };
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,8 @@ pub enum BackupRequest {
     LeftOut,
     /// The last backup, as the asked member knows it.
     Status,
+    /// Asks for the [`BackupKeys`], which a quorum confirms.
+    Keys,
 }
 
 /// Identifies a backup while it is being read.
@@ -78,6 +80,21 @@ pub enum BackupAnswer {
     LockedSmk(Option<LockedSmk>),
     /// The answer to [`KeyRestoreRequest::Find`]: for each object, the one that is the same key, and its partition.
     Found(Vec<Option<(ObjectId, PartitionId)>>),
+    /// The answer to Keys.
+    Keys(Box<BackupKeys>),
+}
+
+/// The public keys that open and sign the backups of a group.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BackupKeys {
+    /// The recovery keys. SubjectPublicKeyInfo, DER.
+    pub recovery: Vec<Vec<u8>>,
+    /// Those of them that open every key already.
+    pub complete: Vec<Vec<u8>>,
+    /// The recovery keys that were removed, newest first.
+    pub former: Vec<Fingerprint>,
+    /// The TLS keys of the members.
+    pub signers: Vec<(MemberId, Fingerprint)>,
 }
 
 /// A part of a backup file. The file is the concatenation of its pages.
@@ -166,8 +183,8 @@ pub enum KeyRestoreRequest {
 pub struct RestoreTarget {
     /// Its number.
     pub generation: Generation,
-    /// Its keys, encrypted to the recovery key.
-    pub recovery: RecoveryCopy,
+    /// Its keys, encrypted to the recovery keys.
+    pub recovery: RecoveryCopies,
     /// Its SMK wrapped by itself.
     pub self_blob: Vec<u8>,
     /// The recipients in a group without an SMK.

@@ -2,10 +2,12 @@
 
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    CeremonyId, CeremonyPurpose, Fingerprint, GroupId, LockedSmk, LockedSmkId, MemberId, Receiver,
-    RecoveryCopy, TokenReport, WayOut,
+    CeremonyId, CeremonyPurpose, CeremonyRecovery, Fingerprint, GroupId, LockedSmk, LockedSmkId, MemberId,
+    Receiver, TokenReport, WayOut,
 };
-use keyraft_core::limits::{LOCKED_SMKS_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES};
+use keyraft_core::limits::{
+    LOCKED_SMKS_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, RECOVERY_KEYS_MAX, TEXT_MAX_BYTES,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -22,8 +24,8 @@ pub struct CeremonyRequest {
     pub purpose: CeremonyPurpose,
     /// When the receivers destroy their transport keys, by the primary's clock.
     pub expires: UnixMillis,
-    /// The recovery key, and the envelope key that authenticates request and answer.
-    pub recovery: RecoveryCopy,
+    /// The recovery keys, and the envelope key that authenticates request and answer.
+    pub recovery: CeremonyRecovery,
     /// The existing locked SMKs. Every receiver gets all of them.
     pub smks: Vec<LockedSmk>,
     /// The receivers.
@@ -37,17 +39,18 @@ impl CeremonyRequest {
     pub fn is_well_formed(&self) -> bool {
         let keys = self.receivers.iter().map(|receiver| &receiver.transport_key);
         let texts = self.receivers.iter().map(|receiver| &receiver.name);
+        let CeremonyRecovery { copies, new_keys } = &self.recovery;
         (1..=MEMBERS_MAX).contains(&self.receivers.len())
             && self.purpose != CeremonyPurpose::Copy
             && self.smks.len() <= LOCKED_SMKS_MAX
             && self.smks.is_empty() == (self.purpose == CeremonyPurpose::Lock)
             && texts.chain([&self.label]).all(|text| text.len() <= TEXT_MAX_BYTES)
-            && are_bounded(keys.chain([
-                &self.recovery.recipient,
-                &self.recovery.smk,
-                &self.recovery.envelope_key,
-            ]))
-            && are_bounded(self.smks.iter().flat_map(|smk| [&smk.check, &smk.recovery]))
+            && (1..=RECOVERY_KEYS_MAX).contains(&copies.0.len())
+            && new_keys.len() <= RECOVERY_KEYS_MAX
+            && (new_keys.is_empty() || self.purpose == CeremonyPurpose::Rotate)
+            && are_bounded(keys.chain(new_keys))
+            && are_bounded(copies.0.iter().flat_map(|copy| [&copy.recipient, &copy.smk, &copy.envelope_key]))
+            && self.smks.iter().all(|smk| smk.later.len() <= RECOVERY_KEYS_MAX && are_bounded(smk.parts()))
     }
 }
 
@@ -58,7 +61,8 @@ pub struct CeremonyAnswer {
     pub request: CeremonyRequest,
     /// The new locked SMK, if the purpose creates one.
     pub new: Option<LockedSmk>,
-    /// For each receiver in order, each of [`Self::smks`] wrapped for its transport key (RSA-OAEP).
+    /// For each receiver in order, each of [`Self::smks`] wrapped for its transport key (RSA-OAEP). Then the same for
+    /// each new recovery key.
     pub wrapped: Vec<Vec<Vec<u8>>>,
     /// A MAC of all other fields.
     pub tag: [u8; 32],
@@ -70,12 +74,31 @@ impl CeremonyAnswer {
         self.request.smks.iter().chain(&self.new)
     }
 
+    /// The locked SMKs of the request, with their copies for the new recovery keys.
+    pub fn earlier_smks(&self) -> Vec<LockedSmk> {
+        let mut smks = self.request.smks.clone();
+        for (at, smk) in smks.iter_mut().enumerate() {
+            let rows = self
+                .request
+                .recovery
+                .new_keys
+                .iter()
+                .zip(self.wrapped.iter().skip(self.request.receivers.len()));
+            smk.later =
+                rows.filter_map(|(key, row)| Some((Fingerprint::of(key), row.get(at)?.clone()))).collect();
+        }
+        smks
+    }
+
     /// True if it has what its request asks for, and all fields are within their limits.
     pub fn is_well_formed(&self) -> bool {
+        let second = self.request.recovery.keys_afterwards().get(1).map(|key| Fingerprint::of(key));
+        let is_for_keys =
+            |smk: &LockedSmk| smk.second.as_ref().map(|(key, _)| *key) == second && smk.later.is_empty();
         self.request.is_well_formed()
             && self.new.is_some() == self.request.purpose.creates_smk()
-            && are_bounded(self.new.iter().flat_map(|smk| [&smk.check, &smk.recovery]))
-            && self.wrapped.len() == self.request.receivers.len()
+            && self.new.iter().all(|smk| is_for_keys(smk) && are_bounded(smk.parts()))
+            && self.wrapped.len() == self.request.receivers.len() + self.request.recovery.new_keys.len()
             && self.wrapped.iter().all(|row| row.len() == self.smks().count() && are_bounded(row.iter()))
     }
 }
@@ -103,6 +126,17 @@ impl From<CeremonyPurpose> for BeginCeremony {
     }
 }
 
+/// A change of the recovery keys. Each is a SubjectPublicKeyInfo in DER.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetRecoveryKeys {
+    /// Those that the group must have now, so that a late request brings no removed key back.
+    pub before: Vec<Vec<u8>>,
+    /// All that it has afterwards.
+    pub after: Vec<Vec<u8>>,
+    /// The rotation of a locked group. None for an ordinary one.
+    pub ceremony: Option<BeginCeremony>,
+}
+
 /// An operator's request. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum LockRequest {
@@ -116,6 +150,8 @@ pub enum LockRequest {
     Cancel,
     /// Accepts one token of the member with this name: its present one if that needs it, or else its next one.
     AcceptToken(String),
+    /// Changes the recovery keys, also of an ordinary group. With a ceremony, its answer is that of Begin.
+    SetRecoveryKeys(Box<SetRecoveryKeys>),
 }
 
 /// The answer to a [`LockRequest`], unless it is Done. The order of the variants is the wire format.

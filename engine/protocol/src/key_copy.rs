@@ -4,7 +4,7 @@ use super::slot::Change;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     CeremonyId, CloningKey, Envelope, Generation, GroupId, KeyAlgorithm, Name, ObjectClass, ObjectId,
-    PartitionId, Receiver, RecoveryCopy, WrappedKey,
+    PartitionId, Receiver, RecoveryCopies, WrappedKey,
 };
 use keyraft_core::limits::{PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
@@ -162,8 +162,8 @@ pub struct CopiedObject {
 pub struct CopyRequest {
     /// The copy.
     pub summary: CopySummary,
-    /// The source's envelope key, for its recovery key.
-    pub recovery: RecoveryCopy,
+    /// The source's envelope key, for its recovery keys.
+    pub recovery: RecoveryCopies,
     /// The objects under that envelope key.
     pub objects: Envelope,
 }
@@ -172,6 +172,7 @@ impl CopyRequest {
     /// True if all that is shown is within its limits.
     pub fn is_well_formed(&self) -> bool {
         self.summary.is_well_formed()
+            && (1..=keyraft_core::limits::RECOVERY_KEYS_MAX).contains(&self.recovery.0.len())
     }
 }
 

@@ -57,12 +57,12 @@ pub use audit::{
 };
 pub use audit_details::AuditDetails;
 pub use backup::{
-    BackupAnswer, BackupId, BackupPage, BackupRequest, BackupStatus, BackupSummary, KeyRestoreRequest,
-    LeftOutObject, OpenedBackup, RestoreTarget,
+    BackupAnswer, BackupId, BackupKeys, BackupPage, BackupRequest, BackupStatus, BackupSummary,
+    KeyRestoreRequest, LeftOutObject, OpenedBackup, RestoreTarget,
 };
 pub use ceremony::{
     BeginCeremony, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyRequest, CeremonyStatus,
-    CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock,
+    CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock, SetRecoveryKeys,
 };
 pub use certificates::{CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest};
 pub use client::{Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, ObjectRow};

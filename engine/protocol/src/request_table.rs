@@ -197,6 +197,7 @@ impl ClientRequest {
             Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_)) => read(Base).without_quorum(),
             Self::Backup(BackupRequest::LeftOut) => read(BackupRecords).in_conflict(true),
             Self::Backup(BackupRequest::Status) => diagnostic(BackupRecords),
+            Self::Backup(BackupRequest::Keys) => listing(RecoveryKeys).during_upgrade(),
             Self::RecordBackup(point) => row(BackupRecords, Primary, Modification)
                 .audited("backup record", point.index)
                 .shown_as("backup create"),
@@ -379,6 +380,11 @@ fn lock_row(request: &LockRequest) -> RequestInfo {
         LockRequest::Apply(answer) => {
             change.audited("ceremony apply", format!("{} ({})", answer.request.id, answer.request.purpose))
         }
+        // Without a ceremony, a key of its own and a backup would give an operator all keys.
+        LockRequest::SetRecoveryKeys(new) => RequestInfo { feature: RecoveryKeys, ..change }
+            .sent_by(if new.ceremony.is_some() { Senders::FullOperators } else { Senders::LocalOperators })
+            .audited("recovery-key set", keyraft_core::domain::list_recovery_keys(&new.after, "and"))
+            .shown_as("recovery-key replace"),
         LockRequest::Cancel => change.audited("ceremony cancel", ""),
         LockRequest::AcceptToken(name) => change.audited("token accept", name),
     }

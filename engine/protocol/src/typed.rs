@@ -111,6 +111,10 @@ requests! {
         R::Lock(LockRequest::Begin(begin)), A::Lock(LockAnswer::Begun(request)) => *request;
     apply_ceremony(answer: CeremonyAnswer) -> bool =
         R::Lock(LockRequest::Apply(answer.into())), A::Lock(LockAnswer::Applied { repeated }) => repeated;
+    set_recovery_keys(change: super::SetRecoveryKeys) -> Option<CeremonyRequest> =
+        R::Lock(LockRequest::SetRecoveryKeys(change.into())),
+        A::Done => None, A::Lock(LockAnswer::Begun(request)) => Some(*request);
+    backup_keys() -> super::BackupKeys = R::Backup(BackupRequest::Keys), A::Backup(BackupAnswer::Keys(keys)) => *keys;
     cancel_ceremony() -> Option<CeremonyId> = R::Lock(LockRequest::Cancel), A::Lock(LockAnswer::Cancelled(id)) => id;
     accept_token(name: String) -> () = R::Lock(LockRequest::AcceptToken(name)), A::Done => ();
 

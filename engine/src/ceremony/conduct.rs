@@ -1,19 +1,22 @@
 //! The primary begins a ceremony, hands its answer to the receivers, and ends it.
 
+use super::recovery_keys::check_unchanged;
 use super::{Ceremonies, altered_answer, identify, refused};
 use crate::context::{failpoints, internal, rejection_failure};
 use crate::transport::random_bytes;
 use futures::future::join_all;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{CeremonyId, CeremonyPurpose, LockedSmk, MemberId, Receiver};
+use keyraft_core::domain::{
+    CeremonyId, CeremonyPurpose, CeremonyRecovery, LockedSmk, MemberId, Receiver, RecoveryCopies,
+};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::envelope::tags;
 use keyraft_protocol::{
     ApiError, ApiResult, BeginCeremony, CeremonyAnswer, CeremonyReply, CeremonyRequest, CeremonyStep,
-    FailureKind, LockAnswer,
+    FailureKind, LockAnswer, SetRecoveryKeys,
 };
-use keyraft_state::{Ceremony, LockChange, LockRejection, Rejection, State};
+use keyraft_state::{Ceremony, LockChange, LockRejection, RecoveryChange, Rejection, RotationChange, State};
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::info;
 
@@ -24,7 +27,11 @@ fn rejected(rejection: impl Into<Rejection>) -> ApiError {
 }
 
 impl Ceremonies {
-    pub(super) async fn begin(&self, begin: BeginCeremony) -> ApiResult<CeremonyRequest> {
+    pub(super) async fn begin(
+        &self,
+        begin: BeginCeremony,
+        change: Option<&SetRecoveryKeys>,
+    ) -> ApiResult<CeremonyRequest> {
         let BeginCeremony { purpose, life_seconds, without, accept } = begin;
         if purpose == CeremonyPurpose::Copy || without.len().max(accept.len()) > limits::MEMBERS_MAX {
             return Err(ApiError::new(
@@ -50,23 +57,28 @@ impl Ceremonies {
             };
 
         let new = Ceremony { without, ..self.new_ceremony(purpose, receivers, life_seconds).await? };
+        let (state, new_keys) = (self.cx.state.read(State::clone), change.map(|change| &change.after[..]));
+        change.map_or(Ok(()), |change| check_unchanged(&state, change))?;
         let can_be_answered = |old: &Ceremony| {
             let has_key =
                 |reply: &CeremonyReply| reply.ceremony == Some(old.id) && reply.transport_key.is_some();
             *old == Ceremony { id: old.id, expires: old.expires, ..new.clone() }
+                && state.new_recovery_keys(old.id) == new_keys
                 && old.receivers.iter().all(|member| running.get(member).is_some_and(has_key))
         };
-        let same = self.cx.state.read(|state| state.lock().unanswered().cloned()).filter(can_be_answered);
+        let same = state.lock().unanswered().cloned().filter(can_be_answered);
         let is_new = same.is_none();
         let ceremony = same.unwrap_or(new);
-        let state = self.cx.state.read(State::clone);
         if is_new {
-            self.start(&ceremony, accept).await?;
+            self.start(&ceremony, accept, new_keys).await?;
         }
         let receivers = self.collect_transport_keys(&ceremony).await?;
 
         let smk = state.smks().find(|smk| smk.generation == ceremony.generation);
-        let recovery = smk.and_then(|smk| smk.recovery.clone());
+        let recovery = smk.map(|smk| CeremonyRecovery {
+            copies: RecoveryCopies(smk.recovery.clone()),
+            new_keys: new_keys.unwrap_or_default().to_vec(),
+        });
         let mut request = CeremonyRequest {
             id: ceremony.id,
             group: self.cx.group,
@@ -74,7 +86,7 @@ impl Ceremonies {
             purpose,
             expires: ceremony.expires,
             recovery: recovery.ok_or_else(|| rejected(Rejection::StaleGeneration(ceremony.generation)))?,
-            smks: requested_smks(&state, purpose),
+            smks: requested_smks(&state, purpose, change.is_some()),
             receivers,
             tag: [0; 32],
         };
@@ -89,7 +101,7 @@ impl Ceremonies {
         let _conducting = self.conducting.lock().await;
         self.end_if_abandoned().await?;
         let ceremony = self.new_ceremony(CeremonyPurpose::Copy, [self.cx.me].into(), None).await?;
-        self.start(&ceremony, BTreeSet::new()).await?;
+        self.start(&ceremony, BTreeSet::new(), None).await?;
         let receiver = self.collect_transport_keys(&ceremony).await?.pop();
         Ok((receiver.ok_or_else(|| internal("a ceremony has no receiver"))?, ceremony.expires))
     }
@@ -117,9 +129,19 @@ impl Ceremonies {
         })
     }
 
-    async fn start(&self, ceremony: &Ceremony, accept: BTreeSet<String>) -> ApiResult<()> {
+    async fn start(
+        &self,
+        ceremony: &Ceremony,
+        accept: BTreeSet<String>,
+        new_keys: Option<&[Vec<u8>]>,
+    ) -> ApiResult<()> {
         let Ceremony { id, purpose, .. } = *ceremony;
-        self.propose(LockChange::Begin(ceremony.clone(), accept)).await?;
+        match new_keys.map(|keys| RecoveryChange::Begin(ceremony.clone(), keys.to_vec())) {
+            Some(change) => {
+                self.rotation.propose_rotation(RotationChange::SetRecoveryKeys(change.into())).await?
+            }
+            None => self.propose(LockChange::Begin(ceremony.clone(), accept)).await?,
+        }
         info!(code = Event::CeremonyBegun.code(), ceremony = %id, %purpose, "a ceremony has begun");
         failpoints::point("ceremony.begun").await;
         Ok(())
@@ -166,7 +188,11 @@ impl Ceremonies {
         }
         let ceremony = state.lock().awaiting(id.ceremony).map_err(rejected)?;
         let (purpose, receivers) = (ceremony.purpose, &ceremony.receivers);
-        if answer.request.purpose != purpose {
+        let CeremonyRecovery { copies, new_keys } = &answer.request.recovery;
+        if answer.request.purpose != purpose
+            || copies.recipients() != state.recovery_keys()
+            || new_keys != state.new_recovery_keys(id.ceremony).unwrap_or_default()
+        {
             return Err(altered_answer());
         }
         state.check_receivers(ceremony).map_err(rejected)?;
@@ -188,7 +214,7 @@ impl Ceremonies {
         failpoints::point("ceremony.received").await;
 
         match answer.new {
-            Some(new) => Box::pin(self.rotation.install_locked_smk(new, id)).await?,
+            Some(_) => Box::pin(self.rotation.install_locked_smk(&answer, id)).await?,
             None => self.propose(LockChange::Received(id)).await?,
         }
         info!(code = Event::CeremonyApplied.code(), ceremony = %id.ceremony, %purpose, "the answer of a ceremony was applied");
@@ -319,11 +345,14 @@ fn plan(
     }
 }
 
-/// The live locked SMKs, and for a rewrap also those that only own slots still use.
-fn requested_smks(state: &State, purpose: CeremonyPurpose) -> Vec<LockedSmk> {
+/// The live locked SMKs, and for a rewrap also those that only own slots still use. New recovery keys get all, because
+/// a member that is away may turn out to need any.
+fn requested_smks(state: &State, purpose: CeremonyPurpose, has_new_keys: bool) -> Vec<LockedSmk> {
     let lock = state.lock();
     let in_own_slot = |id| lock.tokens.values().any(|token| token.report.own_slot.contains(&id));
-    let needed =
-        lock.smks.iter().filter(|(id, _)| lock.is_live(**id) || (purpose.opens_smks() && in_own_slot(**id)));
+    let needed = lock
+        .smks
+        .iter()
+        .filter(|(id, _)| has_new_keys || lock.is_live(**id) || (purpose.opens_smks() && in_own_slot(**id)));
     needed.map(|(_, smk)| smk.clone()).collect()
 }

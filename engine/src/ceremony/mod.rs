@@ -4,6 +4,7 @@
 mod conduct; // the primary begins, applies and ends a ceremony
 mod own_token; // every member reports its token, and destroys what is obsolete in it
 mod part; // a receiver's transport key and opened SMKs
+mod recovery_keys; // changes the recovery keys, with or without a ceremony
 
 pub(crate) use own_token::examine_token;
 
@@ -75,8 +76,9 @@ impl Ceremonies {
     pub async fn execute(&self, request: LockRequest) -> ApiResult<Answer> {
         Ok(Answer::Lock(match request {
             LockRequest::Status => LockAnswer::Status(self.status().await.map(Box::new)),
-            LockRequest::Begin(begin) => LockAnswer::Begun(Box::new(self.begin(begin).await?)),
+            LockRequest::Begin(begin) => LockAnswer::Begun(Box::new(self.begin(begin, None).await?)),
             LockRequest::Apply(answer) => self.apply(answer).await?,
+            LockRequest::SetRecoveryKeys(change) => return Box::pin(self.set_recovery_keys(&change)).await,
             LockRequest::Cancel => LockAnswer::Cancelled(self.cancel().await?),
             LockRequest::AcceptToken(name) => {
                 return self.propose(LockChange::Accept(name)).await.map(|()| Answer::Done);

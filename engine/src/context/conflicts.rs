@@ -7,7 +7,7 @@ use keyraft_protocol::{ApiError, ApiResult, ClientRequest, FailureKind, MemberRe
 impl Context {
     /// What has happened to a member in conflict, and the way out.
     pub fn conflict_advice(&self, member: MemberId) -> String {
-        let has_recovery_key = self.state.read(|state| state.smks().any(|smk| smk.recovery.is_some()));
+        let has_recovery_key = self.state.read(|state| state.smks().any(|smk| !smk.recovery.is_empty()));
         conflict_advice(member, &self.named(member), has_recovery_key)
     }
 

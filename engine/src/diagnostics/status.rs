@@ -93,7 +93,7 @@ impl Diagnostics {
                 so_pin: state.pins().pin(Role::SecurityOfficer).hash.is_some(),
                 recovery: state
                     .smks()
-                    .filter_map(|smk| smk.recovery.clone().map(|copy| (smk.generation, copy)))
+                    .flat_map(|smk| smk.recovery.iter().map(|copy| (smk.generation, copy.clone())))
                     .collect(),
                 smk: smk_status(state),
                 leader_changes,

@@ -1,5 +1,6 @@
 //! What a machine without a member does after it has asked its peers. Pure.
 
+use keyraft_core::domain::Fingerprint;
 use keyraft_core::domain::ServingRole;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{ApiResult, ExpectedGroup, PeerAnswer, SecretBytes};
@@ -65,8 +66,9 @@ pub fn decide(
 /// The setting in which a group differs from the one that an applicant expects.
 pub fn differing_setting(state: &State, expected: &ExpectedGroup) -> Option<String> {
     let label = &state.group()?.label;
+    // A machine that replaces another one unattended may have been configured before the key was replaced.
     let has_key = |key: &Vec<u8>| {
-        state.smks().filter_map(|smk| smk.recovery.as_ref()).any(|copy| copy.recipient == *key)
+        state.recovery_keys().contains(key) || state.former_recovery_keys().contains(&Fingerprint::of(key))
     };
     if *label != expected.label {
         Some(format!("the group has the label '{label}', and not '{}'", expected.label))

@@ -5,7 +5,9 @@ use super::{KeyCopies, no_common_domain, refuse_copy};
 use crate::context::{internal, rejection_failure, token_failure, unexpected_answer};
 use crate::objects::Destination;
 use crate::transport::random_bytes;
-use keyraft_core::domain::{EnvelopeContent, Generation, Name, ObjectId, WrapAlgorithm, WrappedKey};
+use keyraft_core::domain::{
+    EnvelopeContent, Generation, Name, ObjectId, RecoveryCopies, WrapAlgorithm, WrappedKey,
+};
 use keyraft_core::events::Event;
 use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
 use keyraft_custody::key_copy::{self, LockedExport};
@@ -49,7 +51,8 @@ impl KeyCopies {
         let id = locked_key(&contents)?.algorithm.locked_smk();
         let generation = self.keyring.writable_generation().await?;
         let stored = self.cx.state.read(|state| {
-            let recovery = state.smks().find(|smk| smk.generation == generation)?.recovery.clone()?;
+            let recovery =
+                RecoveryCopies(state.smks().find(|smk| smk.generation == generation)?.recovery.clone());
             Some((state.locked_smks().find(|smk| Some(smk.id()) == id)?.clone(), recovery))
         });
         let (smk, recovery) =

@@ -71,24 +71,26 @@ impl Keyring {
         let Some(Smk { cloning: Some(stored), recovery, .. }) = live else {
             return Err(ApiError::new(FailureKind::NotInSync, Rejection::StaleGeneration(generation)));
         };
-        let recovery = recovery.map(|copy| copy.recipient);
-        let expected = tags::cloned_for(&self.envelope_key(generation)?, stored.tokens, recovery.as_deref());
+        let recovery = Vec::from_iter(recovery.into_iter().map(|copy| copy.recipient));
+        let expected = tags::cloned_for(&self.envelope_key(generation)?, stored.tokens, &recovery);
         if !tags::is_equal(&stored.tag, &expected.tag) {
             return Err(self.altered_record(&format!("the list of the tokens of {generation}")));
         }
         Ok(Some(CloneRecipients { tokens: expected.tokens, recovery }))
     }
 
-    /// The group's offline recovery key (SubjectPublicKeyInfo), after its MAC was verified.
-    pub fn recovery_key(&self) -> ApiResult<Option<Vec<u8>>> {
-        let newest = self.cx.state.read(|state| state.smks().last().cloned());
-        let Some((generation, Some(copy))) = newest.map(|smk| (smk.generation, smk.recovery)) else {
-            return Ok(None);
-        };
-        if !tags::is_equal(&copy.tag, &tags::recovery_tag(&self.envelope_key(generation)?, &copy.recipient)) {
+    /// The offline recovery keys of a state, after their MACs were verified.
+    pub fn recovery_keys(&self, state: &State) -> ApiResult<Vec<Vec<u8>>> {
+        let Some(smk) = state.smks().last() else { return Ok(Vec::new()) };
+        let key = self.envelope_key(smk.generation)?;
+        if !smk
+            .recovery
+            .iter()
+            .all(|copy| tags::is_equal(&copy.tag, &tags::recovery_tag(&key, &copy.recipient)))
+        {
             return Err(self.altered_record("the recovery key"));
         }
-        Ok(Some(copy.recipient))
+        Ok(smk.recovery_keys())
     }
 
     /// The locked SMK of a generation, after its MAC was verified. None if the group was not locked then.

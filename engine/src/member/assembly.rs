@@ -129,7 +129,7 @@ pub(super) fn assemble(
         access.clone(),
         domains,
     ));
-    let backups = feature!(Backups, cx, token, quorum, keyring, router, local_changes);
+    let backups = feature!(Backups, cx, token, quorum, keyring, router, local_changes, certificate);
     let operation_log = Arc::new(OperationLog::new(cx.clone(), cx.clock.unix()));
     let diagnostics = feature!(
         Diagnostics,

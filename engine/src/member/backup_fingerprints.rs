@@ -53,7 +53,7 @@ impl VerifiedBackup {
                 .smks()
                 .find(|smk| smk.generation == generation && !smk.self_blob.is_empty())
                 .and_then(|smk| {
-                    let recovery = smk.recovery.as_ref()?.smk.clone();
+                    let recovery = smk.copy_for(self.recovery.public())?.smk.clone();
                     Some(StoredSmk::Ordinary { recovery, self_blob: smk.self_blob.clone() })
                 }),
         };

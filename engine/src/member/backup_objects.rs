@@ -4,7 +4,7 @@ use super::restore_backup::VerifiedBackup;
 use crate::key_restore::is_lockable;
 use keyraft_core::domain::{
     AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, LockedSmk, Name,
-    ObjectClass, ObjectId, WrapAlgorithm, WrappedKey,
+    ObjectClass, ObjectId, WrapAlgorithm, WrappedKey, list_recovery_keys,
 };
 use keyraft_custody::backup::BackupError;
 use keyraft_custody::ceremony::{AnswerError, envelope_key};
@@ -35,8 +35,11 @@ pub struct BackupObject {
 #[derive(Debug, thiserror::Error)]
 pub enum RewrapError {
     /// The recovery key does not decrypt the group's current keys.
-    #[error("the running group has another recovery key than the backup")]
-    OtherRecoveryKey,
+    #[error(
+        "the running group has another recovery key than the backup: give the private key of {} with \
+         --current-recovery-key", list_recovery_keys(.0, "or")
+    )]
+    OtherRecoveryKey(Vec<Vec<u8>>),
     /// The temporary token refuses or fails.
     #[error("the key cannot be wrapped for the group's current SMK: {0}")]
     Token(#[from] TokenError),
@@ -130,9 +133,16 @@ impl VerifiedBackup {
         locked: Option<&LockedTarget>,
         nonce: [u8; 12],
     ) -> Result<Envelope, RewrapError> {
-        let key = envelope_key(&target.recovery, &self.recovery).map_err(|error| match error {
+        let other = || RewrapError::OtherRecoveryKey(target.recovery.recipients());
+        let current = target
+            .recovery
+            .0
+            .iter()
+            .find(|copy| copy.recipient == self.current.public())
+            .ok_or_else(other)?;
+        let key = envelope_key(&target.recovery.0, &self.current).map_err(|error| match error {
             AnswerError::Token(error) => error.into(),
-            _ => RewrapError::OtherRecoveryKey,
+            _ => other(),
         })?;
         // Nothing tells the object key of a cloned key from a locked SMK in its place.
         if (locked.is_some() || self.state().is_locked())
@@ -149,8 +159,8 @@ impl VerifiedBackup {
             let (from, mut content) = (object.name.generation, object.content.clone());
             let smk = self.state().smks().find(|smk| smk.generation == from);
             let (smk, copy) = smk
-                .and_then(|smk| Some((smk, smk.recovery.as_ref()?)))
-                .ok_or(RewrapError::OtherRecoveryKey)?;
+                .and_then(|smk| Some((smk, smk.copy_for(self.recovery.public())?)))
+                .ok_or(RewrapError::Altered)?;
             let has_same_smk = target.cloning.is_none() && smk.self_blob == target.self_blob;
             if content.locked_smk().is_some() || locked.is_some() && is_lockable(&content) {
                 let ordinary =
@@ -162,7 +172,7 @@ impl VerifiedBackup {
                 && !has_same_smk
             {
                 token.restore_smk(from, &copy.smk, &smk.self_blob, self.recovery.clone()).await?;
-                token.restore_smk(to, &target.recovery.smk, &target.self_blob, self.recovery.clone()).await?;
+                token.restore_smk(to, &current.smk, &target.self_blob, self.current.clone()).await?;
                 let mode = TransferMode { cloning: target.cloning.clone(), ..to.into() };
                 *wrapped = token.rewrap(from, mode, &carrier_record(&content.record), wrapped).await?;
             }
@@ -180,7 +190,7 @@ impl VerifiedBackup {
         to: &LockedTarget,
     ) -> Result<WrappedKey, RewrapError> {
         let (key, current) = (content.wrapped.clone().ok_or(RewrapError::Altered)?, to.smk.id());
-        let (from, was_unlocked) = match key.algorithm {
+        let (mut from, was_unlocked) = match key.algorithm {
             WrapAlgorithm::Locked { smk, .. } if smk == current => return Ok(key),
             WrapAlgorithm::Locked { .. } if !to.is_confirmed => return Err(RewrapError::Unconfirmed),
             WrapAlgorithm::Locked { smk, was_unlocked } => {
@@ -189,8 +199,16 @@ impl VerifiedBackup {
             }
             _ => (ordinary, true),
         };
-        let (to, record) = (to.smk.clone(), content.record.clone());
-        let bytes = token.with_recovery_key(self.recovery.clone(), move |session| {
+        // The old SMK goes to the current recovery key, so that a former key never sees the current SMK.
+        let public = self.current.public().to_vec();
+        if public != self.recovery.public() {
+            from = token
+                .with_recovery_key(self.recovery.clone(), move |old| old.pass_on(&from, &public))
+                .await?;
+        }
+        // The confirmed fingerprint does not cover later copies.
+        let (to, record) = (LockedSmk { later: [].into(), ..to.smk.clone() }, content.record.clone());
+        let bytes = token.with_recovery_key(self.current.clone(), move |session| {
             session.rewrap(&from, &to, &record, &key.bytes)
         });
         Ok(WrappedKey {

@@ -185,17 +185,17 @@ async fn first_generation(
             token.prove_cloning().await?;
             let tokens = vec![token.get_or_create_cloning_key().await?];
             let no_smk = NewSmk { self_blob: Vec::new(), recovery: Some(Vec::new()) };
-            (no_smk, Some(tags::cloned_for(envelope_key, tokens, recovery_key)))
+            (no_smk, Some(tags::cloned_for(envelope_key, tokens, group.recovery_key.as_slice())))
         }
     };
     let recovery = match recovery_key.zip(smk.recovery) {
-        Some((recipient, smk)) => Some(RecoveryCopy {
+        Some((recipient, smk)) => vec![RecoveryCopy {
             recipient: recipient.to_vec(),
             smk,
             envelope_key: envelope_key.encrypt_to(token, recipient)?,
             tag: tags::recovery_tag(envelope_key, recipient),
-        }),
-        None => None,
+        }],
+        None => Vec::new(),
     };
     Ok(Smk { generation: FIRST_GENERATION, self_blob: smk.self_blob, recovery, cloning })
 }
@@ -223,7 +223,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let locked_envelope_key = envelope_key.encrypt_to(&token, &keys.unlock_key)?;
     commands.extend(lock_commands(config, &token, &group, &envelope_key).await?);
     let smk = first_generation(&token, &group, &envelope_key).await?;
-    let recoverable = smk.recovery.is_some();
+    let recoverable = !smk.recovery.is_empty();
 
     let (authority, authority_key) = pki::new_authority(id)?;
     let tls_key = pki::new_tls_key()?;

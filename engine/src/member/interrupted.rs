@@ -68,11 +68,10 @@ pub fn confirm_join(dir: &Path, invited: GroupId) -> Result<(), StartError> {
 }
 
 fn differing_setting(state: &State, wanted: &InitGroup, own_name: &str) -> Option<&'static str> {
-    let recovery_key = state.smks().find_map(|smk| smk.recovery.as_ref()).map(|copy| &copy.recipient);
     [
         (state.group().is_some_and(|group| group.label == wanted.label), "the label"),
         (state.replication() == wanted.replication, "the replication"),
-        (recovery_key == wanted.recovery_key.as_ref(), "the recovery key"),
+        (state.recovery_keys() == wanted.recovery_key.as_slice(), "the recovery key"),
         (state.is_locked() == wanted.locked, "the locking"),
         (
             !wanted.locked || accepts_same_tokens(state.lock(), &wanted.accepted_tokens, own_name),

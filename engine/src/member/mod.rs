@@ -175,12 +175,12 @@ pub enum StartError {
          keys. Only the tokens of its members have them"
     )]
     NoRecoveryKey,
-    /// The given recovery key does not belong to this group.
+    /// The given recovery key is none of these.
     #[error(
-        "this private key does not belong to the recovery key that the group was created with. Nothing was \
-         changed. Use the right file"
+        "this private key does not belong to the recovery key that is needed, {}. Nothing was changed. Use the right \
+         file", keyraft_core::domain::list_recovery_keys(.0, "or")
     )]
-    OtherRecoveryKey,
+    OtherRecoveryKey(Vec<Vec<u8>>),
     /// A restore would destroy keys in the token.
     #[error(
         "the token has keys of this group that the backup lacks, and the restored member would destroy them. \

@@ -63,6 +63,10 @@ impl<L: LogStorage> Restore<L> {
         if surviving_log.state.member(identity.member).is_none() {
             return Err(StartError::NotInGroup);
         }
+        let complete = surviving_log.state.complete_recovery_keys();
+        if !complete.iter().any(|key| key == recovery.public()) {
+            return Err(other_key(complete));
+        }
         for smk in surviving_log.state.smks() {
             envelope_key(smk, &recovery)?;
         }
@@ -142,7 +146,7 @@ impl RestoredMember<'_> {
         let mut generations = Vec::new();
         let envelope_keys = EnvelopeKeys::default();
         for smk in self.state.smks() {
-            let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
+            let copy = smk.copy_for(self.recovery.public()).ok_or(StartError::NoRecoveryKey)?;
             token
                 .restore_smk(smk.generation, &copy.smk, &smk.self_blob, self.recovery.clone())
                 .await
@@ -215,12 +219,15 @@ fn token_error(error: TokenError) -> StartError {
 
 /// Decrypts the envelope key of one generation.
 pub(super) fn envelope_key(smk: &Smk, recovery: &RecoveryKey) -> Result<EnvelopeKey, StartError> {
-    let copy = smk.recovery.as_ref().ok_or(StartError::NoRecoveryKey)?;
-    ceremony::envelope_key(copy, recovery).map_err(|error| match error {
-        AnswerError::OtherRecoveryKey(_) => StartError::OtherRecoveryKey,
+    ceremony::envelope_key(&smk.recovery, recovery).map_err(|error| match error {
+        AnswerError::OtherRecoveryKey(needed) => other_key(needed),
         AnswerError::Token(error) => error.into(),
         _ => BackupError::Altered.into(),
     })
+}
+
+fn other_key(needed: Vec<Vec<u8>>) -> StartError {
+    if needed.is_empty() { StartError::NoRecoveryKey } else { StartError::OtherRecoveryKey(needed) }
 }
 
 /// The other members that answer with their TLS keys.

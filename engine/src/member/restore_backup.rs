@@ -8,7 +8,7 @@ use crate::raft::{ConsensusError, SurvivingLog};
 use keyraft_core::domain::{
     ClusterEpoch, Generation, MemberInfo, ObjectId, Release, TokenReport, WrapAlgorithm,
 };
-use keyraft_custody::backup::{BackupError, BackupReader, Header};
+use keyraft_custody::backup::{BackupError, BackupReader, Header, check_signature};
 use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{BackupSummary, Roster, RosterRow};
 use keyraft_state::raft::LogStorage;
@@ -16,7 +16,7 @@ use keyraft_state::store::Store;
 use keyraft_token::{RecoveryKey, Token, TokenError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, Seek, SeekFrom};
 use std::sync::Arc;
 
 /// A backup file that was read to its end, and in which the recovery key decrypts every object.
@@ -24,6 +24,8 @@ pub struct VerifiedBackup {
     pub(super) reader: BackupReader<BufReader<File>>,
     pub(super) keys: BTreeMap<Generation, EnvelopeKey>,
     pub(super) recovery: Arc<RecoveryKey>,
+    /// The recovery key of the running group that gets objects of it.
+    pub(super) current: Arc<RecoveryKey>,
     accepted: Vec<String>,
 }
 
@@ -45,22 +47,24 @@ impl VerifiedBackup {
     /// Verifies a file. Changes nothing and needs no token. Blocks.
     pub fn open(file: File, recovery: impl Into<Arc<RecoveryKey>>) -> Result<Self, StartError> {
         let (mut file, recovery): (_, Arc<RecoveryKey>) = (BufReader::new(file), recovery.into());
-        let header = Header::read(&mut file)?;
-        if header.recipient != recovery.public() {
-            return Err(StartError::OtherRecoveryKey);
-        }
-        let file_key = match recovery.decrypt(&header.file_key) {
+        let start = file.stream_position().map_err(BackupError::Io)?;
+        let header = check_signature(&mut file)?;
+        file.seek(SeekFrom::Start(start)).map_err(BackupError::Io)?;
+        Header::read(&mut file)?;
+        let own = header.file_keys.iter().find(|(key, _)| key == recovery.public());
+        let (_, encrypted) = own.ok_or_else(|| StartError::OtherRecoveryKey(header.recovery_keys()))?;
+        let file_key = match recovery.decrypt(encrypted) {
             Err(TokenError::BadInput(_)) => None,
             decrypted => EnvelopeKey::from_decrypted(decrypted?).ok(),
         };
-        let mut reader = BackupReader::open(file, file_key.ok_or(BackupError::Altered)?)?;
+        let mut reader = BackupReader::open(file, header, file_key.ok_or(BackupError::Altered)?)?;
         reader.checkpoint().state.check_release(Release::current())?;
         let mut keys = BTreeMap::new();
         for smk in reader.checkpoint().state.smks() {
             keys.insert(smk.generation, envelope_key(smk, &recovery)?);
         }
         reader.read_objects::<BackupError>(&keys, |_, _, _| Ok(()))?;
-        Ok(Self { reader, keys, recovery, accepted: Vec::new() })
+        Ok(Self { reader, keys, current: recovery.clone(), recovery, accepted: Vec::new() })
     }
 
     /// Accepts the token of the member with one of these names for a locked group, even if it has ways out.
@@ -69,9 +73,19 @@ impl VerifiedBackup {
         Self { accepted: names.to_vec(), ..self }
     }
 
+    /// Names a recovery key of the running group, if that group no longer has the one that has opened the backup.
+    pub fn set_current_key(&mut self, key: RecoveryKey) {
+        self.current = key.into();
+    }
+
     /// The key that has opened it. Reading it again would ask for its PIN or shares again.
     pub fn recovery_key(&self) -> Arc<RecoveryKey> {
         self.recovery.clone()
+    }
+
+    /// Its recovery keys and its origin.
+    pub fn header(&self) -> &Header {
+        self.reader.header()
     }
 
     /// What it contains.

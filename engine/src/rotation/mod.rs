@@ -102,7 +102,7 @@ impl Rotation {
         answer?.map_or(own, Ok)
     }
 
-    async fn propose_rotation(&self, change: RotationChange) -> ApiResult<()> {
+    pub async fn propose_rotation(&self, change: RotationChange) -> ApiResult<()> {
         self.propose(Command::Rotation(change)).await
     }
 

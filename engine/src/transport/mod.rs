@@ -40,6 +40,7 @@ pub use random::random_bytes;
 pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp, is_address_missing};
+pub(crate) use tls::BackupSigner;
 pub use tls::own_certificate;
 pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 

@@ -33,6 +33,24 @@ pub fn own_certificate(identity: &Identity) -> Result<Arc<OwnCertificate>, PkiEr
         .map_err(identity_error)
 }
 
+/// Signs backups with a member's TLS key.
+pub(crate) struct BackupSigner(pub Arc<OwnCertificate>);
+
+impl keyraft_custody::backup::Signer for BackupSigner {
+    fn public_key(&self) -> Option<Vec<u8>> {
+        Some(keyraft_client::tls::public_key(self.0.presented().cert.first()?).ok()?.to_vec())
+    }
+
+    fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
+        self.0
+            .presented()
+            .key
+            .choose_scheme(&[rustls::SignatureScheme::ECDSA_NISTP256_SHA256])?
+            .sign(message)
+            .ok()
+    }
+}
+
 /// The member named in the peer's certificate. None if it sent none.
 pub(super) fn peer(presented: Option<&[CertificateDer<'_>]>) -> Result<Option<MemberSubject>, PkiError> {
     presented.and_then(<[_]>::first).map(|certificate| pki::member_subject(certificate)).transpose()

@@ -49,6 +49,7 @@ pub use partitions::partition_rejection::PartitionRejection;
 pub use partitions::{Partition, Placement};
 pub use smk::lock::{Lock, ReportedToken};
 pub use smk::lock_change::{AnswerId, Ceremony, LockChange, LockRejection, TaggedSmk};
+pub use smk::recovery_keys::{RecoveryChange, RecoveryInstallation};
 pub use smk::rotation::Rotation;
 pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
 
@@ -195,6 +196,7 @@ pub struct State {
     fence: Option<Fence>,
     vacancies: Arc<Places>,
     is_marked_formed: bool,
+    recovery: smk::recovery_keys::RecoveryChanges,
 
     objects: OrdMap<ObjectId, Object>,
     recorded_uses: partitions::recorded_uses::RecordedUses,

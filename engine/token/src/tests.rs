@@ -373,7 +373,8 @@ fn ec_scalars_are_wrapped_at_full_length_and_a_rotation_repairs_short_ones() {
     let public = key_wrap::public_of(kind, pkcs8).unwrap();
     let record = record(public.attributes());
     let short = key_wrap::GeneratedKey { key: session.create(&short).unwrap(), public: Some(public) };
-    let own = CloneRecipients { tokens: vec![inner.get_or_create_cloning_key().unwrap()], recovery: None };
+    let own =
+        CloneRecipients { tokens: vec![inner.get_or_create_cloning_key().unwrap()], recovery: Vec::new() };
     let bytes = session.wrap(&session.rfc5649(), inner.smk(generation).unwrap(), short.key).unwrap();
     for (stored, cloning) in [
         (WrappedKey { algorithm: WrapAlgorithm::Rfc5649, bytes }, None),

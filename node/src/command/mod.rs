@@ -25,6 +25,7 @@ pub(crate) mod operator;
 pub(crate) mod option;
 pub(crate) mod partition;
 mod pin;
+mod recovery_key;
 mod settings;
 mod smk;
 mod step_down;
@@ -81,7 +82,7 @@ commands! {
         #[command(subcommand)] Smk(smk::SmkCommand),
         Lock(ceremony::lock::Lock),
         #[command(subcommand)] Ceremony(ceremony::CeremonyCommand),
-        #[command(subcommand)] RecoveryKey(crate::recovery_key::files::RecoveryKeyCommand),
+        #[command(subcommand)] RecoveryKey(recovery_key::RecoveryKeyCommand),
         #[command(subcommand)] KmipCa(kmip_ca::KmipCaCommand),
         #[command(subcommand)] Pin(pin::PinCommand),
         #[command(subcommand)] Partition(partition::PartitionCommand),

@@ -18,18 +18,25 @@ pub const REQUEST_COMMAND: &str = "keyraft ceremony request --out REQUEST";
 pub fn ceremony_request(request: &CeremonyRequest, new: Option<&LockedSmk>) -> CommandOutput {
     let CeremonyRequest { id, group, label, purpose, receivers, .. } = request;
     let json = RequestFields::new(request, new);
-    let RequestFields { recovery_key, expires, smks, new_smk: new, .. } = &json;
+    let RequestFields { recovery_keys, new_recovery_keys, expires, smks, new_smk: new, .. } = &json;
+    let change = if new_recovery_keys.is_empty() { "" } else { "CHANGE THE RECOVERY KEYS, and " };
     let mut text = format!(
-        "ceremony {id} of group {group} '{}'\npurpose: {}\nexpires {expires}\nrecovery key {recovery_key}",
+        "ceremony {id} of group {group} '{}'\npurpose: {change}{}\nexpires {expires}",
         plain(label),
         purpose_text(*purpose)
     );
+    text.extend(recovery_keys.iter().map(|key| format!("\nrecovery key {key}")));
+    text.extend(new_recovery_keys.iter().map(|key| format!("\nrecovery key afterwards {key}")));
     text.extend(smks.iter().map(|smk| format!("\nlocked SMK {smk}")));
     text.extend(new.iter().map(|smk| format!("\nnew locked SMK {smk}")));
     text += "\n\nThese transport keys get access to all locked keys:";
     text.extend(receivers.iter().map(|row| format!("\n  {}\n    {}", receiver_name(row), row.fingerprint())));
 
     CommandOutput::new(text, json)
+}
+
+fn key_fingerprints(keys: &[Vec<u8>]) -> Vec<String> {
+    names(keys.iter().map(|key| Fingerprint::of(key)))
 }
 
 /// A receiver's id and name.
@@ -98,7 +105,9 @@ fields! {
         label: String = request.label.clone(),
         purpose: String = request.purpose.to_string(),
         expires: String = format_utc(request.expires),
-        recovery_key: String = Fingerprint::of(&request.recovery.recipient).to_string(),
+        recovery_key: String = key_fingerprints(&request.recovery.copies.recipients()).into_iter().take(1).collect(),
+        recovery_keys: Vec<String> = key_fingerprints(&request.recovery.copies.recipients()),
+        new_recovery_keys: Vec<String> = key_fingerprints(&request.recovery.new_keys),
         smks: Vec<String> = names(request.smks.iter().map(LockedSmk::id)),
         new_smk: Option<String> = new.map(|smk| smk.id().to_string()),
         receivers: Vec<ReceiverFields> = request.receivers.iter().map(ReceiverFields::new).collect(),

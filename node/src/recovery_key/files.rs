@@ -16,23 +16,6 @@ pub(crate) const PRIVATE: &str = "recovery.key";
 /// The name of the file with the public key.
 pub(crate) const PUBLIC: &str = "recovery.pem";
 
-/// Create a recovery key, or split it into shares for several holders. Needs no member
-#[derive(Debug, Subcommand)]
-pub enum RecoveryKeyCommand {
-    /// Create a recovery key (RSA-3072): the public recovery.pem, and either recovery.key or shares
-    Create(KeyFiles),
-    /// Write new shares of a recovery key. The key and its earlier shares stay valid
-    #[command(mut_arg("shares", |arg| arg.required(true)))]
-    Split {
-        /// File (mode 600) with the private key, or the files of enough shares
-        #[arg(required = true)]
-        key: Vec<PathBuf>,
-        /// What is written.
-        #[command(flatten)]
-        files: KeyFiles,
-    },
-}
-
 /// The files of a recovery key.
 #[derive(Debug, Args)]
 pub struct KeyFiles {
@@ -47,33 +30,28 @@ pub struct KeyFiles {
     pub threshold: Option<u8>,
 }
 
-impl Action for RecoveryKeyCommand {
-    const TASK: Task = Task::SetUp(7);
-    const EXAMPLES: &[&str] = &[
-        "recovery-key create --out recovery/ --shares 5 --threshold 3",
-        "recovery-key split recovery.key --out shares/ --shares 5 --threshold 3",
-    ];
+/// `recovery-key create`.
+pub(crate) fn create(files: &KeyFiles) -> Result<CommandOutput> {
+    process::harden_process()?;
+    let public = shell_quote(&files.out.join(PUBLIC));
+    let next = format!(
+        "Take only the public key to the first member:\n    keyraft init --locked --recovery-key {public}\n\
+         Or give it to an existing group:\n    keyraft recovery-key add {public}"
+    );
+    write(&generate()?, files, &next)
+}
 
-    fn start(&self, _: &Global) -> Result<CommandOutput> {
-        process::harden_process()?;
-        match self {
-            Self::Create(files) => {
-                let public = shell_quote(&files.out.join(PUBLIC));
-                let next = format!(
-                    "Take only the public key to the first member:\n    keyraft init --locked --recovery-key {public}"
-                );
-                write(&generate()?, files, &next)
-            }
-            Self::Split { key, files } => match PrivateKeySource::read(key)? {
-                PrivateKeySource::Pkcs8(key) => {
-                    write(&key, files, "Then destroy the whole key and all earlier shares, which still work.")
-                }
-                PrivateKeySource::Token(_) => Err(CommandError::usage(
-                    "a recovery key in a token cannot be split, because it does not leave the token",
-                    "use the token's own means to share its PIN or its backup",
-                )),
-            },
+/// `recovery-key split`.
+pub(crate) fn split(key: &[PathBuf], files: &KeyFiles) -> Result<CommandOutput> {
+    process::harden_process()?;
+    match PrivateKeySource::read(key)? {
+        PrivateKeySource::Pkcs8(key) => {
+            write(&key, files, "Then destroy the whole key and all earlier shares, which still work.")
         }
+        PrivateKeySource::Token(_) => Err(CommandError::usage(
+            "a recovery key in a token cannot be split, because it does not leave the token",
+            "use the token's own means to share its PIN or its backup",
+        )),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads the public recovery key of a new group.
+//! Reads a public recovery key.
 
 use super::uri::KeyInToken;
 use crate::exit::CommandError;
@@ -9,25 +9,29 @@ use std::path::Path;
 
 /// Reads the public recovery key from a file or a token, and checks it.
 pub(crate) fn read_public(path: &Path) -> Result<Vec<u8>, CommandError> {
+    read_public_as(path, "--recovery-key")
+}
+
+/// The same for an argument that errors call `name`.
+pub(crate) fn read_public_as(path: &Path, name: &'static str) -> Result<Vec<u8>, CommandError> {
     if let Some(key) = KeyInToken::parse(path)? {
         return key.public();
     }
     let shown = path.display();
     let key_error = |why: String| {
         CommandError::usage(
-            format!("--recovery-key {shown}: {why}"),
+            format!("{name} {shown}: {why}"),
             "create one offline: openssl genrsa -out recovery.key 3072; openssl rsa -in recovery.key \
              -pubout -out recovery.pem",
         )
     };
-    let content =
-        secret::read_limited(path, "--recovery-key", key_file::FILE_MAX_BYTES, |e| match e.kind() {
-            std::io::ErrorKind::NotFound => key_error("there is no such file".into()),
-            _ => key_error(e.to_string()),
-        })?;
+    let content = secret::read_limited(path, name, key_file::FILE_MAX_BYTES, |e| match e.kind() {
+        std::io::ErrorKind::NotFound => key_error("there is no such file".into()),
+        _ => key_error(e.to_string()),
+    })?;
     if let Some(kind) = FileKind::of(&content) {
         return Err(CommandError::from(kind.mistaken_for("the public key recovery.pem"))
-            .about(format_args!("--recovery-key {shown}")));
+            .about(format_args!("{name} {shown}")));
     }
     let private = "it is a private key: use the public one, and keep this one offline";
     let file = key_file::read(&content, &mut || Err(CommandError::usage(private, "")))
@@ -44,9 +48,7 @@ pub(crate) fn read_public(path: &Path) -> Result<Vec<u8>, CommandError> {
     let key = key?;
     keyraft_token::check_recovery_key(key).map_err(|e| key_error(e.to_string()))?;
     if file.items.len() + file.notes.len() > 1 {
-        eprintln!(
-            "warning: --recovery-key {shown} has several objects, and only its first public key is used"
-        );
+        eprintln!("warning: {name} {shown} has several objects, and only its first public key is used");
     }
     Ok(key.to_vec())
 }

@@ -42,7 +42,7 @@ pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>> {
         let label = options.label.as_deref().unwrap_or(plan::DEFAULT_NAME);
         options.label = Some(ask("Label of the token that applications see", label)?.to_string());
         if options.recovery_key.is_empty() && !options.locked && !options.no_recovery_key {
-            let question = "Create a recovery key? Backups need it, and it cannot be added later";
+            let question = "Create a recovery key? Backups need it";
             options.no_recovery_key = choose(question, &["yes", "no"], "yes")? == "no";
         }
     }

@@ -6,7 +6,6 @@ use super::invitation::{SetupInvitation, read_invitation};
 use super::plan::{Mode, invitation_variable};
 use super::{address, secret_copies, settings};
 use crate::command::prelude::*;
-use crate::recovery_key::read_public;
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
 
@@ -27,7 +26,6 @@ pub(super) fn check_files(installation: &Installation, options: &Setup) -> Resul
         Some(path) => (path.as_os_str() == "-" || path.exists()).then(|| read_invitation(path)),
         None => invitation_variable().map(|text| SetupInvitation::parse(&text)),
     };
-    let stored_key = installation.path(files::RECOVERY_PUBLIC_KEY);
     let why = if invitation.transpose()?.is_some_and(|it| it.invitation.group != existing.group) {
         "the invitation is from another group"
     } else if options.new_group && existing.member != FIRST_MEMBER {
@@ -36,11 +34,6 @@ pub(super) fn check_files(installation: &Installation, options: &Setup) -> Resul
         "it has another data directory"
     } else if options.module.is_some() && config.token.module.is_none() {
         "it has the embedded token"
-    } else if options
-        .public_recovery_key()?
-        .is_some_and(|key| read_public(&stored_key).is_ok_and(|stored| stored != *key))
-    {
-        "it was not set up with this recovery key"
     } else {
         return Ok(());
     };
@@ -74,11 +67,16 @@ pub(super) fn check_group(
     if options.label.as_ref().is_some_and(|label| *label != group.label) {
         return Err(refusal(installation, format!("its group has the label '{}'", group.label)));
     }
-    if options
-        .public_recovery_key()?
-        .is_some_and(|key| group.recovery.iter().all(|(_, copy)| copy.recipient != *key))
+    // Peers have compared it before the join, and also accept a key that the group has replaced since.
+    if options.peers.is_empty()
+        && options
+            .public_recovery_key()?
+            .is_some_and(|key| group.recovery.iter().all(|(_, copy)| copy.recipient != *key))
     {
-        return Err(refusal(installation, "its group does not have this recovery key"));
+        return Err(CommandError {
+            help: "give one that 'keyraft recovery-key list' shows, or run 'keyraft recovery-key add'".into(),
+            ..refusal(installation, "its group does not have this recovery key")
+        });
     }
     if options.locked && lock.is_none_or(|lock| lock.smk.is_none()) {
         return Err(refusal(installation, "its group is not locked"));

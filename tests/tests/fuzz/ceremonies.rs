@@ -3,7 +3,10 @@
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::*;
 use keyraft_protocol::*;
-use keyraft_state::{AnswerId, Ceremony, Command, Installation, LockChange, Smk, TaggedSmk};
+use keyraft_state::{
+    AnswerId, Ceremony, Command, Installation, LockChange, RecoveryChange, RecoveryInstallation,
+    RotationChange, Smk, TaggedSmk,
+};
 
 const ID: CeremonyId = CeremonyId([3; 8]);
 const MEMBER: MemberId = MemberId(1);
@@ -12,7 +15,7 @@ const PURPOSE: CeremonyPurpose = CeremonyPurpose::Rotate;
 const AT: UnixMillis = UnixMillis(9);
 
 fn smk() -> LockedSmk {
-    LockedSmk { check: vec![1; 40], recovery: vec![2; 32] }
+    LockedSmk::new(vec![1; 40], vec![2; 32])
 }
 
 fn report() -> TokenReport {
@@ -31,7 +34,8 @@ fn answer() -> Box<CeremonyAnswer> {
         label: "keys".into(),
         purpose: PURPOSE,
         expires: AT,
-        recovery: RecoveryCopy { recipient: vec![1], smk: vec![2], envelope_key: vec![3], tag: [4; 32] },
+        recovery: RecoveryCopy { recipient: vec![1], smk: vec![2], envelope_key: vec![3], tag: [4; 32] }
+            .into(),
         smks: vec![smk()],
         receivers: vec![Receiver {
             member: MEMBER,
@@ -53,7 +57,7 @@ fn copy() -> (Box<CopyRecipient>, Box<CopyRequest>) {
     let partition = "ca".parse().expect("is a name");
     let summary = CopySummary { source: group, target, receiver, objects, partition, protected: true };
     let objects = Envelope { nonce: [7; 12], sealed: vec![3; 32] };
-    (recipient.into(), CopyRequest { summary, recovery, objects }.into())
+    (recipient.into(), CopyRequest { summary, recovery: recovery.copies, objects }.into())
 }
 
 fn copy_steps() -> [KeyCopyRequest; 4] {
@@ -80,10 +84,15 @@ pub fn requests(info: MemberInfo) -> Vec<Request> {
     let begin = BeginCeremony { without: [MEMBER].into(), accept: ["a".into()].into(), ..PURPOSE.into() };
     let of_operators = [
         LockRequest::Status,
-        LockRequest::Begin(begin),
+        LockRequest::Begin(begin.clone()),
         LockRequest::Apply(answer()),
         LockRequest::Cancel,
         LockRequest::AcceptToken("a".into()),
+        LockRequest::SetRecoveryKeys(Box::new(keyraft_protocol::SetRecoveryKeys {
+            before: vec![vec![1]],
+            after: vec![vec![2]],
+            ceremony: Some(begin),
+        })),
     ];
     let steps = [
         CeremonyStep::Show,
@@ -157,13 +166,23 @@ pub fn responses() -> Vec<Response> {
     responses
 }
 
-pub fn commands() -> [Command; 11] {
+pub fn commands() -> Vec<Command> {
     let (locked, answer) = (TaggedSmk { smk: smk(), tag: [1; 32] }, AnswerId { ceremony: ID, hash: KEY });
     let (generation, receivers, without) = (Generation(2), [MEMBER].into(), [MemberId(2)].into());
     let ceremony =
         Ceremony { id: ID, purpose: PURPOSE, generation, receivers, without, life_seconds: 9, expires: AT };
-    let smk = Smk { generation, self_blob: vec![1; 40], recovery: None, cloning: None };
+    let smk = Smk { generation, self_blob: vec![1; 40], recovery: Vec::new(), cloning: None };
     let installation = Installation { smk, copies: [].into(), at: AT, reason: RotationReason::Requested };
+    let new =
+        RecoveryInstallation { earlier: vec![installation.smk.clone()], installation: installation.clone() };
+    let earlier = vec![LockedSmk {
+        second: Some((KEY, vec![3])),
+        later: [(KEY, vec![4])].into(),
+        ..locked.smk.clone()
+    }];
+    let for_new_keys =
+        LockChange::InstallForNewKeys { new: new.clone().into(), locked: locked.clone(), answer, earlier };
+    let changes = [RecoveryChange::Install(new), RecoveryChange::Begin(ceremony.clone(), vec![vec![2]])];
     [
         LockChange::Init(locked.clone(), AT),
         LockChange::Report(MEMBER, report()),
@@ -176,6 +195,10 @@ pub fn commands() -> [Command; 11] {
         LockChange::SetTransportKey(MEMBER, vec![5; 32]),
         LockChange::Erased(MEMBER, keyraft_core::domain::LogIndex(9)),
         LockChange::Closed([(MEMBER, ID)].into()),
+        for_new_keys,
     ]
+    .into_iter()
     .map(|change| Command::Lock(change.into()))
+    .chain(changes.map(|change| Command::Rotation(RotationChange::SetRecoveryKeys(change.into()))))
+    .collect()
 }

@@ -25,8 +25,9 @@ fn request() -> CeremonyRequest {
         label: "production".into(),
         purpose: CeremonyPurpose::Rotate,
         expires: UnixMillis(3),
-        recovery: RecoveryCopy { recipient: vec![4], smk: vec![3], envelope_key: vec![5], tag: [6; 32] },
-        smks: vec![LockedSmk { check: vec![7], recovery: vec![8] }],
+        recovery: RecoveryCopy { recipient: vec![4], smk: vec![3], envelope_key: vec![5], tag: [6; 32] }
+            .into(),
+        smks: vec![LockedSmk::new(vec![7], vec![8])],
         receivers: vec![Receiver {
             member: MemberId(2),
             name: "b\n\x1b[2J".into(),
@@ -54,12 +55,13 @@ fn copy_summary() -> CopySummary {
 }
 
 fn requests() -> Vec<RequestFile> {
-    let copy = CopyRequest { summary: copy_summary(), recovery: request().recovery, objects: envelope() };
+    let copy =
+        CopyRequest { summary: copy_summary(), recovery: request().recovery.copies, objects: envelope() };
     vec![RequestFile::Smk(request().into()), RequestFile::Copy(copy.into())]
 }
 
 fn answers() -> Vec<AnswerFile> {
-    let new = Some(LockedSmk { check: vec![10], recovery: vec![11] });
+    let new = Some(LockedSmk::new(vec![10], vec![11]));
     let answer =
         CeremonyAnswer { request: request(), new, wrapped: vec![vec![vec![12], vec![13]]], tag: [14; 32] };
     let copy = CopyAnswer { summary: copy_summary(), objects: envelope() };

@@ -6,7 +6,7 @@ use crate::samples::{bytes, envelope, golden};
 use keyraft_core::domain::{
     ClientId, ContentKey, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId, Version,
 };
-use keyraft_custody::backup::Header;
+use keyraft_custody::backup::{Header, Origin, check_signature};
 use keyraft_engine::audit::Record;
 use keyraft_engine::fuzz_api as engine;
 use keyraft_engine::local_changes::{LocalChangeList, MemberObject};
@@ -62,9 +62,19 @@ fn signed_documents() {
 /// The records after the header contain a checkpoint and envelopes, which have their own targets.
 #[test]
 fn backup_header() {
-    let mut seed = Vec::new();
-    Header { recipient: vec![1; 40], file_key: vec![2; 40] }.write(&mut seed).expect("encodes");
-    fuzz(vec![seed], |mut bytes| Header::read(&mut bytes).is_ok());
+    let summary = keyraft_protocol::BackupSummary {
+        group: keyraft_core::domain::GroupId([7; 8]),
+        member: keyraft_core::domain::MemberId(1),
+        created: keyraft_core::clock::UnixMillis(5),
+        index: keyraft_core::domain::LogIndex(9),
+        objects: 0,
+    };
+    let seeds = [None, Some(Origin { summary, records: 0, signer: vec![3; 91] })].map(|origin| {
+        let mut seed = Vec::new();
+        Header { file_keys: vec![(vec![1; 40], vec![2; 40])], origin }.write(&mut seed).expect("encodes");
+        [&seed[..], &[0, 0, 0, 1, 4]].concat()
+    });
+    fuzz(seeds.into(), |mut bytes| check_signature(bytes).is_ok() || Header::read(&mut bytes).is_ok());
 }
 
 #[test]

@@ -82,7 +82,7 @@ fn private_keys_in_der() {
 fn cloned_keys() {
     let ephemeral = CloningKey([[1; 32]; 2]);
     let object_keys = [(ephemeral, vec![2; 40])].into();
-    let key = ClonedKey { wrapped: vec![3; 40], ephemeral, object_keys, recovery: Some(vec![4; 256]) };
+    let key = ClonedKey { wrapped: vec![3; 40], ephemeral, object_keys, recovery: vec![vec![4; 256]] };
     fuzz(vec![bytes(&key)], |bytes| ClonedKey::decode(bytes).is_ok());
 }
 

@@ -227,9 +227,10 @@ fn backup_answers() -> [BackupAnswer; 4] {
             smk: vec![7; 2],
             envelope_key: vec![8; 2],
             tag: [9; 32],
-        },
+        }
+        .into(),
         self_blob: vec![1; 40],
-        cloning: Some(CloneRecipients { tokens: vec![CloningKey([[4; 32]; 2])], recovery: Some(vec![6; 2]) }),
+        cloning: Some(CloneRecipients { tokens: vec![CloningKey([[4; 32]; 2])], recovery: vec![vec![6; 2]] }),
         existing: vec![Some((OBJECT, CA)), None],
     };
     [

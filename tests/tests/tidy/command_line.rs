@@ -50,7 +50,11 @@ fn one_action_has_one_verb() {
     for (path, command) in all.iter().filter(|(path, _)| path != "keyraft") {
         let has = |name| visible(command).any(|below| below.get_name() == name);
         let families = [["create", "delete"], ["add", "remove"]];
-        assert!(!families.into_iter().all(|verbs| verbs.into_iter().any(has)), "{path} mixes both pairs");
+        // The `create` of a recovery key only writes files, and the group adds the key that they hold.
+        assert!(
+            path == "keyraft recovery-key" || !families.into_iter().all(|verbs| verbs.into_iter().any(has)),
+            "{path} mixes both pairs"
+        );
         for name in visible(command).map(Command::get_name) {
             assert!(known.iter().any(|verb| name.split('-').next() == Some(verb)), "{path} {name}");
             assert!(

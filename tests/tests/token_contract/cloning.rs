@@ -14,7 +14,10 @@ async fn open(config: TokenConfig) -> (Token, CloningKey) {
 }
 
 fn clone_for(tokens: &[CloningKey]) -> TransferMode {
-    TransferMode { cloning: Some(CloneRecipients { tokens: tokens.to_vec(), recovery: None }), ..G1.into() }
+    TransferMode {
+        cloning: Some(CloneRecipients { tokens: tokens.to_vec(), recovery: Vec::new() }),
+        ..G1.into()
+    }
 }
 
 case!(only_a_recipient_unwraps_a_cloned_key_and_only_an_intact_one, |bench: Bench| async move {

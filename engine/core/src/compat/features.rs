@@ -57,6 +57,8 @@ pub enum Feature {
     Fingerprints,
     /// Scrubs, and repairs from other members.
     Scrubs,
+    /// Changes of the recovery key, a second one, and signed backups.
+    RecoveryKeys,
     /// Members erase the versions of a key that permitted more.
     Erasure,
     /// A member reports its standing, its own lists and its failed lookups.
@@ -94,6 +96,7 @@ impl Feature {
             | Self::Fingerprints
             | Self::Scrubs
             | Self::Auditing
+            | Self::RecoveryKeys
             | Self::Erasure
             | Self::MemberReports
             | Self::ProtectedMoves

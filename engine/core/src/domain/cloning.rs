@@ -53,8 +53,8 @@ impl CloningKey {
 pub struct CloneRecipients {
     /// The cloning keys of tokens.
     pub tokens: Vec<CloningKey>,
-    /// The offline recovery key, SubjectPublicKeyInfo in DER.
-    pub recovery: Option<Vec<u8>>,
+    /// The offline recovery keys, SubjectPublicKeyInfo in DER.
+    pub recovery: Vec<Vec<u8>>,
 }
 
 /// The bytes of a key in the format [`WrapAlgorithm::Cloned`].
@@ -66,8 +66,8 @@ pub struct ClonedKey {
     pub ephemeral: CloningKey,
     /// For each recipient, the object key wrapped (RFC 5649) under the key that was agreed with it.
     pub object_keys: BTreeMap<CloningKey, Vec<u8>>,
-    /// The object key wrapped (RSA-OAEP) for the recovery key.
-    pub recovery: Option<Vec<u8>>,
+    /// The object key wrapped (RSA-OAEP) for each recovery key.
+    pub recovery: Vec<Vec<u8>>,
 }
 
 impl ClonedKey {
@@ -116,7 +116,7 @@ mod tests {
             wrapped: vec![1; 2400],
             ephemeral: CloningKey([[2; 32]; 2]),
             object_keys: object_keys.collect(),
-            recovery: Some(vec![3; 512]),
+            recovery: vec![vec![3; 512]; 2],
         };
         assert_eq!(ClonedKey::decode(&key.encode().expect("encodes").bytes), Ok(key));
     }

@@ -1,5 +1,6 @@
 //! Facts about a group and its members that requests and the replicated state share.
 
+use super::Fingerprint;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -56,4 +57,48 @@ impl fmt::Debug for RecoveryCopy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("RecoveryCopy(..)")
     }
+}
+
+/// The keys of one generation for each recovery key, in a message to the holder of any one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveryCopies(pub Vec<RecoveryCopy>);
+
+impl RecoveryCopies {
+    /// The recovery keys.
+    pub fn recipients(&self) -> Vec<Vec<u8>> {
+        self.0.iter().map(|copy| copy.recipient.clone()).collect()
+    }
+}
+
+impl From<RecoveryCopy> for RecoveryCopies {
+    fn from(only: RecoveryCopy) -> Self {
+        Self(vec![only])
+    }
+}
+
+/// The recovery keys in the request of a ceremony.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CeremonyRecovery {
+    /// The envelope key that authenticates request and answer, for each key that can answer.
+    pub copies: RecoveryCopies,
+    /// The recovery keys that take the place of those. Empty if they stay.
+    pub new_keys: Vec<Vec<u8>>,
+}
+
+impl CeremonyRecovery {
+    /// The group's recovery keys after the ceremony.
+    pub fn keys_afterwards(&self) -> Vec<Vec<u8>> {
+        if self.new_keys.is_empty() { self.copies.recipients() } else { self.new_keys.clone() }
+    }
+}
+
+impl From<RecoveryCopy> for CeremonyRecovery {
+    fn from(only: RecoveryCopy) -> Self {
+        Self { copies: only.into(), new_keys: Vec::new() }
+    }
+}
+
+/// The fingerprints of public keys as part of a sentence, with "and" or "or" between them.
+pub fn list_recovery_keys(keys: &[Vec<u8>], conjunction: &str) -> String {
+    Vec::from_iter(keys.iter().map(|key| Fingerprint::of(key).to_string())).join(&format!(" {conjunction} "))
 }

@@ -3,6 +3,7 @@
 use super::Fingerprint;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Names a locked SMK. It is not a counter, because a restore would use a number twice.
@@ -11,19 +12,45 @@ use std::fmt;
 pub struct LockedSmkId(pub [u8; 16]);
 
 /// All that exists of a locked SMK outside of tokens.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct LockedSmk {
     /// A discarded AES-256 key, wrapped under it (RFC 5649). Only the right SMK unwraps that.
     pub check: Vec<u8>,
-    /// The SMK, wrapped for the recovery key (RSA-OAEP).
+    /// The SMK, wrapped (RSA-OAEP) for the first recovery key of its time.
     pub recovery: Vec<u8>,
+    /// The same for the second one, with that key's fingerprint.
+    pub second: Option<(Fingerprint, Vec<u8>)>,
+    /// The same for the group's recovery keys, if these have changed since. Its id does not cover them, so they only
+    /// serve to get keys from under an SMK that was replaced.
+    pub later: BTreeMap<Fingerprint, Vec<u8>>,
 }
 
 impl LockedSmk {
+    /// An SMK for one recovery key.
+    pub fn new(check: Vec<u8>, recovery: Vec<u8>) -> Self {
+        Self { check, recovery, second: None, later: BTreeMap::new() }
+    }
+
+    /// The SMK wrapped for this recovery key, if it is one of the group's.
+    pub fn wrapped_for(&self, recovery_key: &[u8]) -> &[u8] {
+        let key = Fingerprint::of(recovery_key);
+        let second = self.second.as_ref().filter(|(of, _)| *of == key).map(|(_, wrapped)| wrapped);
+        self.later.get(&key).or(second).unwrap_or(&self.recovery)
+    }
+
+    /// All wrapped keys in it.
+    pub fn parts(&self) -> impl Iterator<Item = &Vec<u8>> {
+        let second = self.second.iter().map(|(_, wrapped)| wrapped);
+        [&self.check, &self.recovery].into_iter().chain(second).chain(self.later.values())
+    }
+
     /// The fingerprint that operators compare.
     pub fn id(&self) -> LockedSmkId {
         let length = (self.check.len() as u64).to_be_bytes();
-        let Fingerprint(hash) = Fingerprint::of(&[&length[..], &self.check, &self.recovery].concat());
+        let Fingerprint(mut hash) = Fingerprint::of(&[&length[..], &self.check, &self.recovery].concat());
+        if let Some((key, wrapped)) = &self.second {
+            hash = Fingerprint::of(&[&hash[..], &key.0, wrapped].concat()).0;
+        }
         LockedSmkId(std::array::from_fn(|at| hash[at]))
     }
 }

@@ -42,7 +42,7 @@ pub use conflict::{
 };
 pub use digest_info::digest_info;
 pub use domain_overlap::DomainTable;
-pub use group::{InviteId, LeaveReason, RecoveryCopy};
+pub use group::{CeremonyRecovery, InviteId, LeaveReason, RecoveryCopies, RecoveryCopy, list_recovery_keys};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};
 pub use host_config_check::{HostConfigError, HostConfigWarning};
 pub use host_config_edit::{HostConfigEdit, HostSettingsUpdate};

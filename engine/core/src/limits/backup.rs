@@ -29,3 +29,7 @@ pub const FINGERPRINT_SECRET_MIN_BYTES: u16 = 16;
 pub const FINGERPRINTS_PER_REQUEST_MAX: usize = 256;
 /// After this time, a member answers with the fingerprints that it has computed so far.
 pub const FINGERPRINTS_TIME: Duration = Duration::from_millis(250);
+/// The recovery keys of a group.
+pub const RECOVERY_KEYS_MAX: usize = 2;
+/// The earlier recovery keys that a group remembers.
+pub const FORMER_RECOVERY_KEYS_MAX: usize = 64;

@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 const MAGIC: [u8; 8] = *b"KRBACKUP";
+/// Begins a header with an origin. Earlier releases take it for the version of the format, and ask for a newer release.
+const SIGNED: u8 = 2;
 /// The length of a part of the checkpoint.
 pub(super) const PART_BYTES: usize = 64 * 1024;
 
@@ -33,6 +35,9 @@ pub enum BackupError {
     /// Its author had the public recovery key, but not the group's keys.
     #[error("the backup was not created by a member of the group whose keys it contains. Do not use it")]
     Forged,
+    /// The member has no key that signs.
+    #[error("the member's TLS key does not sign the backup")]
+    NotSigned,
     /// An envelope is missing, or is not the one of its object.
     #[error("the stored form of object {0} is missing, damaged or was altered")]
     Object(ObjectId),
@@ -45,15 +50,31 @@ pub enum BackupError {
 }
 
 /// The only part of the file that is not encrypted with the file key.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub struct Header {
-    /// SubjectPublicKeyInfo (DER) of the recovery key.
-    pub recipient: Vec<u8>,
-    /// The file key, encrypted to it.
-    pub file_key: Vec<u8>,
+    /// SubjectPublicKeyInfo (DER) of each recovery key, and the file key encrypted to it.
+    pub file_keys: Vec<(Vec<u8>, Vec<u8>)>,
+    /// None in a file that is not signed, which has one recovery key.
+    pub origin: Option<Origin>,
+}
+
+/// What the signer of a file says about it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Origin {
+    /// What it contains.
+    pub summary: BackupSummary,
+    /// The number of records before the signature.
+    pub records: usize,
+    /// SubjectPublicKeyInfo (DER) of the member's TLS key.
+    pub signer: Vec<u8>,
 }
 
 impl Header {
+    /// The recovery keys, any of which opens the file.
+    pub fn recovery_keys(&self) -> Vec<Vec<u8>> {
+        self.file_keys.iter().map(|(key, _)| key.clone()).collect()
+    }
+
     /// Reads the beginning of a file.
     pub fn read(file: &mut impl Read) -> Result<Self, BackupError> {
         let mut magic = [0; MAGIC.len()];
@@ -61,13 +82,26 @@ impl Header {
         if magic != MAGIC {
             return Err(BackupError::NotABackup);
         }
-        Ok(codec::decode(&read_frame(file)?, limits::BACKUP_RECORD_MAX_BYTES)?)
+        let (file_keys, origin): (Vec<_>, _) = match &read_frame(file)?[..] {
+            [SIGNED, rest @ ..] => {
+                codec::decode(rest, rest.len()).map(|(keys, origin)| (keys, Some(origin)))?
+            }
+            released => (vec![codec::decode(released, released.len())?], None),
+        };
+        let is_bounded = (1..=limits::RECOVERY_KEYS_MAX).contains(&file_keys.len());
+        is_bounded.then_some(Self { file_keys, origin }).ok_or(BackupError::Altered)
     }
 
     /// Appends the beginning of a file.
     pub fn write(&self, out: &mut Vec<u8>) -> Result<(), BackupError> {
         out.extend(MAGIC);
-        write_frame(out, &codec::encode(self)?)
+        match (&self.file_keys[..], &self.origin) {
+            (keys, Some(origin)) => {
+                write_frame(out, &[vec![SIGNED], codec::encode(&(keys, origin))?].concat())
+            }
+            ([only], None) => write_frame(out, &codec::encode(only)?),
+            (_, None) => Err(BackupError::NotSigned),
+        }
     }
 }
 
@@ -112,7 +146,7 @@ fn nonce(number: usize) -> [u8; 12] {
     nonce
 }
 
-fn write_frame(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), BackupError> {
+pub(super) fn write_frame(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), BackupError> {
     let (len, limit) = (bytes.len(), limits::BACKUP_RECORD_MAX_BYTES);
     let length =
         u32::try_from(len).ok().filter(|_| len <= limit).ok_or(CodecError::TooLong { len, limit })?;
@@ -121,7 +155,7 @@ fn write_frame(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), BackupError> {
     Ok(())
 }
 
-fn read_frame(file: &mut impl Read) -> Result<Vec<u8>, BackupError> {
+pub(super) fn read_frame(file: &mut impl Read) -> Result<Vec<u8>, BackupError> {
     let mut length = [0; 4];
     read_exact(file, &mut length)?;
     let length = u32::from_be_bytes(length) as usize;
@@ -131,6 +165,10 @@ fn read_frame(file: &mut impl Read) -> Result<Vec<u8>, BackupError> {
     let mut bytes = vec![0; length];
     read_exact(file, &mut bytes)?;
     Ok(bytes)
+}
+
+pub(super) fn check_end(file: &mut impl Read) -> Result<(), BackupError> {
+    if file.read(&mut [0])? == 0 { Ok(()) } else { Err(BackupError::Altered) }
 }
 
 fn read_exact(file: &mut impl Read, bytes: &mut [u8]) -> Result<(), BackupError> {

@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! "KRBACKUP"
-//! header      the public recovery key, and a random file key that is encrypted to it
+//! header      the public recovery keys, a random file key that is encrypted to each, and the origin
 //! record 0    the manifest
 //! records     the checkpoint, in as many parts as the manifest implies
 //! records     one envelope for each object of the checkpoint, in the order of their ids
+//! signature   of all that, by the TLS key of the member. Files of earlier releases have neither origin nor signature
 //! ```
 //!
 //! A length precedes the header and each record. Records are encrypted with the file key (AES-256-GCM), and
@@ -17,10 +18,12 @@
 
 mod format; // the parts of the file
 mod reader; // reads and verifies a file
+mod signature; // checks a file without the recovery key
 #[cfg(test)]
 mod tests;
 mod writer; // produces the pages of a file
 
-pub use format::{BackupError, Header};
+pub use format::{BackupError, Header, Origin};
 pub use reader::BackupReader;
+pub use signature::{Signer, check_signature};
 pub use writer::BackupWriter;

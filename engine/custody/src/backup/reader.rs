@@ -3,7 +3,7 @@
 //! The checkpoint has to be read first, because it contains the envelope keys that authenticate the file. So it is
 //! untrusted until `read_objects` has checked the author, every envelope, and the end of the file.
 
-use super::format::{BackupError, FileKey, Manifest, PART_BYTES};
+use super::format::{BackupError, FileKey, Header, Manifest, PART_BYTES, check_end, read_frame};
 use crate::envelope::{self, EnvelopeKey};
 use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, Generation};
 use keyraft_core::{codec, limits};
@@ -16,6 +16,7 @@ use subtle::ConstantTimeEq;
 /// A backup whose checkpoint was read.
 pub struct BackupReader<F> {
     file: F,
+    header: Header,
     file_key: FileKey,
     manifest: Manifest,
     checkpoint: Checkpoint,
@@ -26,10 +27,13 @@ pub struct BackupReader<F> {
 impl<F: Read + Seek> BackupReader<F> {
     /// Continues after the header, with the key from it. Nothing may be trusted before
     /// [`BackupReader::read_objects`] has succeeded.
-    pub fn open(mut file: F, file_key: EnvelopeKey) -> Result<Self, BackupError> {
+    pub fn open(mut file: F, header: Header, file_key: EnvelopeKey) -> Result<Self, BackupError> {
         let file_key = FileKey(file_key);
         let manifest: Manifest =
             codec::decode(&file_key.read_record(&mut file, 0)?, limits::BACKUP_RECORD_MAX_BYTES)?;
+        if header.origin.as_ref().is_some_and(|origin| origin.summary != manifest.summary) {
+            return Err(BackupError::Altered);
+        }
         let mut encoded = Vec::new();
         for number in 1..=manifest.checkpoint_bytes.div_ceil(PART_BYTES) {
             encoded.extend(file_key.read_record(&mut file, number)?);
@@ -39,7 +43,12 @@ impl<F: Read + Seek> BackupReader<F> {
         }
         let checkpoint = codec::decode(&encoded, limits::SNAPSHOT_STATE_MAX_BYTES)?;
         let objects_start = file.stream_position()?;
-        Ok(Self { file, file_key, manifest, checkpoint, objects_start })
+        Ok(Self { file, header, file_key, manifest, checkpoint, objects_start })
+    }
+
+    /// Its beginning.
+    pub fn header(&self) -> &Header {
+        &self.header
     }
 
     /// What it contains.
@@ -71,10 +80,10 @@ impl<F: Read + Seek> BackupReader<F> {
             let content = key.and_then(|key| envelope::open(key, group, name, &sealed).ok());
             visit(name, sealed, &content.ok_or(BackupError::Object(name.object))?)?;
         }
-        match self.file.read(&mut [0]).map_err(BackupError::Io)? {
-            0 => Ok(()),
-            _ => Err(BackupError::Altered.into()),
+        if self.header.origin.is_some() {
+            read_frame(&mut self.file)?;
         }
+        Ok(check_end(&mut self.file)?)
     }
 
     fn check_author(&self, keys: &BTreeMap<Generation, EnvelopeKey>) -> Result<(), BackupError> {

@@ -4,19 +4,26 @@
 //! store keeps its envelopes. Each envelope is opened first, so that a damaged store cannot give a backup that looks
 //! complete.
 
-use super::format::{BackupError, FileKey, Header, Manifest, PART_BYTES};
+use super::format::{BackupError, FileKey, Header, Manifest, Origin, PART_BYTES, write_frame};
+use super::signature::{Signer, message};
 use crate::envelope::{self, EnvelopeKey};
 use keyraft_core::domain::{ContentKey, Envelope, Generation};
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{BackupPage, BackupSummary};
 use keyraft_state::store::Checkpoint;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A backup of one checkpoint.
 pub struct BackupWriter {
     header: Header,
+    signer: Option<Arc<dyn Signer>>,
+    /// The hash of the file before each page that may be asked for.
+    hashes: Mutex<BTreeMap<u64, Sha256>>,
+    signature: OnceLock<Option<Vec<u8>>>,
     file_key: FileKey,
     manifest: Manifest,
     encoded_checkpoint: Vec<u8>,
@@ -28,9 +35,10 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// `file_key` is random, and `header` contains it. `keys` has every generation of the checkpoint.
+    /// `file_key` is random, and `file_keys` has it for the [`Header`]. `keys` has every generation of the checkpoint.
     pub fn new(
-        header: Header,
+        file_keys: Vec<(Vec<u8>, Vec<u8>)>,
+        signer: Option<Arc<dyn Signer>>,
         file_key: EnvelopeKey,
         summary: BackupSummary,
         checkpoint: Arc<Checkpoint>,
@@ -40,8 +48,21 @@ impl BackupWriter {
         let encoded_checkpoint = codec::encode(&*checkpoint)?;
         let proofs = keys.iter().map(|(generation, key)| (*generation, file_key.proof(key))).collect();
         let manifest = Manifest { summary, checkpoint_bytes: encoded_checkpoint.len(), proofs };
-        let names = checkpoint.state.contents().collect();
-        Ok(Self { header, file_key, manifest, encoded_checkpoint, names, keys, _checkpoint: checkpoint })
+        let names = Vec::from_iter(checkpoint.state.contents());
+        let records = 1 + encoded_checkpoint.len().div_ceil(PART_BYTES) + names.len();
+        let public = signer.as_ref().map(|key| key.public_key().ok_or(BackupError::NotSigned)).transpose()?;
+        Ok(Self {
+            header: Header { file_keys, origin: public.map(|signer| Origin { summary, records, signer }) },
+            signer,
+            hashes: Mutex::new([(0, Sha256::new())].into()),
+            signature: OnceLock::new(),
+            file_key,
+            manifest,
+            encoded_checkpoint,
+            names,
+            keys,
+            _checkpoint: checkpoint,
+        })
     }
 
     /// The page that begins with a record. `stored` reads an envelope from the store.
@@ -55,12 +76,19 @@ impl BackupWriter {
             self.header.write(&mut bytes)?;
         }
         let mut number = usize::try_from(from).unwrap_or(usize::MAX);
+        // Pages that do not follow each other are no file, and get no signature.
+        let hash = self.hashes.lock().get(&from).cloned();
         while let Some(record) = self.record(number, &stored)? {
             self.file_key.write_record(&mut bytes, number, &record)?;
             number += 1;
             if bytes.len() >= limits::BACKUP_PAGE_BYTES {
+                self.hashes.lock().extend(hash.map(|hash| (number as u64, hash.chain_update(&bytes))));
                 return Ok(BackupPage { bytes, next: Some(number as u64) });
             }
+        }
+        if let Some((signer, hash)) = self.signer.as_ref().zip(hash) {
+            let signature = self.signature.get_or_init(|| signer.sign(&message(hash.chain_update(&bytes))));
+            write_frame(&mut bytes, signature.as_ref().ok_or(BackupError::NotSigned)?)?;
         }
         Ok(BackupPage { bytes, next: None })
     }

@@ -29,10 +29,10 @@ pub fn recipient_tag(
     key.mac(b"keyraft recipient", &[&member.0.to_be_bytes(), transport_key, unlock_key, &cloning_key])
 }
 
-/// The tokens that a generation's keys are cloned for, with the MAC of these and of the recovery key.
-pub fn cloned_for(key: &EnvelopeKey, tokens: Vec<CloningKey>, recovery_key: Option<&[u8]>) -> ClonedFor {
+/// The tokens that a generation's keys are cloned for, with the MAC of these and of the recovery keys.
+pub fn cloned_for(key: &EnvelopeKey, tokens: Vec<CloningKey>, recovery_keys: &[Vec<u8>]) -> ClonedFor {
     let points: Vec<u8> = tokens.iter().flat_map(CloningKey::point).collect();
-    ClonedFor { tokens, tag: key.mac(b"keyraft cloned for", &[&points, recovery_key.unwrap_or_default()]) }
+    ClonedFor { tokens, tag: key.mac(b"keyraft cloned for", &[&points, &recovery_keys.concat()]) }
 }
 
 /// The MAC of a member's copy of a generation.

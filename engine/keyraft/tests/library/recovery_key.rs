@@ -43,7 +43,7 @@ async fn group_gets_its_recovery_key_or_a_warning() {
     assert!(is_warned(&own_thread) && !is_warned("keyraft"));
     member.stop().await;
     let member = without.recovery_key(read("pem")).start().await.expect("starts");
-    assert!(!member.has_recovery_key().await.expect("is known"), "it cannot be added later");
+    assert!(!member.has_recovery_key().await.expect("is known"), "the option adds none");
     let end = Clock.now() + Duration::from_secs(60);
     while !is_warned("keyraft") {
         assert!(Clock.now() < end, "the key was ignored without a warning");

@@ -49,7 +49,7 @@ fn group() -> State {
         epoch: ClusterEpoch(1),
         label: "keys".into(),
         info,
-        smk: Smk { generation, self_blob: vec![3; 40], recovery: None, cloning: None },
+        smk: Smk { generation, self_blob: vec![3; 40], recovery: Vec::new(), cloning: None },
         authority: Authority { generation, certificate: vec![4], sealed_key },
         options: Options::default(),
     };

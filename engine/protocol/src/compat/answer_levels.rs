@@ -3,7 +3,9 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use crate::{Answer, BackupAnswer, JoinAnswer, KeyCopyAnswer, MemberAnswer, Response, SlotAnswer};
+use crate::{
+    Answer, BackupAnswer, JoinAnswer, KeyCopyAnswer, LockAnswer, MemberAnswer, Response, SlotAnswer,
+};
 use keyraft_core::domain::Feature::{self, *};
 
 pub(super) fn of_response(response: &Response) -> Feature {
@@ -26,6 +28,15 @@ fn of_client(answer: &Answer) -> Feature {
         A::ComparedAndSet(_) | A::Topology(_) | A::Settings(_) | A::Operators(_) | A::Callers(_) => Base,
         A::Addresses(_) | A::KeyAdoption(_) | A::Quotas(_) | A::AuditHeads(_) | A::Activity(_) => Base,
         A::CoverageGaps(_) | A::Backup(B::Begun(..) | B::Page(_)) => Base,
+        A::Backup(B::Keys(_)) => RecoveryKeys,
+        A::Backup(B::Prepared(target)) if target.recovery.feature() == RecoveryKeys => RecoveryKeys,
+        A::Backup(B::LockedSmk(Some(smk))) => smk.feature(),
+        A::Lock(LockAnswer::Begun(request))
+            if request.recovery.feature() == RecoveryKeys
+                || request.smks.iter().any(|smk| smk.feature() == RecoveryKeys) =>
+        {
+            RecoveryKeys
+        }
         A::Backup(B::Opened(_) | B::LeftOut(_) | B::Status(_) | B::Prepared(_) | B::Restored(_)) => {
             BackupRecords
         }
@@ -33,6 +44,7 @@ fn of_client(answer: &Answer) -> Feature {
         A::Backup(B::Found(_)) => Fingerprints,
         A::KeyCopy(answer) => match **answer {
             K::Prepared(_) | K::Exported(_) | K::Imported(_) => Base,
+            K::ExportedLocked(ref request) if request.recovery.feature() == RecoveryKeys => RecoveryKeys,
             K::PreparedLocked(_) | K::ExportedLocked(_) | K::Received(_) => LockedGroups,
         },
         A::Approval(_) => Approvals,

@@ -50,7 +50,7 @@ pub(crate) fn bootstrap() -> Bootstrap {
         epoch: ClusterEpoch(1),
         label: "test".into(),
         info: info(1),
-        smk: Smk { generation: Generation(1), self_blob: vec![9; 40], recovery: None, cloning: None },
+        smk: Smk { generation: Generation(1), self_blob: vec![9; 40], recovery: Vec::new(), cloning: None },
         authority: Authority { generation: Generation(1), certificate: vec![5; 300], sealed_key },
         options: Options::default(),
     }

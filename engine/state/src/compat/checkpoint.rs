@@ -7,6 +7,7 @@ use crate::history::History;
 use crate::objects::tombstones::Tombstones;
 use crate::objects::values::Values;
 use crate::partitions::Partitions;
+use crate::smk::recovery_keys::RecoveryChanges;
 use crate::{Access, Erasure, State, shared};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::codec::numbered::Numbered;
@@ -26,12 +27,13 @@ struct NewerParts {
     erasure: Erasure,
     tombstones: Tombstones,
     values: Values,
+    recovery: RecoveryChanges,
     is_marked_formed: bool,
 }
 
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
-    6 => recorded_uses, 8 => tombstones, 9 => operator_limits
+    6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits
 });
 
 impl NewerParts {
@@ -44,6 +46,7 @@ impl NewerParts {
             erasure: state.erasure.clone(),
             tombstones: state.tombstones.clone(),
             values: state.values.clone(),
+            recovery: state.recovery.clone(),
             is_marked_formed: state.is_marked_formed,
         }
     }
@@ -57,6 +60,7 @@ impl NewerParts {
             erasure: state.erasure,
             tombstones: state.tombstones,
             values: state.values,
+            recovery: state.recovery,
             is_marked_formed: state.is_marked_formed,
         } = self;
     }
@@ -86,7 +90,7 @@ macro_rules! released_parts {
 
 released_parts! {
     State {
-        feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _, recorded_uses: _,
+        feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _, recovery: _, recorded_uses: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         approvals: _, operator_limits: _, tombstones: _,

@@ -139,7 +139,7 @@ log_format! {
         as [AddOperator { name, tls, is_read_only: false }] needs Base;
     28 SetWeight { member, weight } needs Base;
     29 ChangeAddress(change) needs Base;
-    30 Rotation(change) needs Base;
+    30 Rotation(change) needs change.feature();
     31 ReplaceAuthority(authority) needs Base;
     32 ReencryptPin(role, version, hash)
         as [ChangePin { author: Unchecked(None), role, change: Reencrypt(version, hash) }] needs Base;
@@ -166,7 +166,6 @@ keyraft_core::released_variants! {
     FinalizationResult: Done | Aborted;
     KmipAuthorityChange: Create | Activate | Reencrypt;
     PinChange: Set | SetKeepingOld | CountDown | Reencrypt | CountAttempt | ClearAttempts | ForgetAttempt;
-    RotationChange: Install | Deliver | Confirm | Rewrap | Retire | StartSchedule;
 }
 
 struct Rows;
@@ -194,6 +193,20 @@ impl ObjectChange {
     }
 }
 
+impl RotationChange {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Install(_)
+            | Self::Deliver { .. }
+            | Self::Confirm { .. }
+            | Self::Rewrap(_)
+            | Self::Retire(_)
+            | Self::StartSchedule(_) => Base,
+            Self::SetRecoveryKeys(_) => RecoveryKeys,
+        }
+    }
+}
+
 impl LockChange {
     fn feature(&self) -> Feature {
         match self {
@@ -208,6 +221,7 @@ impl LockChange {
             | Self::SetTransportKey(..)
             | Self::Closed(_) => LockedGroups,
             Self::Erased(..) => Erasure,
+            Self::InstallForNewKeys { .. } => RecoveryKeys,
         }
     }
 }

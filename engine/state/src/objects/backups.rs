@@ -87,12 +87,19 @@ impl State {
         {
             return Err(malformed("the backup is not one of this group's log"));
         }
-        // A slow backup can end after a later one.
-        if self.backups.last.as_ref().is_none_or(|last| last.index <= point.index) {
+        // A slow backup can end after a later one, or after the removal of its recovery key.
+        if point.index >= self.recovery.last_removal
+            && self.backups.last.as_ref().is_none_or(|last| last.index <= point.index)
+        {
             self.backups.last = Some(Arc::new(point));
             self.recount_newer_keys();
         }
         Ok(Effects::default())
+    }
+
+    pub(crate) fn forget_last_backup(&mut self) {
+        self.backups.last = None;
+        self.recount_newer_keys();
     }
 
     pub(crate) fn record_origins(&mut self, origins: Vec<(ObjectId, ObjectId)>) -> Effects {

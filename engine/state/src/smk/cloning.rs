@@ -83,7 +83,7 @@ mod tests {
     fn generation(number: u32, tokens: &[u8]) -> Smk {
         let tokens = tokens.iter().map(|token| CloningKey([[*token; 32]; 2])).collect();
         let cloning = Some(ClonedFor { tokens, tag: [0; 32] });
-        Smk { generation: Generation(number), self_blob: Vec::new(), recovery: None, cloning }
+        Smk { generation: Generation(number), self_blob: Vec::new(), recovery: Vec::new(), cloning }
     }
 
     /// The keys are cloned for the tokens 1 and 2. The first two members have these tokens.

@@ -211,7 +211,7 @@ impl State {
             (false, false) => LockRejection::NotLocked,
             (true, true) => LockRejection::AlreadyLocked,
             _ if self.replication() == Replication::Cloning => LockRejection::Cloning,
-            _ if self.smks().any(|smk| smk.recovery.is_none()) => LockRejection::NoRecoveryKey,
+            _ if self.smks().any(|smk| smk.recovery.is_empty()) => LockRejection::NoRecoveryKey,
             _ => return Ok(()),
         };
         Err(rejection.into())
@@ -267,6 +267,9 @@ impl State {
             LockChange::Install { installation, locked, answer } => {
                 next.install_locked(*installation, locked, answer)?;
             }
+            LockChange::InstallForNewKeys { new, locked, answer, earlier } => {
+                next.install_locked_for_new_keys(*new, locked, answer, &earlier)?;
+            }
             LockChange::Received(answer) => {
                 if self.lock.awaiting(answer.ceremony)?.purpose.creates_smk() {
                     return Err(malformed("the answer brings a new locked SMK"));
@@ -287,7 +290,7 @@ impl State {
 
     fn lock_new_group(&mut self, locked: TaggedSmk, at: UnixMillis) -> Result<(), Rejection> {
         self.check_purpose(CeremonyPurpose::Lock)?;
-        check_lengths([&locked.smk.check, &locked.smk.recovery])?;
+        check_lengths(locked.smk.parts())?;
         let is_new = self.next_object == 1 && self.members.len() == 1 && self.smks.len() == 1;
         let generation = self.generation().filter(|_| is_new).ok_or(Rejection::AlreadyBootstrapped)?;
         let members = self.required();
@@ -355,7 +358,11 @@ impl State {
         Ok(())
     }
 
-    fn begin_ceremony(&mut self, ceremony: Ceremony, accepted: BTreeSet<String>) -> Result<(), Rejection> {
+    pub(super) fn begin_ceremony(
+        &mut self,
+        ceremony: Ceremony,
+        accepted: BTreeSet<String>,
+    ) -> Result<(), Rejection> {
         self.check_purpose(ceremony.purpose)?;
         self.check_writable(ceremony.generation)?;
         if let Some(running) = &self.lock.ceremony
@@ -381,14 +388,14 @@ impl State {
         Ok(())
     }
 
-    fn install_locked(
+    pub(super) fn install_locked(
         &mut self,
         installation: Installation,
         locked: TaggedSmk,
         answer: Option<AnswerId>,
     ) -> Result<(), Rejection> {
         let (generation, id) = (installation.smk.generation, locked.smk.id());
-        check_lengths([&locked.smk.check, &locked.smk.recovery])?;
+        check_lengths(locked.smk.parts())?;
         match answer {
             Some(answer) => self.replace_locked_smk(answer, id, installation.at)?,
             None if self.lock.current() == Some(id) => {}
@@ -410,6 +417,9 @@ impl State {
         let ceremony = self.lock.awaiting(answer.ceremony)?.clone();
         if !ceremony.purpose.creates_smk() || self.lock.smks.contains_key(&new) {
             return Err(malformed("the answer brings no new locked SMK"));
+        }
+        if self.new_recovery_keys(ceremony.id).is_some_and(|keys| keys != self.recovery_keys()) {
+            return Err(malformed("the answer is not for the new recovery keys"));
         }
         self.check_receivers(&ceremony)?;
         if let Some(member) = ceremony.receivers.iter().find(|member| !self.lock.has(**member, new)) {

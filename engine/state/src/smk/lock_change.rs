@@ -1,6 +1,6 @@
 //! The commands of a locked group, and why they are rejected.
 
-use crate::Installation;
+use crate::{Installation, RecoveryInstallation};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::accept_command;
 use keyraft_core::domain::{
@@ -53,6 +53,18 @@ pub enum LockChange {
     /// A member stores no version that an entry up to this one has replaced.
     #[display("Erased by {_0} up to {_1}")]
     Erased(MemberId, keyraft_core::domain::LogIndex),
+    /// Takes the place of `Install` in a ceremony that [`RecoveryChange::Begin`](crate::RecoveryChange::Begin) has begun.
+    #[display("InstallForNewKeys {}", new.installation.smk.generation)]
+    InstallForNewKeys {
+        /// The generations, for exactly the recovery keys that the beginning has named.
+        new: Box<RecoveryInstallation>,
+        /// The new locked SMK.
+        locked: TaggedSmk,
+        /// The answer that has brought it.
+        answer: AnswerId,
+        /// All other locked SMKs, with their copies for those keys.
+        earlier: Vec<LockedSmk>,
+    },
 }
 
 /// The locked SMK of a generation.
@@ -106,7 +118,8 @@ pub enum LockRejection {
     Cloning,
     /// Nobody could answer a ceremony.
     #[error(
-        "a group without a recovery key cannot be locked: create one with 'keyraft init --locked --recovery-key FILE'"
+        "a group without a recovery key cannot be locked: give it one with 'keyraft recovery-key add', or create a \
+         group with 'keyraft init --locked --recovery-key FILE'"
     )]
     NoRecoveryKey,
     /// The token of the member with this name has ways out.

@@ -3,5 +3,6 @@
 pub(crate) mod cloning; // groups without an SMK
 pub(crate) mod lock; // locked groups
 pub(crate) mod lock_change; // their commands
+pub(crate) mod recovery_keys; // changes of the recovery keys
 pub(crate) mod rotation; // generations of the SMK
 pub(crate) mod rotation_change; // the commands of a rotation

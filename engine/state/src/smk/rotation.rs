@@ -8,7 +8,7 @@ pub(crate) mod tests;
 
 use crate::apply::{Applied, malformed};
 use crate::objects::check_envelope;
-use crate::{Effects, Installation, MemberCopy, Rejection, RotationChange, State};
+use crate::{Effects, Installation, MemberCopy, Rejection, RotationChange, Smk, State};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
@@ -31,7 +31,7 @@ pub struct Rotation {
     /// The generations that members have not confirmed yet.
     #[serde(deserialize_with = "crate::shared::map")]
     pub copies: OrdMap<(MemberId, Generation), MemberCopy>,
-    /// The newest generation that a former member knows.
+    /// The newest generation that a former member, or the holder of a former recovery key, knows.
     pub exposed: Option<Generation>,
     /// When and why the current generation was installed. None for the first one.
     pub last: Option<(UnixMillis, RotationReason)>,
@@ -210,6 +210,7 @@ impl State {
                 self.rotation.remove_copies(|_, of| of == generation);
                 Ok(Effects { group_data_changed: true, ..Effects::default() })
             }
+            RotationChange::SetRecoveryKeys(change) => self.set_recovery_keys(*change),
             RotationChange::StartSchedule(at) => {
                 self.rotation.schedule_start.get_or_insert(at);
                 Ok(Effects::default())
@@ -224,10 +225,8 @@ impl State {
             return Err(Rejection::StaleGeneration(generation));
         }
         self.check_replication(&smk)?;
-        smk.recovery.iter().try_for_each(|copy| self.check_wrapped_smk(&copy.smk))?;
-        check_lengths(smk.recovery.iter().flat_map(|copy| [&copy.recipient, &copy.envelope_key]))?;
-        let recovery_key = smk.recovery.as_ref().map(|copy| &copy.recipient);
-        if self.smks().any(|old| old.recovery.as_ref().map(|copy| &copy.recipient) != recovery_key) {
+        self.check_recovery_copies(&smk)?;
+        if self.smks().any(|old| old.recovery_keys() != smk.recovery_keys()) {
             return Err(malformed("a new generation must be encrypted to the group's recovery key"));
         }
         copies.iter().try_for_each(|(member, copy)| self.check_copy(*member, copy))?;
@@ -248,6 +247,11 @@ impl State {
         }
         self.check_wrapped_smk(&copy.smk)?;
         check_lengths([&copy.envelope_key])
+    }
+
+    pub(super) fn check_recovery_copies(&self, smk: &Smk) -> Result<(), Rejection> {
+        smk.recovery.iter().try_for_each(|copy| self.check_wrapped_smk(&copy.smk))?;
+        check_lengths(smk.recovery.iter().flat_map(|copy| [&copy.recipient, &copy.envelope_key]))
     }
 
     fn check_wrapped_smk(&self, wrapped: &Vec<u8>) -> Result<(), Rejection> {

@@ -1,5 +1,6 @@
 //! The commands of a rotation.
 
+use crate::RecoveryChange;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     CloningKey, ContentKey, Envelope, Generation, MemberId, Recipient, RecoveryCopy, RotationReason,
@@ -43,6 +44,9 @@ pub enum RotationChange {
     /// Starts the schedule of a group that has never rotated.
     #[display("StartSchedule")]
     StartSchedule(UnixMillis),
+    /// Names other recovery keys. No other entry does.
+    #[display("SetRecoveryKeys")]
+    SetRecoveryKeys(Box<RecoveryChange>),
 }
 
 /// A new generation. Nothing in it is encrypted under an older one.
@@ -66,10 +70,22 @@ pub struct Smk {
     /// The SMK wrapped by itself (RFC 5649, 40 bytes). It is unwrapped during admission and is never an
     /// application's object.
     pub self_blob: Vec<u8>,
-    /// SMK and envelope key, encrypted to the offline recovery key, if there is one.
-    pub recovery: Option<RecoveryCopy>,
+    /// SMK and envelope key, encrypted to each offline recovery key.
+    pub recovery: Vec<RecoveryCopy>,
     /// Set in a group that replicates by cloning. There is no SMK then, and all its wrapped forms are empty.
     pub cloning: Option<ClonedFor>,
+}
+
+impl Smk {
+    /// The public keys that it is encrypted to. SubjectPublicKeyInfo, DER.
+    pub fn recovery_keys(&self) -> Vec<Vec<u8>> {
+        self.recovery.iter().map(|copy| copy.recipient.clone()).collect()
+    }
+
+    /// Its copy for one of them.
+    pub fn copy_for(&self, recovery_key: &[u8]) -> Option<&RecoveryCopy> {
+        self.recovery.iter().find(|copy| copy.recipient == recovery_key)
+    }
 }
 
 impl fmt::Debug for Smk {
@@ -83,7 +99,7 @@ impl fmt::Debug for Smk {
 pub struct ClonedFor {
     /// Their cloning keys.
     pub tokens: Vec<CloningKey>,
-    /// A MAC of these and of the recovery key, under the generation's envelope key.
+    /// A MAC of these and of the recovery keys, under the generation's envelope key.
     pub tag: [u8; 32],
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn bootstrap() -> Command {
         epoch: ClusterEpoch(1),
         label: "keys".into(),
         info: info("one"),
-        smk: Smk { generation: Generation(1), self_blob: vec![3; 40], recovery: None, cloning: None },
+        smk: Smk { generation: Generation(1), self_blob: vec![3; 40], recovery: Vec::new(), cloning: None },
         authority: Authority { generation: Generation(1), certificate: vec![4], sealed_key: envelope() },
         options: Options::default(),
     }))

@@ -372,7 +372,7 @@ fn every_command() -> Vec<Command> {
     ]);
     let Command::Bootstrap(mut bootstrap) = bootstrap() else { panic!("not a bootstrap") };
     bootstrap.smk.recovery =
-        Some(RecoveryCopy { recipient: vec![6; 2], smk: vec![7; 2], envelope_key: vec![8; 2], tag: [9; 32] });
+        vec![RecoveryCopy { recipient: vec![6; 2], smk: vec![7; 2], envelope_key: vec![8; 2], tag: [9; 32] }];
     commands.push(Command::Bootstrap(bootstrap));
     commands.push(Command::SetOption(GroupOption::AllowInitToken(true)));
     let more_lines = [

@@ -126,7 +126,8 @@ impl Token {
     /// No second member would get the keys of this one.
     pub async fn prove_cloning(&self) -> Result<()> {
         let proof = self.with_session(Work::Write, |inner, session| {
-            let own = CloneRecipients { tokens: vec![inner.get_or_create_cloning_key()?], recovery: None };
+            let own =
+                CloneRecipients { tokens: vec![inner.get_or_create_cloning_key()?], recovery: Vec::new() };
             let _exclusive = inner.object_lock.write();
             let (mut temporary, generation) = (TempObjects::new(session), Generation(1));
             let key = key_wrap::generate(session, &mut temporary, SMK, true)?;

@@ -18,9 +18,9 @@ impl ModelToken {
         self.state.lock().objects.unwrapping_session_keys()
     }
 
-    /// The only recovery key that a simulated token imports, as PKCS#8.
-    pub fn recovery_key() -> Option<zeroize::Zeroizing<Vec<u8>>> {
-        super::oaep::recovery_key()
+    /// The only recovery keys that a simulated token imports, as PKCS#8.
+    pub fn recovery_keys() -> impl Iterator<Item = zeroize::Zeroizing<Vec<u8>>> {
+        super::oaep::recovery_keys()
     }
 
     /// The CKA_ID of each object, as text.

@@ -24,9 +24,9 @@ pub(super) fn pair(index: usize) -> Option<Zeroizing<Vec<u8>>> {
     PrivateKey::from_pkcs1(keys.nth(index % PAIR_COUNT)?)?.pkcs8()
 }
 
-/// The only private key that a simulated token imports.
-pub(super) fn recovery_key() -> Option<Zeroizing<Vec<u8>>> {
-    pair(PAIR_COUNT - 1)
+/// The only private keys that a simulated token imports.
+pub(super) fn recovery_keys() -> impl Iterator<Item = Zeroizing<Vec<u8>>> {
+    (PAIR_COUNT - 3..PAIR_COUNT).rev().filter_map(pair)
 }
 
 /// Key 0 or 1 of the real token with the number $KEYRAFT_TEST_TOKEN, because the search for primes would be half of the

@@ -293,9 +293,10 @@ impl Objects {
     /// C_CreateObject: secrets and Ed25519 keys by value, public keys, and the recovery key.
     pub fn create(&mut self, session: u64, template: &Template) -> Result<Handle, CK_RV> {
         if template.get_bytes(A::PRIVATE_EXPONENT).is_some()
-            && let Some(key) = oaep::recovery_key()
-            && oaep::public(&key)
-                .is_some_and(|(modulus, _)| template.get_bytes(A::MODULUS) == Some(&modulus[..]))
+            && let Some(key) = oaep::recovery_keys().find(|key| {
+                oaep::public(key)
+                    .is_some_and(|(modulus, _)| template.get_bytes(A::MODULUS) == Some(&modulus[..]))
+            })
         {
             let known = template.attributes().iter().filter(|(attribute, _)| SUPPORTED.contains(attribute));
             return Ok(self.insert(session, known.cloned().collect(), key));

@@ -109,8 +109,9 @@ impl TokenInner {
             object_keys.insert(*recipient, session.wrap(&session.rfc5649(), agreed, object_key)?);
         }
         let recovery =
-            recipients.recovery.as_ref().map(|spki| wrap_for(session, object_key, &parse_rsa(spki)?));
-        let cloned = ClonedKey { wrapped, ephemeral, object_keys, recovery: recovery.transpose()? };
+            recipients.recovery.iter().map(|spki| wrap_for(session, object_key, &parse_rsa(spki)?));
+        let cloned =
+            ClonedKey { wrapped, ephemeral, object_keys, recovery: recovery.collect::<Result<_>>()? };
         // No member imports a rewrapped key before the old envelope is deleted, so the sender tests its own copy.
         if let Some((agreed, own)) = self.agree_as_recipient(session, &cloned, A::WRAP)? {
             temporary.add(agreed);
@@ -132,9 +133,8 @@ impl TokenInner {
             let mut temporary = TempObjects::new(session);
             return session.unwrap(&session.rfc5649(), temporary.add(agreed), own, template);
         }
-        let recovery = recovery_key(&self.state.index.lock(), generation).zip(cloned.recovery.as_ref());
-        let (recovery, wrapped) = recovery.ok_or(TokenError::NotARecipient)?;
-        session.unwrap_by_oaep(recovery, wrapped, template)
+        let recovery = recovery_key(&self.state.index.lock(), generation).ok_or(TokenError::NotARecipient)?;
+        unwrap_recovery_copy(cloned, |wrapped| session.unwrap_by_oaep(recovery, wrapped, template))
     }
 
     /// The key that this token agrees on with the sender, and the object key under it. None if it is no recipient.
@@ -148,6 +148,15 @@ impl TokenInner {
         let Some(own) = cloned.object_keys.get(&public) else { return Ok(None) };
         Ok(Some((agree(session, private, &cloned.ephemeral, usage)?, own)))
     }
+}
+
+/// The object key from the first copy that `unwrap` opens. The copies do not name their recovery keys.
+pub(super) fn unwrap_recovery_copy(
+    cloned: &ClonedKey,
+    unwrap: impl Fn(&[u8]) -> Result<Handle>,
+) -> Result<Handle> {
+    let (first, others) = cloned.recovery.split_first().ok_or(TokenError::NotARecipient)?;
+    unwrap(first).or_else(|error| others.first().map_or(Err(error), |second| unwrap(second)))
 }
 
 /// The recovery key, if a restore has stored it in the place of a generation's SMK.

@@ -39,7 +39,7 @@ impl Token {
             let wrapping = temporary.add(key_wrap::copy(session, value, &smk_template(None))?);
             let discarded = temporary.add(generate_extractable_smk(session)?);
             let check = session.wrap(&session.rfc5649(), wrapping, discarded)?;
-            let smk = LockedSmk { check, recovery: wrap_for(session, value, &recovery)? };
+            let smk = LockedSmk::new(check, wrap_for(session, value, &recovery)?);
             inner.store_locked_smk(&smk, |template| key_wrap::copy(session, value, template))?;
             Ok(smk)
         })

@@ -5,6 +5,7 @@
 //! before it is used, and an ordinary one must unwrap itself, so that a locked SMK cannot be passed off as an ordinary
 //! one. If the recovery key is a file, or its token only decrypts, the SMKs are within reach of this process.
 
+use super::cloning::unwrap_recovery_copy;
 use super::known_key::generate_object_key;
 use super::recovery_key::encrypt;
 use super::smk::{
@@ -49,6 +50,16 @@ pub enum StoredSmk {
     },
     /// A locked one.
     Locked(LockedSmk),
+}
+
+impl StoredSmk {
+    /// The SMK wrapped for a recovery key, and what identifies it.
+    fn parts(&self, key: &RecoveryKey) -> (&[u8], &[u8]) {
+        match self {
+            Self::Ordinary { recovery, self_blob } => (recovery, self_blob),
+            Self::Locked(smk) => (smk.wrapped_for(key.public()), &smk.check),
+        }
+    }
 }
 
 impl Token {
@@ -193,7 +204,7 @@ impl<'a> RecoverySession<'a> {
         let smk = self.temporary.add(generate_object_key(session)?);
         let discarded = self.temporary.add(generate_extractable_smk(session)?);
         let check = session.wrap(&session.rfc5649(), smk, discarded)?;
-        let new = LockedSmk { check, recovery: self.wrap_for(smk, self.recovery.public(), hash)? };
+        let new = LockedSmk::new(check, self.wrap_for(smk, self.recovery.public(), hash)?);
         self.open(&StoredSmk::Locked(new.clone())).map(|_| new)
     }
 
@@ -211,8 +222,23 @@ impl<'a> RecoverySession<'a> {
     /// The record was altered, or the token does not wrap with this key and hash.
     pub fn deliver(&mut self, smk: &LockedSmk, transport_key: &[u8], hash: OaepHash) -> Result<Vec<u8>> {
         self.verify(smk)?;
-        let copy = self.unwrap(&smk.recovery, &movable())?;
+        let copy = self.unwrap(smk.wrapped_for(self.recovery.public()), &movable())?;
         self.wrap_for(copy, transport_key, hash)
+    }
+
+    /// Verifies an SMK, and wraps it for another recovery key.
+    ///
+    /// # Errors
+    /// Like [`Self::deliver`].
+    pub fn pass_on(&mut self, smk: &StoredSmk, to: &[u8]) -> Result<StoredSmk> {
+        self.open(smk)?;
+        let (wrapped, check) = smk.parts(self.recovery);
+        let copy = self.unwrap(wrapped, &movable())?;
+        let recovery = self.wrap_for(copy, to, self.session.oaep_hash())?;
+        Ok(match smk {
+            StoredSmk::Ordinary { .. } => StoredSmk::Ordinary { recovery, self_blob: check.to_vec() },
+            StoredSmk::Locked(_) => StoredSmk::Locked(LockedSmk::new(check.to_vec(), recovery)),
+        })
     }
 
     /// Wraps a key of an SMK under a locked one.
@@ -276,11 +302,9 @@ impl<'a> RecoverySession<'a> {
             Some(smk) => (smk, bytes.clone()),
             None => {
                 let cloned = ClonedKey::decode(bytes).map_err(|_| MALFORMED)?;
-                let object_key = self.forward(cloned.recovery.as_ref().ok_or(MALFORMED)?)?;
-                (
-                    temporary.add(session.unwrap_by_oaep(self.key, &object_key, &smk_template(None))?),
-                    cloned.wrapped,
-                )
+                let unwrap =
+                    |copy: &[u8]| session.unwrap_by_oaep(self.key, &self.forward(copy)?, &smk_template(None));
+                (temporary.add(unwrap_recovery_copy(&cloned, unwrap)?), cloned.wrapped)
             }
         };
         check_wrapped(&key.record, &wrapped)?;
@@ -336,8 +360,7 @@ impl<'a> RecoverySession<'a> {
     fn open(&mut self, stored: &StoredSmk) -> Result<Handle> {
         const ALTERED: TokenError =
             TokenError::BadInput("an SMK does not match its check value, so its record was altered");
-        let (StoredSmk::Ordinary { recovery, self_blob: check }
-        | StoredSmk::Locked(LockedSmk { recovery, check })) = stored;
+        let (recovery, check) = stored.parts(self.recovery);
         if check.len() != WRAPPED_SMK_BYTES {
             return Err(ALTERED);
         }

@@ -4,6 +4,7 @@ use super::file::{
     BackupFile, SummaryFields, backup_differences, describe_backup, temporary_token, verify_backup,
     verify_with,
 };
+use super::origin::{Trusted, describe_header, inspect_without_key};
 use crate::command::prelude::*;
 use crate::output::FingerprintFields;
 use crate::process;
@@ -12,7 +13,14 @@ use keyraft_engine::member::{BackupObject, VerifiedBackup};
 use keyraft_token::fingerprint_without_token;
 
 /// Verifies a backup, and lists its objects if that is wanted.
-pub(crate) async fn inspect(options: &BackupFile, lists: bool) -> Result<CommandOutput> {
+pub(crate) async fn inspect(
+    options: &BackupFile,
+    lists: bool,
+    trusted: &Trusted<'_>,
+) -> Result<CommandOutput> {
+    if options.recovery_key.is_empty() {
+        return inspect_without_key(&options.file, lists, trusted);
+    }
     if lists {
         process::apply_embedded_environment()?;
     }
@@ -28,10 +36,12 @@ pub(crate) async fn inspect(options: &BackupFile, lists: bool) -> Result<Command
     );
     let locked = state.lock().current().map(|smk| smk.to_string());
     text.extend(locked.iter().map(|smk| format!("\nthe group is locked, with the locked SMK {smk}")));
+    let header = describe_header(backup.header(), trusted)?;
+    text += &header.text;
     let contents = if lists { Some(list_objects(&mut backup).await?) } else { None };
     text.extend(contents.iter().map(|rows| format!("\n\n{}", backup_table(rows))));
     let fields = Contents { partitions, deleted, locked_smk: locked, contents };
-    Ok(CommandOutput::new(text, SummaryFields::new(&backup.summary())).with(fields))
+    Ok(CommandOutput::new(text, SummaryFields::new(&backup.summary())).with(fields).with(header.json))
 }
 
 /// Opens a temporary token only if a fingerprint needs one.
@@ -72,10 +82,14 @@ async fn compute_fingerprints(
 ///
 /// # Errors
 /// A backup cannot be read, or they are of different groups.
-pub fn compare_backups(options: &BackupFile, other: &Path) -> Result<CommandOutput> {
+pub fn compare_backups(options: &BackupFile, other: &Path, other_key: &[PathBuf]) -> Result<CommandOutput> {
     process::harden_process()?;
     let mut own = verify_backup(&options.file, &options.recovery_key)?;
-    let mut group = verify_with(other, own.recovery_key())?;
+    let mut group = if other_key.is_empty() {
+        verify_with(other, own.recovery_key())?
+    } else {
+        verify_backup(other, other_key)?
+    };
     let (ours, theirs) = (own.summary(), group.summary());
     if ours.group != theirs.group {
         let what = format!("the backups are of different groups, {} and {}", ours.group, theirs.group);

@@ -9,13 +9,14 @@ use keyraft::operations::files::BackupFile;
 use keyraft_protocol::LeftOutObject;
 use std::io::{self, Write};
 
-/// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error.
+/// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error. Also
+/// returns whether the group has recorded the backup.
 pub(crate) async fn create_backup(
     client: Requests<'_>,
     path: &Path,
     is_remote: bool,
     json: bool,
-) -> Result<CommandOutput> {
+) -> Result<(CommandOutput, bool)> {
     let file = streams::file(Some(path));
     let (mut backup, doubt, place) = match file {
         Some(path) => {
@@ -58,11 +59,11 @@ pub(crate) async fn create_backup(
         }
     }
     match file {
-        Some(_) => return Ok(view),
+        Some(_) => return Ok((view, unrecorded.is_none())),
         None if json => eprintln!("{:#}", view.json),
         None => eprintln!("{}", view.text),
     }
-    Ok(CommandOutput::default())
+    Ok((CommandOutput::default(), unrecorded.is_none()))
 }
 
 fn left_out(backup: &Download) -> Vec<LeftOut> {

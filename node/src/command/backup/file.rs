@@ -8,10 +8,13 @@ use crate::engine::RecoveryKey;
 use crate::secret::fill_random;
 use keyraft_core::domain::{ConflictReport, ConflictingObject, unlisted_differences};
 use keyraft_core::events::Event;
+use keyraft_custody::backup::{Header, check_signature};
 use keyraft_engine::member::VerifiedBackup;
 use keyraft_protocol::BackupSummary;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
+use std::fmt::Display;
 use std::fs::File;
+use std::io::BufReader;
 use std::sync::Arc;
 
 /// Options of `backup verify` and `backup list`.
@@ -20,8 +23,8 @@ pub struct BackupFile {
     /// File written by 'keyraft backup create', or - for standard input
     pub file: PathBuf,
     /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
-    /// of each share
-    #[arg(long, value_name = "KEY", required = true)]
+    /// of each share. Without it, the command sees no objects
+    #[arg(long, value_name = "KEY")]
     pub recovery_key: Vec<PathBuf>,
 }
 
@@ -34,6 +37,9 @@ pub struct BackupRestore {
     /// of each share
     #[arg(long, value_name = "KEY", required = true)]
     pub recovery_key: Vec<PathBuf>,
+    /// With --key: a private recovery key of the running group, if the group no longer has that of the backup
+    #[arg(long, value_name = "KEY", requires = "keys")]
+    pub current_recovery_key: Vec<PathBuf>,
     /// In a locked group: accept this member's token even if keys can be taken from it. NAME is the member's name
     #[arg(long, value_name = "NAME", conflicts_with = "keys")]
     pub accept_token: Option<String>,
@@ -51,6 +57,15 @@ pub(crate) fn verify_backup(file: &Path, recovery_key: &[PathBuf]) -> Result<Ver
 }
 
 pub(crate) fn verify_with(file: &Path, key: impl Into<Arc<RecoveryKey>>) -> Result<VerifiedBackup> {
+    read_with(file, |file| VerifiedBackup::open(file, key))
+}
+
+/// The header of a backup, after its signature was checked if it has one.
+pub(crate) fn read_without_key(file: &Path) -> Result<Header> {
+    read_with(file, |file| check_signature(BufReader::new(file)))
+}
+
+fn read_with<T, E: Display>(file: &Path, read: impl FnOnce(File) -> Result<T, E>) -> Result<T> {
     let (path, file) = match streams::file(Some(file)) {
         Some(path) => (path.display().to_string(), File::open(path)),
         None => ("standard input".into(), stream::input()),
@@ -58,7 +73,7 @@ pub(crate) fn verify_with(file: &Path, key: impl Into<Arc<RecoveryKey>>) -> Resu
     let file = file.map_err(|error| {
         CommandError::usage(format!("cannot read {path}: {error}"), "use a file from 'keyraft backup create'")
     })?;
-    VerifiedBackup::open(file, key).map_err(|error| {
+    read(file).map_err(|error| {
         tracing::error!(code = Event::BackupRefused.code(), file = %path, "the backup is refused");
         CommandError::refused(format!("{path}: {error}"), "")
     })

@@ -33,6 +33,9 @@ pub(crate) async fn restore_keys(
     process::apply_embedded_environment()?;
     process::harden_process()?;
     let mut backup = verify_backup(&options.file, &options.recovery_key)?;
+    if !options.current_recovery_key.is_empty() {
+        backup.set_current_key(crate::recovery_key::read_private(&options.current_recovery_key)?);
+    }
     let status = client.status().await?;
     let (theirs, ours) = (backup.summary().group, status.group);
     if theirs != ours {

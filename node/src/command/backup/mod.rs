@@ -4,17 +4,21 @@ mod contents; // `backup verify` and `backup list`
 mod create; // `backup create`
 pub(crate) mod file; // opens and describes a backup
 mod keys; // `backup restore --key`
+mod origin; // checks a backup without the recovery key
 pub(crate) mod restore; // `backup restore` of a whole group
+mod series; // `backup create --keep`
 mod stream; // backups on standard input and output
 
 pub use contents::compare_backups;
 
+use super::ceremony::fingerprints::FingerprintPrefix;
 use super::install::new_token::new_token_so_pin;
 use super::prelude::*;
 use contents::inspect;
 use create::create_backup;
 use file::{BackupFile, BackupRestore, verify_backup};
 use keys::restore_keys;
+use origin::Trusted;
 use restore::restore_group;
 
 /// Write, verify and list backups, and restore keys or the whole group
@@ -22,19 +26,36 @@ use restore::restore_group;
 pub enum BackupCommand {
     /// Write all objects and settings of the group to a file that only the offline recovery key decrypts
     Create {
-        /// The file, which must not exist, or - for standard output
+        /// The file, which must not exist, or - for standard output. With --keep, a directory
         file: PathBuf,
+        /// Write a file with the time in its name into the directory, and delete all but the newest N such files
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+        keep: Option<u16>,
     },
-    /// Check that a backup is complete and that the recovery key decrypts it. Needs no member
-    Verify(BackupFile),
-    /// List the objects in a backup. Needs no member
+    /// Check that a backup is undamaged, who has signed it, and with --recovery-key that the key decrypts it. Needs no
+    /// member, except for --ask-group
+    Verify {
+        /// The backup.
+        #[command(flatten)]
+        options: BackupFile,
+        /// Refuse the backup unless a present member of the running group has signed it
+        #[arg(long)]
+        ask_group: bool,
+        /// Refuse the backup unless the key with this fingerprint has signed it. Repeat the option for each member
+        #[arg(long, value_name = "FINGERPRINT", value_delimiter = ',', conflicts_with = "ask_group")]
+        signer: Vec<FingerprintPrefix>,
+    },
+    /// Name the recovery keys that open a backup, and with --recovery-key list its objects. Needs no member
     List {
         /// The backup.
         #[command(flatten)]
         options: BackupFile,
         /// List only how FILE, the backup of a member in conflict, differs from this backup of the rest of the group
-        #[arg(long, value_name = "GROUP_FILE")]
+        #[arg(long, value_name = "GROUP_FILE", requires = "recovery_key")]
         compare: Option<PathBuf>,
+        /// The private recovery key of GROUP_FILE, if that is another one
+        #[arg(long, value_name = "KEY", requires = "compare")]
+        current_recovery_key: Vec<PathBuf>,
     },
     /// Restore chosen keys, or a whole group. With --key, the keys go into the running group. Without --key, the
     /// command creates a group from the backup, with this machine as its only member
@@ -61,6 +82,8 @@ impl Action for BackupCommand {
         "backup verify keys.backup --recovery-key recovery.key",
         "backup list keys.backup --recovery-key recovery.key",
         "backup restore keys.backup --recovery-key recovery.key --key web",
+        "backup create backups/ --keep 30",
+        "backup verify keys.backup --ask-group",
     ];
 
     fn scope(&self) -> Scope {
@@ -69,9 +92,16 @@ impl Action for BackupCommand {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         match self {
-            Self::Verify(options) => runtime(false)?.block_on(inspect(options, false)),
-            Self::List { options, compare: None } => runtime(false)?.block_on(inspect(options, true)),
-            Self::List { options, compare: Some(other) } => compare_backups(options, other),
+            Self::Verify { options, signer, ask_group: false } => {
+                let trusted = if signer.is_empty() { Trusted::Anybody } else { Trusted::Keys(signer) };
+                runtime(false)?.block_on(inspect(options, false, &trusted))
+            }
+            Self::List { options, compare: None, .. } => {
+                runtime(false)?.block_on(inspect(options, true, &Trusted::Anybody))
+            }
+            Self::List { options, compare: Some(other), current_recovery_key } => {
+                compare_backups(options, other, current_recovery_key)
+            }
             Self::Restore { options, keys: None, .. } => {
                 let config = self.prepare_offline(global)?;
                 let so_pin = new_token_so_pin(&options.token)?;
@@ -80,14 +110,19 @@ impl Action for BackupCommand {
                 let so_pin = so_pin.as_ref().map(|pin| pin.as_str());
                 runtime(true)?.block_on(restore_group(&config, verify, so_pin))
             }
-            Self::Create { .. } | Self::Restore { .. } => self.at_member(global),
+            Self::Create { .. } | Self::Verify { .. } | Self::Restore { .. } => self.at_member(global),
         }
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         match self {
-            Self::Create { file } => {
-                create_backup(client, file, global.operator.is_some(), global.json).await
+            Self::Create { file, keep: None } => {
+                Ok(create_backup(client, file, global.operator.is_some(), global.json).await?.0)
+            }
+            Self::Create { file, keep: Some(keep) } => series::create_in(client, file, *keep, global).await,
+            Self::Verify { options, ask_group: true, .. } => {
+                let signers = client.request(typed::backup_keys()).await?.signers;
+                inspect(options, false, &Trusted::Members(client.status().await?.group, signers)).await
             }
             Self::Restore { options, keys: Some(keys), partition, allow_duplicate } => {
                 restore_keys(client, options, keys, partition.as_ref(), *allow_duplicate).await

@@ -4,7 +4,7 @@ use super::file::{SummaryFields, describe_backup};
 use crate::command::prelude::*;
 use crate::engine::{self, NewMember};
 use crate::inputs::Inputs;
-use keyraft_core::domain::ClusterEpoch;
+use keyraft_core::domain::{ClusterEpoch, list_recovery_keys};
 use keyraft_engine::member::VerifiedBackup;
 
 /// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.
@@ -17,7 +17,9 @@ pub(crate) async fn restore_group(
     let member = NewMember::read(config, so_pin, &mut inputs);
     inputs.check()?;
     let member = member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))?;
-    let report = member.restore(verify()?).await?;
+    let backup = verify()?;
+    let recovery_keys = list_recovery_keys(&backup.state().recovery_keys(), "and");
+    let report = member.restore(backup).await?;
     engine::clear_attempt(config)?;
     if let Some((object, reason)) = report.unsupported.first_key_value() {
         eprintln!(
@@ -35,7 +37,7 @@ pub(crate) async fn restore_group(
     }
     let text = format!(
         "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \
-         others with 'keyraft invite'",
+         others with 'keyraft invite'\nThe group has the recovery keys of the backup's time: {recovery_keys}",
         describe_backup(&report.backup),
         report.backup.member,
         report.epoch

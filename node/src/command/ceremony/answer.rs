@@ -1,6 +1,6 @@
 //! `ceremony answer` and `ceremony show FILE`, which need no member.
 
-use super::fingerprints;
+use super::fingerprints::{self, NamedKey};
 use super::request::Written;
 use crate::ceremony_file;
 use crate::command::backup::file::temporary_token;
@@ -9,9 +9,11 @@ use crate::command::prelude::*;
 use crate::recovery_key::PrivateKeySource;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
+use keyraft_core::domain::Fingerprint;
 use keyraft_custody::ceremony_file::{AnswerFile, FileKind, RequestFile, decode};
 use keyraft_custody::shares::Share;
 use keyraft_engine::ceremony_answer;
+use keyraft_token::RecoveryKey;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
@@ -28,8 +30,8 @@ pub struct AnswerOptions {
     #[arg(long, value_name = "FILE")]
     pub out: PathBuf,
     /// The fingerprint that 'keyraft ceremony show' prints on a receiving member's machine, or its first 32 digits.
-    /// Repeat the option for each receiving member. On a terminal, the command asks for missing fingerprints. --yes
-    /// confirms no fingerprint
+    /// Repeat the option for each receiving member, and for each other recovery key that gets a new locked SMK. On a
+    /// terminal, the command asks for missing fingerprints. --yes confirms no fingerprint
     #[arg(long, value_name = "FINGERPRINT", value_delimiter = ',')]
     pub confirm: Vec<String>,
 }
@@ -38,20 +40,7 @@ pub struct AnswerOptions {
 pub async fn answer_ceremony(options: &AnswerOptions, is_json: bool) -> Result<CommandOutput> {
     let request: RequestFile = ceremony_file::read(&options.request)?;
     check_creatable(&options.out)?;
-    // A missing share is reported before anybody has typed a fingerprint.
-    let source = PrivateKeySource::read(&options.recovery_key)?;
-    let mut summary = describe_request(&request).text;
-    if io::stdin().is_terminal() && options.confirm.len() < request.receivers().len() {
-        // People would copy the request's own fingerprint into the question below it, which confirms nothing.
-        for fingerprint in request.receivers().iter().map(|receiver| receiver.fingerprint().to_string()) {
-            summary = summary.replace(&fingerprint, &format!("{fingerprint:.8}..."));
-        }
-    }
-    if !is_json || io::stderr().is_terminal() {
-        eprintln!("{summary}\n");
-    }
-    fingerprints::confirm(request.receivers(), &options.confirm)?;
-    let key = Arc::new(source.open()?);
+    let key = Arc::new(confirm_and_open(&request, options, is_json)?);
     let (_dir, token) = temporary_token()?;
     let answer = match &request {
         RequestFile::Smk(request) => ceremony_answer::answer(request, key, &token)
@@ -83,6 +72,38 @@ pub async fn answer_ceremony(options: &AnswerOptions, is_json: bool) -> Result<C
     let warning = is_expired.then(|| "by this machine's clock the ceremony has expired".to_string());
     let view = CommandOutput::new(text, json).with(Written::new(&options.out));
     Ok(view.with(CopiedKey { key_fingerprint }).with_warnings(warning.as_slice()))
+}
+
+fn confirm_and_open(request: &RequestFile, options: &AnswerOptions, is_json: bool) -> Result<RecoveryKey> {
+    // A missing share is reported before anybody has typed a fingerprint.
+    let source = PrivateKeySource::read(&options.recovery_key)?;
+    let (answering, afterwards) = match request {
+        RequestFile::Smk(request) if request.purpose.creates_smk() => {
+            (request.recovery.copies.recipients(), request.recovery.keys_afterwards())
+        }
+        _ => Default::default(),
+    };
+    let mut keys = Vec::from_iter(request.receivers().iter().map(NamedKey::of_receiver));
+    if answering.len() > 1 || answering != afterwards {
+        keys.extend(afterwards.iter().map(|key| NamedKey::of_recovery_key(key)));
+    }
+    let mut summary = describe_request(request).text;
+    if io::stdin().is_terminal() && options.confirm.len() < keys.len() {
+        // People would copy the request's own fingerprint into the question below it, which confirms nothing.
+        for fingerprint in keys.iter().map(|named| Fingerprint::of(named.key).to_string()) {
+            summary = summary.replace(&fingerprint, &format!("{fingerprint:.8}..."));
+        }
+    }
+    if !is_json || io::stderr().is_terminal() {
+        eprintln!("{summary}\n");
+    }
+    let given = fingerprints::read(&options.confirm, &keys)?;
+    let (receivers, recovery_keys) = keys.split_at(request.receivers().len());
+    fingerprints::confirm(receivers.iter(), &given)?;
+    let own = source.open()?;
+    // A stolen host can put a recovery key of its own into any request.
+    fingerprints::confirm(recovery_keys.iter().filter(|named| named.key != own.public()), &given)?;
+    Ok(own)
 }
 
 /// `ceremony show FILE`.

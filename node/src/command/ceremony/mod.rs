@@ -1,7 +1,7 @@
 //! `ceremony`.
 
 mod answer; // the steps that need no member
-mod fingerprints; // confirms transport keys
+pub(super) mod fingerprints; // confirms public keys
 pub(super) mod lock; // `lock`
 pub(super) mod request; // begins a ceremony
 

@@ -7,7 +7,7 @@ use crate::secret::shell_quote;
 use crate::text_file::check_creatable;
 use keyraft_core::domain::CeremonyPurpose;
 use keyraft_custody::ceremony_file::RequestFile;
-use keyraft_protocol::BeginCeremony;
+use keyraft_protocol::{BeginCeremony, CeremonyRequest};
 
 /// Options of the commands that begin a ceremony.
 #[derive(Debug, Args)]
@@ -44,7 +44,10 @@ pub(crate) async fn begin_ceremony(
     out: &Path,
 ) -> Result<CommandOutput> {
     check_creatable(out)?;
-    let request = client.request(typed::begin_ceremony(plan)).await?;
+    write_request(client.request(typed::begin_ceremony(plan)).await?, out)
+}
+
+pub(crate) fn write_request(request: CeremonyRequest, out: &Path) -> Result<CommandOutput> {
     let (mut view, file) = (output::ceremony_request(&request, None), shell_quote(out));
     ceremony_file::write(out, &RequestFile::Smk(request.into())).map_err(|problem| CommandError {
         help: "the ceremony has begun: repeat this with another --out, or run 'keyraft ceremony cancel'"

@@ -132,7 +132,7 @@ async fn restore_needs_an_accepted_token_and_unaltered_records() {
     let (_, intact) = open_store(&group, 0);
     let ordinary = intact.state.smks().next().expect("exists");
     let (copy, smk) =
-        (ordinary.recovery.as_ref().expect("exists"), intact.state.locked_smks().next().expect("exists"));
+        (ordinary.recovery.first().expect("exists"), intact.state.locked_smks().next().expect("exists"));
     let as_smk = vec![(&copy.smk, &smk.recovery), (&ordinary.self_blob, &smk.check)];
     for (changes, exit) in [(as_smk, Exit::Token), (vec![(&copy.envelope_key, &smk.recovery)], Refused)] {
         let mut bytes = keyraft_core::codec::encode(&intact).expect("encodes");

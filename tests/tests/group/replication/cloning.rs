@@ -136,7 +136,7 @@ async fn recovery_key_leaves_the_token_and_an_edited_store_redirects_no_key() {
 
     let (_, intact) = open_store(&group, 0);
     let token = intact.state.rotation().recipients[&MemberId(1)].cloning_key.expect("is registered");
-    let recovery = intact.state.smks().find_map(|smk| smk.recovery.clone()).expect("has one").recipient;
+    let recovery = intact.state.recovery_keys().remove(0);
     for recipient in [token.0.as_flattened(), &recovery] {
         open_store(&group, 0).0.store.save_checkpoint(&altered(&intact, recipient)).expect("is written");
         group.start(0).await;

@@ -406,7 +406,7 @@ async fn edited_store_neither_redirects_nor_plants_a_generation() {
 
     for (checkpoint, what) in [
         (altered(&intact, &recipient.unlock_key), "token keys of m1"),
-        (altered(&intact, &smk.recovery.as_ref().expect("has one").recipient), "the recovery key"),
+        (altered(&intact, &smk.recovery.first().expect("has one").recipient), "the recovery key"),
         (planted, "generation g3"),
     ] {
         open_store(&group, 0).0.store.save_checkpoint(&checkpoint).expect("is written");

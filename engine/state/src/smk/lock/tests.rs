@@ -2,7 +2,9 @@ use super::*;
 use crate::tests::fixtures::{
     apply, create_objects, envelope, group_of_three, info, object, request_context,
 };
-use crate::{Command, CommandResult, MemberCopy, RotationChange, Smk, codec};
+use crate::{
+    Command, CommandResult, MemberCopy, RecoveryChange, RecoveryInstallation, RotationChange, Smk, codec,
+};
 use CeremonyPurpose::{Deliver, Rotate};
 use keyraft_core::domain::{
     ContentKey, Feature, Fingerprint, LogIndex, ObjectClass, ObjectId, Recipient, RecoveryCopy,
@@ -29,7 +31,7 @@ fn change(state: &mut State, change: LockChange) -> Outcome {
 }
 
 fn smk(number: u8) -> LockedSmk {
-    LockedSmk { check: vec![number], recovery: vec![number] }
+    LockedSmk::new(vec![number], vec![number])
 }
 
 fn token(token: u8, ways_out: &[WayOut], held: &[u8]) -> TokenReport {
@@ -85,7 +87,7 @@ fn locked() -> Result<State, Rejection> {
     let mut state = State { feature_level: Feature::LockedGroups.level(), ..group_of_three() };
     assert_eq!(state.check_purpose(CeremonyPurpose::Lock), Err(LockRejection::NoRecoveryKey.into()));
     state.smks[&Generation(1)].recovery =
-        Some(RecoveryCopy { recipient: vec![1], smk: vec![1], envelope_key: vec![1], tag: [0; 32] });
+        vec![RecoveryCopy { recipient: vec![1], smk: vec![1], envelope_key: vec![1], tag: [0; 32] }];
     [M1, M2, M3].into_iter().try_for_each(|member| confirm(&mut state, member))?;
     hold(&mut state, &[M1, M2, M3], &[])?;
     begin(&mut state, CeremonyPurpose::Lock, &[M1, M2], &[M3])?;
@@ -211,4 +213,52 @@ fn no_generation_is_encrypted_to_a_transport_key_that_is_being_replaced() -> Out
     assert_eq!([M1, M2].map(|member| state.has_old_transport_key(member)), [false, true]);
     confirm(&mut state, M1)?;
     install(&mut state, 1, None)
+}
+
+fn for_key(state: &State, key: u8) -> RecoveryInstallation {
+    let mut new =
+        RecoveryInstallation { installation: installation(state), earlier: state.smks().cloned().collect() };
+    new.earlier
+        .iter_mut()
+        .chain([&mut new.installation.smk])
+        .for_each(|smk| smk.recovery[0].recipient = vec![key]);
+    new
+}
+
+#[test]
+fn recovery_keys_change_only_to_those_that_the_ceremony_was_begun_for() -> Outcome {
+    let mut state = State { feature_level: Feature::RecoveryKeys.level(), ..locked()? };
+    let set = |change: RecoveryChange| Command::Rotation(RotationChange::SetRecoveryKeys(change.into()));
+    let finish = |state: &mut State, key: u8, wrapped_for: u8| {
+        let earlier =
+            vec![LockedSmk { later: [(Fingerprint::of(&[wrapped_for]), vec![1])].into(), ..smk(1) }];
+        let (new, locked) = (for_key(state, key).into(), TaggedSmk { smk: smk(2), tag: [0; 32] });
+        change(state, LockChange::InstallForNewKeys { new, locked, answer: ANSWER, earlier })
+    };
+    let (new, locked) = (for_key(&state, 7), TaggedSmk { smk: smk(1), tag: [0; 32] });
+    assert!(run(&mut state, set(RecoveryChange::Install(new.clone()))).is_err());
+    assert!(
+        change(
+            &mut state,
+            LockChange::Install { installation: new.installation.into(), locked, answer: None }
+        )
+        .is_err()
+    );
+    begin(&mut state, Rotate, &[M1, M2], &[M3])?;
+    hold(&mut state, &[M1, M2], &[1, 2])?;
+    assert!(finish(&mut state, 7, 7).is_err());
+
+    let ceremony = state.lock.awaiting(ID)?.clone();
+    for invalid in [vec![], vec![vec![7]; 2], vec![vec![7], vec![8], vec![9]]] {
+        assert!(run(&mut state, set(RecoveryChange::Begin(ceremony.clone(), invalid))).is_err());
+    }
+    run(&mut state, set(RecoveryChange::Begin(ceremony, vec![vec![7]])))?;
+    assert!(install(&mut state, 2, Some(ANSWER)).is_err());
+    assert!(finish(&mut state, 8, 8).is_err() && finish(&mut state, 7, 8).is_err());
+    assert_eq!(state.recovery_keys(), [[1]]);
+    finish(&mut state, 7, 7)?;
+    assert!(state.smks().all(|smk| smk.recovery_keys() == [[7]]) && state.is_authority_exposed());
+    assert_eq!(state.former_recovery_keys(), [Fingerprint::of(&[1])]);
+    assert_eq!(codec::decode(&codec::encode(&state).expect("is encoded"), 99_999), Ok(state));
+    Ok(())
 }

@@ -29,7 +29,12 @@ fn confirmation(member: u64, generation: u32) -> RotationChange {
 
 fn installation(generation: u32, members: &[u64]) -> RotationChange {
     RotationChange::Install(Box::new(Installation {
-        smk: Smk { generation: Generation(generation), self_blob: vec![6], recovery: None, cloning: None },
+        smk: Smk {
+            generation: Generation(generation),
+            self_blob: vec![6],
+            recovery: Vec::new(),
+            cloning: None,
+        },
         copies: members.iter().map(|member| (MemberId(*member), copy())).collect(),
         at: UnixMillis(50_000),
         reason: RotationReason::Requested,

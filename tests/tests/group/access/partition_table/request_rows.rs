@@ -35,7 +35,8 @@ fn ceremony_answer() -> keyraft_protocol::CeremonyAnswer {
         label: String::new(),
         purpose: CeremonyPurpose::Deliver,
         expires: UnixMillis(0),
-        recovery: RecoveryCopy { recipient: vec![1], smk: vec![1], envelope_key: vec![1], tag: [0; 32] },
+        recovery: RecoveryCopy { recipient: vec![1], smk: vec![1], envelope_key: vec![1], tag: [0; 32] }
+            .into(),
         smks: Vec::new(),
         receivers: Vec::new(),
         tag: [0; 32],
@@ -109,6 +110,8 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
             (R::Lock(L::Status), LISTS),
             (R::Lock(L::Begin(CeremonyPurpose::Rotate.into())), TRIES),
             (R::Lock(L::Apply(ceremony_answer().into())), TRIES),
+            (set_recovery_keys(None), ROOT_TRIES),
+            (set_recovery_keys(Some(CeremonyPurpose::Rotate.into())), TRIES),
             (R::Lock(L::Cancel), MANAGES),
             (R::Lock(L::AcceptToken("later".into())), MANAGES)
         ];
@@ -231,10 +234,16 @@ fn changes() -> Vec<(C, Row)> {
     }
 }
 
+fn set_recovery_keys(ceremony: Option<keyraft_protocol::BeginCeremony>) -> R {
+    let change = keyraft_protocol::SetRecoveryKeys { before: Vec::new(), after: vec![vec![1]], ceremony };
+    R::Lock(keyraft_protocol::LockRequest::SetRecoveryKeys(change.into()))
+}
+
 fn backups(setup: &Setup) -> Vec<(B, Row)> {
     let id = BackupId { member: setup.status.answered_by, nonce: 1 };
     rows! { B:
         B::Status => [(B::Status, LISTS)];
+        B::Keys => [(B::Keys, LISTS)];
         B::Begin => [(B::Begin, MANAGES)];
         B::Open { .. } => [(B::Open { prefer_quorum: false }, MANAGES)];
         B::Page { .. } => [(B::Page { id, from: 0 }, TRIES)];
