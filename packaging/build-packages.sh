@@ -89,7 +89,7 @@ for platform in "${!directories[@]}"; do
     build_archive keyraft-pkcs11 keyraft-pkcs11 libkeyraft_pkcs11.so packaging/keyraft.module
     [[ $platform == *-glibc ]] || continue
     build_packages keyraft-pkcs11 libkeyraft_pkcs11.so "$module_glibc"
-    build_archive keyraft keyraft-node keyraft doc manuals packaging/{keyraft.{service,sysusers,tmpfiles},monitoring}
+    build_archive keyraft keyraft-node keyraft doc manuals packaging/{keyraft.{service,sysusers,tmpfiles},keyraft-backup.{service,timer},monitoring}
     build_packages keyraft keyraft "$program_glibc"
 done
 

@@ -10,6 +10,8 @@ recommends: [keyraft-pkcs11]
 contents:
   - { src: keyraft, dst: /usr/bin/keyraft }
   - { src: packaging/keyraft.service, dst: /usr/lib/systemd/system/ }
+  - { src: packaging/keyraft-backup.service, dst: /usr/lib/systemd/system/ }
+  - { src: packaging/keyraft-backup.timer, dst: /usr/lib/systemd/system/ }
   - { src: packaging/keyraft.sysusers, dst: /usr/lib/sysusers.d/keyraft.conf }
   - { src: packaging/keyraft.tmpfiles, dst: /usr/lib/tmpfiles.d/keyraft.conf }
   - { dst: /usr/share/keyraft, type: dir }

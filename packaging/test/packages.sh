@@ -132,6 +132,16 @@ END
     refuses 1 '^0$' on a 'journalctl | grep --count --fixed-strings $(printf -- "-f %s " /etc/keyraft/{*-pin,domain-secret})'
 }
 
+timer_writes_and_prunes_backups() {
+    refuses 1 '^disabled$' on a systemctl is-enabled keyraft-backup.timer
+    on a systemd-analyze verify --man=no keyraft-backup.timer keyraft-backup.service
+    on a 'echo BACKUP_KEEP=2 >/etc/keyraft/backup.env'
+    for _ in 1 2 3; do on a systemctl start keyraft-backup.service; done
+    prints '^2$' on a 'ls /var/lib/keyraft-backup | wc -l'
+    on a 'ls /var/lib/keyraft-backup/* | xargs -n 1 keyraft backup verify --ask-group'
+    on a rm -r /etc/keyraft/backup.env /var/lib/keyraft-backup
+}
+
 as_application='setpriv --reuid app --regid app --init-groups env HOME=/nonexistent'
 
 only_the_applications_group_signs() {

@@ -56,6 +56,7 @@ step bills_name_the_cryptographic_libraries
 step boot_machines
 step readme_leads_to_a_signature
 step member_is_confined
+step timer_writes_and_prunes_backups
 step only_the_applications_group_signs
 step applications_survive_their_own_member
 step setup_leaves_a_member_unchanged
