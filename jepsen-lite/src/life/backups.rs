@@ -1,13 +1,13 @@
 //! Backups, restores of keys, and the commands that begin a new cluster epoch.
 
 use super::model::{Outcome, Versions};
+use super::recovery_keys::{self, KeyNames, key_option};
 use super::ring::predictable;
-use super::run::{Check, Checked, Life, NEW_TOKEN, RECOVERY_KEY, recovery_key};
+use super::run::{Check, Checked, Life, NEW_TOKEN};
 use super::site::{Action, MACHINES};
 use super::state::{Change, Key, Permissions, Place};
 use super::view::content_of;
 use keyraft_core::domain::{AttributeType as A, Feature, ObjectClass, ObjectDifference, ObjectId};
-use keyraft_engine::member::VerifiedBackup;
 use keyraft_protocol::SecretBytes;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +24,14 @@ pub struct Backup {
     /// Its keys, except those whose value the model cannot tell.
     pub keys: BTreeMap<ObjectId, Key>,
     pub is_locked: bool,
+    pub recovery_keys: KeyNames,
 }
 
 impl Backup {
+    fn key_option(&self, at: usize) -> String {
+        key_option("recovery-key", &self.recovery_keys, at)
+    }
+
     pub fn may_have(&self, values: &BTreeSet<u32>) -> bool {
         self.listed.iter().any(|version| version.state.values().is_superset(values))
     }
@@ -38,12 +43,12 @@ struct Listing {
     keys: BTreeMap<ObjectId, Key>,
     contents: BTreeMap<Place, u32>,
     is_locked: bool,
+    recovery_keys: KeyNames,
 }
 
 fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
     let mut contents = BTreeMap::new();
-    let (mut backup, mut keys) =
-        (VerifiedBackup::open(std::fs::File::open(path)?, recovery_key())?, BTreeMap::new());
+    let ((mut backup, recovery_keys), mut keys) = (recovery_keys::open(path)?, BTreeMap::new());
     backup.for_each_object(|object| {
         let label = predictable(object.content.record.label());
         let place = Place { partition: object.partition.to_string(), label };
@@ -61,7 +66,7 @@ fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
         };
         keys.extend((!object.deleted).then_some((object.name.object, key)));
     })?;
-    Ok(Listing { keys, contents, is_locked: backup.state().is_locked() })
+    Ok(Listing { keys, contents, is_locked: backup.state().is_locked(), recovery_keys })
 }
 
 impl Life<'_> {
@@ -74,7 +79,7 @@ impl Life<'_> {
             Err(_) => return Ok(false),
         };
         let listed = list(&self.site.dir().join(format!("backup-{number}")));
-        let Listing { mut keys, contents, is_locked } =
+        let Listing { mut keys, contents, is_locked, recovery_keys } =
             listed.or_else(|error| Check::Effects.fails(format!("the backup: {error}")))?;
         let has_quorum = created["quorum"] == true;
         if has_quorum && created["recorded"] == true && self.model.undecided() == 0 {
@@ -105,7 +110,8 @@ impl Life<'_> {
         });
         // A change that is in progress in the backup may be finished or dropped after a restore.
         let restored = if has_quorum && self.model.undecided() == 0 { versions.clone() } else { possible };
-        self.backups.insert(number, Backup { versions: restored, listed: versions, keys, is_locked });
+        self.backups
+            .insert(number, Backup { versions: restored, listed: versions, keys, is_locked, recovery_keys });
         Ok(true)
     }
 
@@ -115,7 +121,8 @@ impl Life<'_> {
         if self.command(at, &format!("backup create {of_group}")).is_err() {
             return Ok(());
         }
-        let line = format!("backup list @backup-{number} {RECOVERY_KEY} --compare {of_group}");
+        let (own, current) = (self.backups[&number].key_option(at), self.current_key_option(at));
+        let line = format!("backup list @backup-{number} {own} {current} --compare {of_group}");
         let compared = self.command(at, &line).or_else(|error| Check::Keys.fails(error))?;
         let rows = compared["conflict"]["objects"].as_array().cloned().unwrap_or_default();
         let lost = self.backups[&number].keys.clone().into_iter();
@@ -160,9 +167,10 @@ impl Life<'_> {
         is_due: bool,
         options: &str,
     ) -> Checked<Outcome> {
+        let (own, current) = (self.backups[&number].key_option(at), self.current_key_option(at));
         let confirm = self.locked_smk(at).map(|smk| format!("--confirm {smk}")).unwrap_or_default();
         let line =
-            format!("backup restore @backup-{number} {RECOVERY_KEY} {confirm} {options} --key id:{object}");
+            format!("backup restore @backup-{number} {own} {current} {confirm} {options} --key id:{object}");
         self.change_by(at, &Change::Restore(key), is_due, |life| life.command(at, &line).map(drop))
     }
 
@@ -172,9 +180,8 @@ impl Life<'_> {
         self.members().into_iter().for_each(|member| self.erase(member));
         self.check_processes()?;
         self.install_newest(machine);
-        let name = self.site.name(machine);
-        let line =
-            format!("backup restore @backup-{number} {RECOVERY_KEY} {NEW_TOKEN} --accept-token {name}");
+        let (name, key) = (self.site.name(machine), backup.key_option(machine));
+        let line = format!("backup restore @backup-{number} {key} {NEW_TOKEN} --accept-token {name}");
         let restored = self.command(machine, &line).or_else(|error| Check::Keys.fails(error))?;
         self.machines[machine].member = restored["member"].as_str().map(Into::into);
         self.is_damaged = false;
@@ -185,16 +192,19 @@ impl Life<'_> {
     pub fn force(&mut self, machine: usize, has_lost_token: bool) -> Checked<bool> {
         self.act_on(&self.members(), Action::Kill)?;
         self.check_processes()?;
-        let mut line = "force-quorum --discard-other-members".to_string();
+        let mut lines = vec!["force-quorum --discard-other-members".to_string()];
         if has_lost_token {
             self.act(machine, Action::LoseToken);
             (self.machines[machine].may_lack_token, self.is_damaged) = (true, true);
-            line = format!(
-                "force-restore {RECOVERY_KEY} {NEW_TOKEN} --accept-token {}",
-                self.site.name(machine)
-            );
+            // The model does not know which changes of the recovery keys this disk has.
+            let options = format!("{NEW_TOKEN} --accept-token {}", self.site.name(machine));
+            lines = recovery_keys::NAMES
+                .map(|key| format!("force-restore --recovery-key @{key}.key {options}"))
+                .into();
         }
-        let Ok(forced) = self.command(machine, &line) else { return Ok(false) };
+        let Some(forced) = lines.iter().find_map(|line| self.command(machine, line).ok()) else {
+            return Ok(false);
+        };
         (0..MACHINES).filter(|other| *other != machine).for_each(|other| self.erase(other));
         self.machines[machine].may_lack_token &= !has_lost_token;
         // The command has warned that this member cannot use all keys.

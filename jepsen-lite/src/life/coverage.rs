@@ -45,6 +45,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["client add", "client remove", "client grant", "client revoke", "pin set", "smk rotate"]),
     (Drawn, &["lock", "ceremony request", "ceremony answer", "ceremony apply", "ceremony cancel"]),
     (Drawn, &["backup create", "backup list", "backup restore", "force-quorum", "force-restore"]),
+    (Drawn, &["recovery-key add", "recovery-key replace", "recovery-key remove"]),
     (Drawn, &["check", "member can-stop", "value put", "value delete", "apply", "export"]),
     (
         Neutral("every life starts members, and asks each for its status after every step"),
@@ -65,7 +66,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["value get", "value list", "value watch"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
     (USES, &["key csr", "kms-plugin"]),
-    (READS, &["key-ring show"]),
+    (READS, &["key-ring show", "recovery-key list"]),
     (NO_GROUP, &["copy-module"]),
     (DrawnIfReal, &["key-ring create", "key-ring rotate"]),
     (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),
@@ -128,7 +129,11 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         | R::RecordBackup(_)
         | R::Backup(BackupRequest::Open { .. } | BackupRequest::Page { .. } | BackupRequest::End(_))
         | R::Lock(
-            LockRequest::Begin(_) | LockRequest::Apply(_) | LockRequest::Cancel | LockRequest::AcceptToken(_),
+            LockRequest::Begin(_)
+            | LockRequest::Apply(_)
+            | LockRequest::Cancel
+            | LockRequest::AcceptToken(_)
+            | LockRequest::SetRecoveryKeys(_),
         ) => Drawn,
         R::KeyRestore(request) => match **request {
             KeyRestoreRequest::Create { .. } => Drawn,
@@ -159,7 +164,9 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         | R::Standing
         | R::ConflictReport
         | R::Scrub(ScrubRequest::Status | ScrubRequest::Wait(_))
-        | R::Backup(BackupRequest::Begin | BackupRequest::LeftOut | BackupRequest::Status)
+        | R::Backup(
+            BackupRequest::Begin | BackupRequest::LeftOut | BackupRequest::Status | BackupRequest::Keys,
+        )
         | R::KeyAdoption(KeyAdoptionRequest::List { .. })
         | R::KmipAuthority(KmipAuthorityRequest::Show)
         | R::Lock(LockRequest::Status) => READS,

@@ -13,6 +13,7 @@ mod machines; // kills, rollbacks, joins, removals and upgrades
 mod model; // the states that the group may be in (pure)
 mod operations; // the table of all operations
 mod peers; // members that leave, or are replaced with a join secret
+mod recovery_keys; // changes the recovery keys, and chooses the right one
 mod repair; // does what docs/how-to/recover.md says
 mod ring; // a key ring of the library, with real members only
 mod run; // one life

@@ -26,7 +26,7 @@ pub enum Topic {
     Rollbacks,
     /// Its steps are drawn between the others, with random numbers of their own.
     Values,
-    /// The same for `apply`, `export`, and the members of a group with peers.
+    /// The same for `apply`, `export`, the recovery keys, and the members of a group with peers.
     Declared,
     /// The same, but only with real members, because the library blocks on real sockets.
     Real,
@@ -211,6 +211,8 @@ operations! {
             |life, s| life.apply(s.machine(0), s.word(1), s.number(2), s.word(3) == "protected");
         1 "prune" [Running] |life, s| life.prune(s.machine(0));
         2 "export" [Running] |life, s| life.export(s.machine(0));
+        6 "recovery-key" [Running, OneOf(&["add", "replace", "remove"]), Serial]
+            |life, s| life.change_recovery_keys(s.machine(0), s.word(1), s.number(2));
         1 "leave" [Member, Running] |life, s| life.leave(s.machine(0), s.machine(1));
         2 "replace-by-peers" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Disk);
     }

@@ -14,9 +14,7 @@ use super::{coverage, operations::Topic};
 use derive_more::Display;
 use keyraft_core::domain::{Release, Revision};
 use keyraft_core::simulation::RELEASE;
-use keyraft_node::encoding::to_pem;
 use keyraft_node::exit::CommandError;
-use keyraft_token::{ModelToken, RecoveryKey};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -26,7 +24,6 @@ use std::time::Duration;
 
 /// The options of the commands that create a token.
 pub const NEW_TOKEN: &str = "--create-token --token-so-pin-file @token-so-pin";
-pub const RECOVERY_KEY: &str = "--recovery-key @recovery.key";
 
 /// What a life checks.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,11 +164,7 @@ pub fn live(
         progress,
     };
     life.write("token-so-pin", b"so-pin-5678");
-    life.write(
-        "recovery.key",
-        to_pem("PRIVATE KEY", &ModelToken::recovery_key().unwrap_or_default()).as_bytes(),
-    );
-    life.write("recovery.pem", to_pem("PUBLIC KEY", recovery_key().public()).as_bytes());
+    life.write_recovery_keys();
     match *steps {
         Steps::Given(steps) => steps.iter().try_for_each(|step| life.take_step(step))?,
         Steps::Drawn { seed, count } => {
@@ -185,10 +178,6 @@ pub fn live(
     }
     life.note(format_args!("the life ends with a repair"));
     life.repair()
-}
-
-pub fn recovery_key() -> RecoveryKey {
-    RecoveryKey::from_der(&ModelToken::recovery_key().unwrap_or_default()).expect("the test key is valid")
 }
 
 impl Life<'_> {

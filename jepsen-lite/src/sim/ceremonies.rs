@@ -13,9 +13,10 @@ use keyraft_token::{ModelToken, ModuleSource, RecoveryKey, Token, TokenConfig};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The recovery key of all simulated groups.
+/// The recovery key with which all simulated groups are created.
 pub fn recovery_key() -> Result<RecoveryKey, String> {
-    RecoveryKey::from_der(&ModelToken::recovery_key().unwrap_or_default()).map_err(|error| error.to_string())
+    RecoveryKey::from_der(&ModelToken::recovery_keys().next().unwrap_or_default())
+        .map_err(|error| error.to_string())
 }
 
 impl Simulation {

@@ -23,9 +23,11 @@ use keyraft_node::command::Command;
 use keyraft_node::command::backup::{BackupCommand, compare_backups};
 use keyraft_node::command::ceremony::{CeremonyCommand, answer_ceremony};
 use keyraft_node::command::diagnose::status::status_view;
+use keyraft_node::encoding::from_pem;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::{MemberClient, Requests};
 use keyraft_protocol::{ApiError, FailureKind};
+use keyraft_token::RecoveryKey;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -72,6 +74,11 @@ fn new_group(label: &str, locked: bool, accepted_tokens: impl IntoIterator<Item 
         accepted_tokens: accepted_tokens.into_iter().collect(),
         ..InitGroup::default()
     }
+}
+
+fn read_key(files: &[PathBuf]) -> RecoveryKey {
+    let (_, der) = from_pem(&std::fs::read(&files[0]).expect(FILES)).expect("the life has written a key");
+    RecoveryKey::from_der(&der).expect("the life has written a key")
 }
 
 fn refused(why: impl std::fmt::Display) -> CommandError {
@@ -122,18 +129,20 @@ impl SimulatedSite {
                 let running =
                     self.simulation.machines.iter().filter(|one| one.is_running()).map(|one| one.index);
                 let others = RunningMembers(SimJoinConnector { network, machine: index }, running.collect());
+                let key = read_key(&options.recovery_key);
                 let (accepted, discards) = (options.accept_token.clone(), options.discard_other_members);
                 Box::pin(async move {
-                    let (key, log) = (recovery_key()?, disk.log()?);
+                    let log = disk.log()?;
                     let plan =
                         Restore::examine_through(&config, key, discards, log, disk.store(), &others).await?;
                     Ok(plan.accepting(accepted.as_slice()).force_new_cluster(&config).await?.warnings)
                 })
             }
             Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => {
+                let key = read_key(&options.recovery_key);
                 let (file, accepted) = (options.file.clone(), options.accept_token.clone());
                 Box::pin(async move {
-                    let backup = VerifiedBackup::open(std::fs::File::open(file)?, recovery_key()?)?;
+                    let backup = VerifiedBackup::open(std::fs::File::open(file)?, key)?;
                     data_dir::prepare(&config.dir)?;
                     let log = disk.log()?;
                     backup.accepting(accepted.as_slice()).restore(&config, log, disk.store()).await?;
@@ -220,8 +229,8 @@ impl Site for SimulatedSite {
             Command::Ceremony(CeremonyCommand::Answer(options)) => {
                 block_on(self, answer_ceremony(options, true))
             }
-            Command::Backup(BackupCommand::List { options, compare: Some(other) }) => {
-                compare_backups(options, other)
+            Command::Backup(BackupCommand::List { options, compare: Some(other), current_recovery_key }) => {
+                compare_backups(options, other, current_recovery_key)
             }
             command => block_on(self, command.execute(client, &cli.global)),
         };

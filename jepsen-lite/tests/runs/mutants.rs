@@ -94,7 +94,7 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 8] = [
+const IN_SCENARIOS: [Mutant; 9] = [
     Mutant::TakeSilenceForEmpty,
     Mutant::ServeWhileForming,
     Mutant::VoteTwice,
@@ -102,6 +102,7 @@ const IN_SCENARIOS: [Mutant; 8] = [
     Mutant::SkipWarmUp,
     Mutant::TrustLogIds,
     Mutant::TrustOwnState,
+    Mutant::KeepOldRecoveryCopies,
     Mutant::TrustObjectIds,
 ];
 

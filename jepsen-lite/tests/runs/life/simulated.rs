@@ -50,6 +50,8 @@ fn scripts_pass_and_have_every_operation() {
         "conflicts named",
         "lost keys named",
         "keys got back",
+        "recovery keys changed",
+        "recovery keys changed by a ceremony",
         "checks of erased versions",
         "files without a difference",
         "keys not generated",
@@ -93,9 +95,17 @@ fn histories_that_are_not_compared_are_found_and_shrunk() {
 
 #[test]
 fn restore_that_compares_only_ids_is_found() {
-    let (dir, script) =
-        (tempfile::tempdir().expect("creates a directory"), "two-restores-of-one-backup.life");
+    assert_script_finds("two-restores-of-one-backup.life", "trust-object-ids");
+}
+
+#[test]
+fn generation_that_still_needs_a_replaced_recovery_key_is_found() {
+    assert_script_finds("recovery-keys-beside-other-features.life", "keep-old-recovery-copies");
+}
+
+fn assert_script_finds(script: &str, mutant: &str) {
+    let dir = tempfile::tempdir().expect("creates a directory");
     let script = format!("{}/tests/runs/life/scripts/{script}", env!("CARGO_MANIFEST_DIR"));
-    let (code, output) = life(dir.path(), &["--script", &script, "--mutant", "trust-object-ids"]);
+    let (code, output) = life(dir.path(), &["--script", &script, "--mutant", mutant]);
     assert!(code == Some(1) && output.contains("effects of commands"), "{output}");
 }

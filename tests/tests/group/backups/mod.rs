@@ -6,3 +6,5 @@ pub(crate) mod fingerprints; // what identifies a key
 mod kept; // deleted keys on disks and in backups
 mod other_histories; // backups in which the ids of the running group mean other keys
 mod recovery; // the offline recovery key
+mod recovery_keys; // other recovery keys
+mod unattended; // backups that are written, pruned and checked without the recovery key

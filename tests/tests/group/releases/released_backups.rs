@@ -98,6 +98,16 @@ async fn backups_and_client_folders_of_all_releases_work() {
         let shown = group.json(0, &["key", "list"]).await;
         let listed =
             group.json(0, &["backup", "list", "keys.backup", "--recovery-key", "recovery.key"]).await;
+        assert_eq!(
+            group.json(0, &["backup", "list", "keys.backup"]).await["recovery_keys"],
+            listed["recovery_keys"]
+        );
+        if listed["signer"].is_null() {
+            group
+                .run(0, &["backup", "verify", "keys.backup"])
+                .await
+                .assert_error(Exit::Refused, "no signature");
+        }
         let fingerprints = crate::backups::fingerprints::by_object(&shown["objects"]);
         assert!(fingerprints.values().all(|value| value.is_string()), "{shown}");
         let in_backup = crate::backups::fingerprints::by_object(&listed["contents"]);
