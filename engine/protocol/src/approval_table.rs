@@ -8,7 +8,8 @@ use crate::{
     KeyRef, LockRequest, ManagementRequest, Persistence, SlotRequest,
 };
 use keyraft_core::domain::{
-    Attributes, Certification, GuardedAction, Mechanism, Name, ObjectId, OperatorRole, PartitionId, UseKind,
+    Attributes, Certification, Fingerprint, GuardedAction, Mechanism, Name, ObjectId, OperatorRole,
+    PartitionId, UseKind,
 };
 
 /// What has to be approved. For all but the first, the member works out the action.
@@ -95,6 +96,9 @@ impl ClientRequest {
             Self::Lock(request) => match request {
                 L::AcceptToken(name) => action(A::AcceptTokens([name.clone()].into())),
                 L::Begin(begin) => action(A::AcceptTokens(begin.accept.iter().cloned().collect())),
+                L::SetRecoveryKeys(change) => {
+                    action(A::SetRecoveryKeys(change.after.iter().map(|key| Fingerprint::of(key)).collect()))
+                }
                 L::Status | L::Apply(_) | L::Cancel => None,
             },
             Self::Approval(call) => match &**call {

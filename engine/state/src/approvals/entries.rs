@@ -5,9 +5,9 @@
 use super::StepId;
 use crate::{
     ApprovalRejection, Authorship, Command, DeletionKind, LockChange, ObjectChange, PinChange, Rejection,
-    State,
+    RotationChange, State,
 };
-use keyraft_core::domain::{Certification, GuardedAction as A, Name, OperatorRole, PartitionId};
+use keyraft_core::domain::{Certification, Fingerprint, GuardedAction as A, Name, OperatorRole, PartitionId};
 
 impl State {
     /// Refuses a command that needs an approval which it does not have.
@@ -91,9 +91,14 @@ impl State {
             C::Lock(change) => match &**change {
                 L::Accept(name) => Some(A::AcceptTokens([name.clone()].into())),
                 L::Begin(_, names) => Some(A::AcceptTokens(names.clone())),
+                // It installs only the keys with which its ceremony was begun.
+                L::InstallForNewKeys { .. } => None,
                 L::Init(..) | L::Report(..) | L::Install { .. } | L::Received(_) | L::End(_) => None,
                 L::RetireTransportKey(_) | L::SetTransportKey(..) | L::Closed(_) | L::Erased(..) => None,
             },
+            C::Rotation(RotationChange::SetRecoveryKeys(change)) => {
+                Some(A::SetRecoveryKeys(change.keys().iter().map(|key| Fingerprint::of(key)).collect()))
+            }
             C::Rotation(_) => None,
             // An admission needs an invitation.
             C::Bootstrap(_) | C::Upgrade(_) | C::MarkTerm(_) | C::MarkFormed | C::Admit { .. } => None,

@@ -42,7 +42,7 @@ impl Fixture {
             |who| (who, EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).expect("generates"));
         let mut state = State { feature_level: Feature::Approvals.level(), ..group_of_three() };
         let copy = RecoveryCopy { recipient: vec![1], smk: vec![], envelope_key: vec![], tag: [0; 32] };
-        state.smks[&Generation(1)].recovery = Some(copy);
+        state.smks[&Generation(1)].recovery = vec![copy];
         let mut it = Self { state, keys: ["ann", "bob", "eve", "mal"].map(generate).into(), now: 0 };
         for who in ["ann", "bob", "eve", "mal"] {
             let tls = Fingerprint::of(&it.public_key(who));

@@ -164,3 +164,24 @@ async fn new_key_alone_restores_and_finishes_an_interrupted_ceremony() {
     ceremony(&mut group, "ceremony request", "second.key", None).await;
     assert_eq!(locked::status(&group, 0).await["rewrapping"], false);
 }
+
+#[tokio::test]
+async fn change_waits_for_approval_also_after_a_group_with_two_keys_is_locked() {
+    let mut group = locked::form_ordinary(&[SoftHsm]).await;
+    let first = run_json(&group, "recovery-key list").await["keys"][0]["fingerprint"].take();
+    let (first, second) = (first.as_str().expect("has one"), key(&group, "second"));
+    run_json(&group, "operator add ann --out ann").await;
+    run_json(&group, "approval set --required 1 --approvers ann").await;
+    let approve = async |group: &Group, line: &str| {
+        expect(group, line, Exit::NeedsApproval, &second).await;
+        let request = run_json(group, "approval list").await["requests"][0]["request"].take();
+        run_json(group, &format!("--operator ann approval approve {request}")).await;
+    };
+    approve(&group, "recovery-key add second.pem").await;
+    run_json(&group, "recovery-key add second.pem").await;
+    ceremony(&mut group, "lock", "second.key", Some(first)).await;
+    let remove = format!("recovery-key remove {first}");
+    approve(&group, &remove).await;
+    ceremony(&mut group, &remove, "recovery.key", Some(&second)).await;
+    assert_eq!(back_up(&group, "last").await, json!([second]));
+}
