@@ -93,11 +93,14 @@ fn check_limit(state: &State, caller: &Caller, request: &ClientRequest) -> ApiRe
         return Ok(limit.cloned());
     }
     let role = state.operator_role(name).map(|role| role.to_string()).unwrap_or_default();
-    let hint =
-        if limit == Some(&OperatorLimit::Backups) { "" } else { "name one of them with --partition, or " };
+    let hint = match (limit, request) {
+        (Some(OperatorLimit::Partitions(_)), ClientRequest::Operator(_)) => {
+            "name one of them with --partition"
+        }
+        _ => "ask an operator of the whole group",
+    };
     let text = format!(
-        "the operator '{name}' has {role}, which does not permit this: {hint}ask another one from 'keyraft operator \
-         list'"
+        "the operator '{name}' has {role}, which does not permit this: {hint}. See 'keyraft operator add --help'"
     );
     Err(ApiError::new(FailureKind::Forbidden, text))
 }

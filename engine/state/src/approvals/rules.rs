@@ -108,7 +108,7 @@ impl State {
                 let is_granted =
                     id.is_default() || self.grants().clients().any(|who| self.role_in(who, id).is_some());
                 !is_granted
-                    && self.partition_usage(id).objects == 0
+                    && self.partition_usage(id).objects + self.kept_usage(id).objects == 0
                     && self.pins_in(id).pin(*role).hash.is_none()
             }),
             A::Partition(name, change) => {

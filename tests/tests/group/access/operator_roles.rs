@@ -44,7 +44,7 @@ async fn limited_operators_stay_within_their_limits() {
         key sign tls --partition web --in domain-secret --out tls.sig
         key show tls --partition web
         partition show web
-        pin set --partition web --pin-file so-pin
+        pin set --role user --partition web --pin-file so-pin
         client add shop --partition web --out shop
         client add db --kmip --partition web
         client set shop --login certificate
@@ -56,9 +56,10 @@ async fn limited_operators_stay_within_their_limits() {
         client set both --login certificate
         client remove both
         client grant db --partition ca --role user
-        pin set --partition ca --pin-file so-pin
-        key move tls --partition web --to ca
+        pin set --role user --partition ca --pin-file so-pin
         partition create more";
+    run_all(&group, ann, "key move tls --partition web --to ca", NotFound).await;
+    run_all(&group, ann, "key move tls --partition web --to default", Refused).await;
     run_all(&group, ann, beyond, Refused).await;
     run_all(&group, "--operator eve ", "key list --partition web", Done).await;
     run_all(&group, "--operator eve ", "key delete tls --partition web", Refused).await;
