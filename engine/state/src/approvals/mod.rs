@@ -76,12 +76,7 @@ impl State {
     }
 
     fn recovery_fingerprints(&self) -> BTreeSet<Fingerprint> {
-        self.smks()
-            .last()
-            .iter()
-            .flat_map(|smk| &smk.recovery)
-            .map(|copy| Fingerprint::of(&copy.recipient))
-            .collect()
+        self.recovery_keys().iter().map(|key| Fingerprint::of(key)).collect()
     }
 
     fn approvals_mut(&mut self) -> &mut Approvals {

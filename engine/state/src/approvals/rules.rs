@@ -5,8 +5,8 @@
 use crate::apply::malformed;
 use crate::{ApprovalRejection, Rejection, State};
 use keyraft_core::domain::{
-    ApprovalRule, ApprovalRules, GuardedAction, Name, ObjectClass, ObjectId, OperatorRole, PartitionChange,
-    PartitionId, Principal, RuleScope,
+    ApprovalRule, ApprovalRules, GuardedAction, KeyDefaults, Name, ObjectClass, ObjectId, OperatorRole,
+    PartitionChange, PartitionId, Principal, RuleScope,
 };
 use keyraft_core::limits;
 use std::collections::BTreeMap;
@@ -82,7 +82,8 @@ impl State {
         }
     }
 
-    /// True if it widens nothing in this state. So a command whose answer was lost can be run again.
+    /// True if it widens nothing in this state. So a command can be run again if its answer was lost, or if a later one
+    /// of its changes has had to wait for approval.
     fn is_harmless(&self, action: &GuardedAction) -> bool {
         use GuardedAction as A;
         let is_public = |id: &ObjectId| {
@@ -96,7 +97,11 @@ impl State {
                 self.access.has_operator(name, *key)
             }
             A::RemoveMember(member) => self.member(*member).is_none(),
-            A::AcceptTokens(names) => names.is_empty(),
+            A::AcceptTokens(names) => names.is_subset(&self.lock.accepted_names),
+            A::LoginByCertificate(name) => {
+                self.access.certificate_logins.contains(&Principal::of_application(name))
+            }
+            A::ReadableKeys(name) => self.key_defaults(name) == Some(KeyDefaults::Readable),
             A::SetRule(scope, rule) => self.approvals.rules.active.get(scope) == rule.as_ref(),
             A::SetOption(option) => {
                 let mut options = self.options;
