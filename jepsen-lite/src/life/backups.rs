@@ -185,7 +185,11 @@ impl Life<'_> {
         let restored = self.command(machine, &line).or_else(|error| Check::Keys.fails(error))?;
         self.machines[machine].member = restored["member"].as_str().map(Into::into);
         self.is_damaged = false;
-        self.begin_epoch(machine, backup.versions).map(|()| true)
+        let suspended = backup.versions.into_iter().map(|mut version| {
+            version.state.rules.clear();
+            version
+        });
+        self.begin_epoch(machine, suspended.collect()).map(|()| true)
     }
 
     /// Continues with one member: with its token, or with a new one and the recovery key. False if that is refused.
@@ -216,6 +220,7 @@ impl Life<'_> {
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
         self.model.begin_epoch(versions);
         self.unlocked_versions.clear();
+        (self.approvals.is_later_approved, self.approvals.may_have_leftovers) = (Some(false), false);
         self.has_newer_values = None;
         self.watches.values_mut().for_each(|watch| watch.is_foreign = true);
         // Members of an earlier epoch have to stay down.

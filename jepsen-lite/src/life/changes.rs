@@ -49,7 +49,15 @@ impl Life<'_> {
             self.model.decide();
         }
         let is_due = is_due && self.is_ok && self.model.permits(change);
+        let must_wait = !self.approvals.may_have_leftovers
+            && self.model.possible().iter().all(|one| one.state.demands_approval(change));
         let result = execute(self);
+        if must_wait && result.is_ok() && !self.approvals.has_waited {
+            return Check::Effects.fails(format!("{change:?} has succeeded without approval"));
+        }
+        if matches!(change, Change::SetRule(..) | Change::DeletePartition(_)) {
+            self.approvals.is_later_approved = None;
+        }
         let outcome = outcome(&result);
         if !self.model.record(change, outcome, self.site.now()) {
             return Check::Effects.fails(format!("the model refuses {change:?}, but it has succeeded"));

@@ -51,6 +51,9 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],
     ),
+    (Drawn, &["approval set", "approval reset", "approval list", "approval cancel"]),
+    (Neutral("the approvers of a life send its request themselves"), &["approval approve", "approval show"]),
+    (CERTIFIES, &["operator set"]),
     (Drawn, &["member leave", "token accept"]),
     (Neutral("it is an earlier name of 'option set'"), &["recovery-mode"]),
     (Neutral("it transfers the leadership as 'step-down' does"), &["drill"]),
@@ -114,7 +117,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
     match request {
         R::Slot(call) => of_slot_request(&call.request),
         R::Operator(call) => of_slot_request(&call.request),
-        R::Approval(_) => Missing("approvals are not drawn"),
+        R::Approval(_) => Drawn,
         R::Management(request) => of_management(request),
         R::Synchronize
         | R::Scrub(ScrubRequest::Begin { .. })
@@ -232,7 +235,7 @@ fn of_management(request: &ManagementRequest) -> Coverage {
         | R::ReadOnlyOperators
         | R::ClientDetails => READS,
         R::AddOperator { .. } => CERTIFIES,
-        R::OperatorRoles => Missing("limited operators are not drawn"),
+        R::OperatorRoles => READS,
         R::Certify { .. } | R::Enroll(..) => Missing("'client add' is drawn only without options"),
     }
 }
@@ -263,8 +266,8 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
         C::RemoveOperator(_) | C::SetLogin { .. } | C::Certify(..) | C::RevokeOldKeys(_) | C::Client(..) => {
             CERTIFIES
         }
-        C::SetOperatorScope(..) => Missing("limited operators are not drawn"),
-        C::SetApprovalRule(..) => Missing("approvals are not drawn"),
+        C::SetOperatorScope(..) => CERTIFIES,
+        C::SetApprovalRule(..) => Drawn,
         C::SetQuotas { .. } | C::ResetQuotas(_) => LIMITS,
     }
 }

@@ -65,6 +65,7 @@ pub struct Generator {
     /// The beginnings of the next steps.
     planned: VecDeque<String>,
     serial: u32,
+    has_rules: bool,
 }
 
 impl Generator {
@@ -75,7 +76,7 @@ impl Generator {
         topics.dedup();
         topics.retain(|topic| match topic {
             Topic::Keys => true,
-            Topic::Values | Topic::Declared | Topic::Real => false,
+            Topic::Values | Topic::Declared | Topic::Approvals | Topic::Real => false,
             Topic::SimulatedFaults if !is_simulated => false,
             Topic::Locking => rng.below(3) == 0,
             _ => !is_simulated || rng.below(3) > 0,
@@ -95,7 +96,9 @@ impl Generator {
         planned.extend((rng.below(2) == 0).then(|| "keep-deleted m0 default 30d".into()));
         planned.extend((rng.below(3) == 0).then(|| "set-pin m0 default".into()));
         planned.extend(topics.contains(&Topic::Backups).then(|| "backup".into()));
-        Self { rng, value_rng: Rng::new(seed.rotate_left(32) ^ 1), topics, planned, serial: 0 }
+        let has_rules = is_simulated && seed % 3 == 2;
+        planned.extend(has_rules.then(|| format!("rule m0 {} set", ["group", DEFAULT][seed as usize % 2])));
+        Self { has_rules, rng, value_rng: Rng::new(seed.rotate_left(32) ^ 1), topics, planned, serial: 0 }
     }
 
     pub fn next(&mut self, life: &Life<'_>) -> Step {
@@ -121,7 +124,9 @@ impl Generator {
             },
             planned: VecDeque::new(),
             serial: self.serial,
+            has_rules: self.has_rules,
         };
+        own.topics.extend(self.has_rules.then_some(Topic::Approvals));
         let line = (0..TRIES).find_map(|_| {
             let name = own.draw_operation(|_| true);
             own.complete(&name, life)

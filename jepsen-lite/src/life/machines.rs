@@ -297,6 +297,8 @@ impl Life<'_> {
             self.machines[machine].may_lack_token = lacked_token || !with_token;
             self.model.disks[machine] = disk;
             (self.model.may_have_forked, self.is_damaged) = (true, true);
+            // A disk can have an approval without the entry that has used it up.
+            (self.approvals.is_later_approved, self.approvals.may_have_leftovers) = (None, true);
             self.watches.clear();
             self.ring.restart();
             self.earlier_revisions.clear();

@@ -1,6 +1,7 @@
 //! The test of a group's whole life: long sequences of all operations, compared with a model after every step. The
 //! steps are commands of the program `keyraft`, and events of machines. A [`Site`] executes them.
 
+mod approvals; // rules, and commands that wait for them
 mod backups; // backups, restores and new cluster epochs
 mod ceremonies; // locking and ceremonies
 mod changes; // the steps that the model predicts

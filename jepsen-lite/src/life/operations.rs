@@ -28,6 +28,8 @@ pub enum Topic {
     Values,
     /// The same for `apply`, `export`, the recovery keys, and the members of a group with peers.
     Declared,
+    /// The same in each third simulated life.
+    Approvals,
     /// The same, but only with real members, because the library blocks on real sockets.
     Real,
 }
@@ -215,6 +217,12 @@ operations! {
             |life, s| life.change_recovery_keys(s.machine(0), s.word(1), s.number(2));
         1 "leave" [Member, Running] |life, s| life.leave(s.machine(0), s.machine(1));
         2 "replace-by-peers" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Disk);
+    }
+    Approvals {
+        8 "rule" [Running, OneOf(&["group", "default", "p1"]), OneOf(&["set", "set", "reset"])]
+            |life, s| life.set_rule(s.machine(0), s.word(1), s.word(2) == "set");
+        20 "run-later" [Running, OneOf(&["approve", "approve", "wait"])]
+            |life, s| life.run_later(s.machine(0), s.word(1) == "approve");
     }
     Real {
         2 "leave-and-return" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Membership);

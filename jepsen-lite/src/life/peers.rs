@@ -90,12 +90,16 @@ impl Life<'_> {
         self.install_newest(machine);
         let line = format!("init {NEW_TOKEN} --timeout 120");
         let accept = format!("token accept {}", self.site.name(machine));
+        let has_rule = self.model.state().is_some_and(|state| !state.rules.is_empty());
         let mut join = || {
+            has_rule.then(|| self.approve_all(others[0]));
             is_locked.then(|| self.attempt(others[0], &accept));
             self.command(machine, &line)
         };
         // The removal of the namesake ends the first acceptance, which only a token with ways out needs.
-        let joined = join().or_else(|refusal| if is_locked { join() } else { Err(refusal) });
+        // Under a rule, the peer waits for the approval of that removal, and then of its invitation.
+        let repetitions = usize::from(is_locked) + 2 * usize::from(has_rule);
+        let joined = (0..repetitions).fold(join(), |result, _| result.or_else(|_| join()));
         (0..MACHINES).for_each(|one| self.act(one, Action::SetPeers(None)));
         self.machines[machine].member =
             joined.or_else(|error| Check::Recovery.fails(error))?["member"].as_str().map(Into::into);

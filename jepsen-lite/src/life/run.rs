@@ -1,5 +1,6 @@
 //! One life: what the operator knows about it, and how its steps and commands are executed.
 
+use super::approvals::Approvals;
 use super::backups::Backup;
 use super::generator::Generator;
 use super::machines::{Machine, Snapshot};
@@ -122,6 +123,7 @@ pub struct Life<'a> {
     /// What `status` has to say after this step about values that the last backup lacks.
     pub has_newer_values: Option<bool>,
     pub ring: Ring,
+    pub approvals: Approvals,
     files: u32,
     counts: &'a mut Counts,
     progress: &'a mut dyn FnMut(Progress<'_>),
@@ -159,6 +161,7 @@ pub fn live(
         earlier_revisions: BTreeMap::new(),
         has_newer_values: None,
         ring: Ring::default(),
+        approvals: Approvals::default(),
         files: 0,
         counts,
         progress,
@@ -207,6 +210,7 @@ impl Life<'_> {
             self.is_ok = false;
         }
         (step.operation.run)(self, step)?;
+        self.approvals.violation.take().map_or(Ok(()), |text| Check::Effects.fails(text))?;
         victims.into_iter().for_each(|machine| self.act(machine, Action::Kill));
         self.check()
     }
@@ -242,8 +246,8 @@ impl Life<'_> {
         file.and_then(|mut file| file.write_all(content)).expect("the operator's directory is writable");
     }
 
-    /// Runs a command of `keyraft`. `@NAME` is a file of the operator.
-    pub fn command(&mut self, machine: usize, line: &str) -> Result<Value, CommandError> {
+    /// [`Life::command`] without approvals.
+    pub fn command_once(&mut self, machine: usize, line: &str) -> Result<Value, CommandError> {
         let (dir, timeout) = (self.site.dir(), format!("--timeout {}", self.patience(3).as_secs()));
         let words = line.split_whitespace().chain(timeout.split(' ').filter(|_| !line.contains("--timeout")));
         let path = |word: &str| {

@@ -69,6 +69,8 @@ pub struct State {
     /// The names of the deleted contents that are kept, sorted.
     pub deleted_contents: Vec<Place>,
     pub has_application: bool,
+    /// The partitions with an approval rule. None is the group.
+    pub rules: BTreeSet<Option<String>>,
 }
 
 /// The condition of a put or a delete. Within a cluster epoch, each content has one revision.
@@ -122,6 +124,7 @@ pub enum Change {
     DeletePartition(String),
     KeepDeleted(String, bool),
     SetPin(String, u32),
+    SetRule(Option<String>, bool),
     AddApplication,
     RemoveApplication,
     SetRole(String, Client, Option<ClientRole>),
@@ -283,6 +286,12 @@ impl State {
                         && kept.all(|place| place.partition != *name),
                 )?;
                 self.partitions.remove(name)?;
+                self.rules.remove(&Some(name.clone()));
+            }
+            Change::SetRule(scope, is_set) => {
+                require(scope.iter().all(|name| self.partitions.contains_key(name)))?;
+                self.rules.remove(scope);
+                self.rules.extend(is_set.then(|| scope.clone()));
             }
             Change::KeepDeleted(name, keeps) => self.partitions.get_mut(name)?.keeps_deleted = *keeps,
             Change::SetPin(name, pin) => self.partitions.get_mut(name)?.pin = Some(*pin),
@@ -340,6 +349,7 @@ impl State {
             .chain(self.protected_contents.iter().map(|place| format!("protected content {place}")))
             .chain(self.deleted_contents.iter().map(|place| format!("deleted content {place}")))
             .chain(partitions)
+            .chain(self.rules.iter().map(|scope| format!("a rule for {scope:?}")))
             .chain(self.has_application.then(|| "the application".into()))
             .collect()
     }

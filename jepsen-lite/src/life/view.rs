@@ -1,5 +1,6 @@
 //! Reads the state of one member: its keys by using them, its values, and the user's roles by trying them.
 
+use super::approvals::Approvers;
 use super::ring;
 use super::state::{Client, Key, Partition, Permissions, Place, State};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
@@ -8,7 +9,7 @@ use futures::future::try_join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Feature, Mechanism, ObjectClass,
-    ObjectId, PartitionId, RequestId, Resource, Revision, UseKind,
+    ObjectId, PartitionId, RequestId, Resource, Revision, RuleScope, UseKind,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
@@ -34,6 +35,7 @@ pub struct Values {
     pub versions: RefCell<BTreeMap<String, u32>>,
     /// The value of the next new version. Its label is random, and is learnt when it is first seen.
     pub next_version: u32,
+    pub approvers: Approvers,
 }
 
 impl Values {
@@ -108,8 +110,18 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
     let (rows, clients) =
         futures::try_join!(member.request(typed::partitions()), member.request(typed::clients()))?;
     let mut state = State { has_application: !clients.is_empty(), ..State::default() };
+    if values.approvers.exist() && status.supports(Feature::Approvals) {
+        let scopes = member.request(typed::approval_rules()).await?.active.into_keys();
+        state.rules = scopes
+            .map(|scope| if let RuleScope::Partition(name) = scope { Some(name.to_string()) } else { None })
+            .collect();
+    }
     let (mut handles, mut revisions) = (BTreeMap::new(), BTreeMap::new());
-    let views = try_join_all(rows.iter().map(|row| read_partition(member, &status, row, values))).await?;
+    let views =
+        try_join_all(rows.iter().map(|row| {
+            read_partition(member, &status, row, values, state.is_guarded(&row.name.to_string()))
+        }))
+        .await?;
     for (row, PartitionView { partition, keys, deleted, contents, deleted_contents }) in
         rows.iter().zip(views)
     {
@@ -135,6 +147,7 @@ async fn read_partition(
     status: &GroupStatus,
     row: &PartitionRow,
     values: &Values,
+    is_guarded: bool,
 ) -> Result<PartitionView, ApiError> {
     let objects = ObjectClient::new(member, 0).in_partition(row.id).at(Some(status.answered_by));
     let all = Attributes::new();
@@ -152,7 +165,11 @@ async fn read_partition(
     listed.retain(|object| stored.iter().all(|value| value.object != object.object));
     let (deleted_contents, deleted): (Vec<_>, Vec<_>) =
         deleted.into_iter().partition(|kept| kept.record.class == ObjectClass::Data);
-    let ciphertexts = try_join_all(listed.iter().map(|key| encrypt(&objects, key.object))).await?;
+    let use_key = async |key| match is_guarded {
+        true => values.approvers.encrypt(&objects, key).await,
+        false => encrypt(&objects, key).await,
+    };
+    let ciphertexts = try_join_all(listed.iter().map(|key| use_key(key.object))).await?;
     let place = |label: String| Place { partition: row.name.to_string(), label: ring::predictable(label) };
     let keys = listed.iter().zip(ciphertexts).map(|(key, ciphertext)| {
         let label = String::from_utf8_lossy(key.bytes(AttributeType::LABEL).unwrap_or_default()).into_owned();

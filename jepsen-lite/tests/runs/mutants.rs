@@ -94,7 +94,7 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 9] = [
+const IN_SCENARIOS: [Mutant; 10] = [
     Mutant::TakeSilenceForEmpty,
     Mutant::ServeWhileForming,
     Mutant::VoteTwice,
@@ -103,6 +103,7 @@ const IN_SCENARIOS: [Mutant; 9] = [
     Mutant::TrustLogIds,
     Mutant::TrustOwnState,
     Mutant::KeepOldRecoveryCopies,
+    Mutant::ReuseApproval,
     Mutant::TrustObjectIds,
 ];
 

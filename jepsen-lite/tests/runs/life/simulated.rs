@@ -45,6 +45,8 @@ fn scripts_pass_and_have_every_operation() {
         "members stopped after can-stop",
         "members replaced by peers",
         "members of a locked group replaced by peers",
+        "commands that were approved",
+        "approvals that were used later",
         "undecided changes",
         "uses by the user",
         "conflicts named",
@@ -101,6 +103,11 @@ fn restore_that_compares_only_ids_is_found() {
 #[test]
 fn generation_that_still_needs_a_replaced_recovery_key_is_found() {
     assert_script_finds("recovery-keys-beside-other-features.life", "keep-old-recovery-copies");
+}
+
+#[test]
+fn approval_that_is_not_used_up_is_found() {
+    assert_script_finds("approvals-beside-other-features.life", "reuse-approval");
 }
 
 fn assert_script_finds(script: &str, mutant: &str) {

@@ -1,0 +1,234 @@
+//! Approval rules. Under one, the operator gets each command approved, and checks that none runs too early or twice.
+
+use super::run::{Check, Checked, Life};
+use super::site::block_on;
+use super::state::{Change, DEFAULT, State};
+use super::view::encrypt;
+use aws_lc_rs::encoding::AsDer;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
+use keyraft_client::objects::ObjectClient;
+use keyraft_core::domain::{Approval, ApprovalId, Feature, Fingerprint, ObjectId};
+use keyraft_engine::transport::pki;
+use keyraft_node::exit::{CommandError, Exit};
+use keyraft_node::member_client::Requests;
+use keyraft_protocol::{ApiError, FailureKind, typed};
+use serde_json::Value;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+/// Every rule demands both.
+const NAMES: [&str; 2] = ["ann", "bob"];
+/// An invitation that no other step asks for.
+const LATER: &str = "invite --life 61s";
+
+/// The two approvers.
+#[derive(Default)]
+pub struct Approvers {
+    /// PKCS#8. They are created when they are needed, so that a life without rules draws no random numbers for them.
+    keys: OnceCell<[Vec<u8>; 2]>,
+    /// What each key has made of the block, so that not every check needs approvals.
+    ciphertexts: futures::lock::Mutex<BTreeMap<Fingerprint, Vec<u8>>>,
+}
+
+/// What the operator knows about its requests.
+#[derive(Default)]
+pub struct Approvals {
+    /// True if the last command had to wait.
+    pub has_waited: bool,
+    /// True once an approved request may have been left open, with which a later command can run at once.
+    pub may_have_leftovers: bool,
+    /// Whether [`LATER`] is approved. None if that is unknown.
+    pub is_later_approved: Option<bool>,
+    /// What a command has violated. Its caller only expects a result.
+    pub violation: Option<String>,
+}
+
+impl Approvers {
+    /// False until a step has tried to set a rule.
+    pub fn exist(&self) -> bool {
+        self.keys.get().is_some()
+    }
+
+    fn key(&self, approver: usize) -> &[u8] {
+        &self.keys.get_or_init(|| NAMES.map(|_| pki::new_tls_key().expect("generates").to_vec()))[approver]
+    }
+
+    async fn approve(&self, member: Requests<'_>, id: ApprovalId, approver: usize) -> Result<(), ApiError> {
+        let row = member.approval(id).await.map_err(|why| ApiError::new(FailureKind::Refused, why))?;
+        let key =
+            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, self.key(approver)).expect("is valid");
+        let signature = key.sign(&SystemRandom::new(), &row.status.request.signed_bytes().expect("encodes"));
+        let public_key = key.public_key().as_der().expect("encodes").as_ref().to_vec();
+        let approval = Approval { public_key, signature: signature.expect("signs").as_ref().to_vec() };
+        member.request(typed::approve(id, approval)).await.map(drop)
+    }
+
+    /// [`encrypt`] under a rule. A key is used once, and from then on recognized by the fingerprint from its token.
+    pub async fn encrypt(
+        &self,
+        objects: &ObjectClient<Requests<'_>>,
+        key: ObjectId,
+    ) -> Result<Vec<u8>, ApiError> {
+        let fingerprint = objects.fingerprints(&[key]).await?[0]
+            .value()
+            .map_err(|why| ApiError::new(FailureKind::Refused, why))?;
+        let mut known = self.ciphertexts.lock().await;
+        while !known.contains_key(&fingerprint) {
+            match encrypt(objects, key).await {
+                Err(ApiError { approval: Some(id), .. }) => {
+                    self.approve(*objects.requests(), id, 0).await?;
+                    self.approve(*objects.requests(), id, 1).await?;
+                }
+                result => drop(known.insert(fingerprint, result?)),
+            }
+        }
+        Ok(known[&fingerprint].clone())
+    }
+}
+
+impl State {
+    pub fn is_guarded(&self, partition: &str) -> bool {
+        self.rules.contains(&None) || self.rules.contains(&Some(partition.into()))
+    }
+
+    /// True if an operator must not make this change alone.
+    pub fn demands_approval(&self, change: &Change) -> bool {
+        let partition = match change {
+            _ if self.after(change).as_ref() == Some(self) => return false,
+            Change::SetRule(..) => return !self.rules.is_empty(),
+            Change::Delete { place, .. }
+            | Change::Purge(place)
+            | Change::Protect(place, false)
+            | Change::Move { from: place, .. }
+            | Change::Lock(place)
+            | Change::ProtectValue(place, false)
+            | Change::MoveValue(place, _) => &place.partition,
+            Change::DeletePartition(name) | Change::KeepDeleted(name, false) => name,
+            Change::SetPin(name, _) if self.partitions.get(name).is_some_and(|it| it.pin.is_some()) => name,
+            Change::SetRole(name, client, role)
+                if self.partitions.get(name).is_some_and(|it| it.roles.get(client) < role.as_ref()) =>
+            {
+                name
+            }
+            Change::AddApplication => DEFAULT,
+            _ => return false,
+        };
+        self.is_guarded(partition)
+    }
+}
+
+/// The request that a command waits for.
+fn request_of(result: &Result<Value, CommandError>) -> Option<ApprovalId> {
+    let error = result.as_ref().err().filter(|error| error.exit == Exit::NeedsApproval)?;
+    error.message.split_once("approval show ")?.1.split_once('\'')?.0.parse().ok().map(ApprovalId)
+}
+
+impl Life<'_> {
+    /// Sets or removes the rule of a partition, or with `group` that of the group.
+    pub fn set_rule(&mut self, at: usize, scope: &str, is_set: bool) -> Checked {
+        if !self.confirmed.get(&at).is_some_and(|view| view.status.supports(Feature::Approvals)) {
+            return Ok(());
+        }
+        let socket = self.site.socket(at);
+        let member = Requests::new(&socket, self.patience(3));
+        for (approver, name) in NAMES.into_iter().enumerate() {
+            let request = pki::signing_request(self.values.approvers.key(approver)).expect("is valid");
+            let add = typed::add_operator(name.parse().expect("is a name"), request, true);
+            let _ = block_on(self.site, member.request(add));
+        }
+        let partition = (scope != "group").then(|| scope.to_string());
+        let option = partition.as_ref().map(|name| format!("--partition {name}")).unwrap_or_default();
+        let verb = if is_set { "set --required 2 --approvers ann,bob" } else { "reset" };
+        self.change(at, &format!("approval {verb} {option}"), &Change::SetRule(partition, is_set))
+    }
+
+    fn approve(&mut self, at: usize, id: ApprovalId, approver: usize) -> bool {
+        let socket = self.site.socket(at);
+        let member = Requests::new(&socket, self.patience(3));
+        let result = block_on(self.site, self.values.approvers.approve(member, id, approver));
+        self.note(format_args!("m{at}: {} approves request {id}: {result:?}", NAMES[approver]));
+        self.approvals.may_have_leftovers |= result.is_err();
+        result.is_ok()
+    }
+
+    /// Runs a command of `keyraft`, and again after each approval that it waits for. `@NAME` is a file of the operator.
+    pub fn command(&mut self, at: usize, line: &str) -> Result<Value, CommandError> {
+        let first = self.command_once(at, line);
+        let is_partial =
+            first.as_ref().is_err_and(|error| error.exit == Exit::NeedsApproval && line.starts_with("apply"));
+        self.approve_and_repeat(at, line, first).map_err(|mut error| {
+            // The last run does not know what the earlier ones have changed.
+            error.message.extend(is_partial.then_some(" (only in part)"));
+            error
+        })
+    }
+
+    fn approve_and_repeat(
+        &mut self,
+        at: usize,
+        line: &str,
+        mut result: Result<Value, CommandError>,
+    ) -> Result<Value, CommandError> {
+        let mut approved = None;
+        self.approvals.has_waited = request_of(&result).is_some();
+        while let Some(id) = request_of(&result).filter(|id| approved != Some(*id)) {
+            if !self.approve(at, id, 0) {
+                return result;
+            }
+            result = self.command_once(at, line);
+            if result.is_ok()
+                && self.is_ok
+                && self.model.undecided() == 0
+                && !self.approvals.may_have_leftovers
+            {
+                self.approvals.violation = Some(format!("'{line}' has run with one of two approvals"));
+            }
+            if request_of(&result) != Some(id) || !self.approve(at, id, 1) {
+                return result;
+            }
+            (result, approved) = (self.command_once(at, line), Some(id));
+            if result.is_ok() {
+                self.count("commands that were approved");
+            } else if let Err(error) = self.command_once(at, &format!("approval cancel {id}")) {
+                self.approvals.may_have_leftovers |= error.exit != Exit::NotFound;
+            }
+        }
+        result
+    }
+
+    /// Approves what a peer has asked for.
+    pub fn approve_all(&mut self, at: usize) {
+        let list = self.command_once(at, "approval list").unwrap_or_default();
+        let of_peer = |row: &&Value| {
+            ["remove the member", "valid for 5m"].iter().any(|text| row["steps"].to_string().contains(text))
+        };
+        for row in list["requests"].as_array().into_iter().flatten().filter(of_peer) {
+            let id = ApprovalId(row["request"].as_u64().unwrap_or_default());
+            let _ = self.approve(at, id, 0) && self.approve(at, id, 1);
+        }
+    }
+
+    /// Runs a command whose approval stays open across other steps. It must run exactly once for each approval.
+    pub fn run_later(&mut self, at: usize, approves: bool) -> Checked {
+        let is_certain = self.is_ok && self.model.possible().iter().all(|one| !one.state.rules.is_empty());
+        let expected = self.approvals.is_later_approved.take().filter(|_| is_certain);
+        let result = self.command_once(at, LATER);
+        let is_approved = match (request_of(&result), result.is_ok(), expected) {
+            (_, true, Some(false)) => {
+                return Check::Effects.fails("an invitation was created without approval");
+            }
+            (Some(_), _, Some(true)) => return Check::Effects.fails("the approval of an invitation is lost"),
+            (Some(id), ..) if approves => {
+                (self.approve(at, id, 0) && self.approve(at, id, 1)).then_some(true)
+            }
+            (None, false, _) => None,
+            _ => Some(false),
+        };
+        if expected == Some(true) {
+            self.count("approvals that were used later");
+        }
+        self.approvals.is_later_approved = is_approved.filter(|_| is_certain);
+        Ok(())
+    }
+}
