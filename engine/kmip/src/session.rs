@@ -258,6 +258,20 @@ mod tests {
     }
 
     #[test]
+    fn wrapped_key_is_refused_while_a_primary_may_be_unable_to_give_it_an_owner() {
+        let key =
+            Tag::SYMMETRIC_KEY.structure([Tag::KEY_BLOCK.structure([Tag::KEY_WRAPPING_DATA.structure([])])]);
+        let payload = &Tag::REQUEST_PAYLOAD.structure([Tag::OBJECT_TYPE.enumeration(2), key]);
+        let settings =
+            |_| async { Some(Settings { level: Feature::LockedGroups.level(), keys: None }) }.boxed();
+        let objects = &ObjectClient::new(Slot::new(|_| panic!("nothing is sent")).with_settings(settings), 0);
+        let mut call = Call { objects, version: Version::V2_0, now: 0, payload, placeholder: &mut None };
+        let failure = call.register().now_or_never().expect("does not wait").expect_err("is refused");
+        assert_eq!(failure.reason, Reason::FeatureNotSupported);
+        assert!(failure.message.contains("feature level 8"), "{failure:?}");
+    }
+
+    #[test]
     fn batch_stops_at_an_error_unless_it_asks_to_continue() {
         let (version, failed) = (Version(2, 1), Some(Reason::OperationNotSupported as u32));
         let with = |options: &[Item]| reasons(version, options, &[QUERY, CERTIFY, QUERY]);

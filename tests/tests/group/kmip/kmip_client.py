@@ -266,7 +266,7 @@ def other_objects(client):
     assert all("State" in values(client, uid) for uid in client.locate())
     refused(Why.FEATURE_NOT_SUPPORTED, client.create, Alg.TRIPLE_DES, 168)
     assert len(client.proxy.query(query_functions=[E.QueryFunction.QUERY_OPERATIONS]).operations) == (
-        27 if client.kmip_version == E.KMIPVersion.KMIP_2_0 else 26)
+        28 if client.kmip_version == E.KMIPVersion.KMIP_2_0 else 26)
     versions = [(version.major, version.minor) for version in client.proxy.discover_versions().protocol_versions]
     assert versions[:3] == [(2, 1), (2, 0), (1, 4)]
 

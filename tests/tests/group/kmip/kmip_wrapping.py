@@ -25,7 +25,8 @@ from kmip_wire import (
 
 import pkcs11
 
-keyraft("client", "add", "neighbour", "--kmip", "--partition", "db", "--out", "neighbour")
+keyraft("client", "add", "neighbour", "--partition", "db", "--role", "officer", "--out", "neighbour")
+keyraft("client", "set", "neighbour", "--login", "certificate")
 db, neighbour, stranger = (Connection(client, 1, (2, 1)) for client in ["db", "neighbour", "other"])
 ACTIVE, BARE = T.ActivationDate(Date(1)), T.EncodingOption.NoEncoding
 AES, HMAC = T.CryptographicAlgorithm.AES, T.CryptographicAlgorithm.HMAC_SHA256
@@ -33,7 +34,7 @@ KW, KWP = T.BlockCipherMode.NISTKeyWrap, T.BlockCipherMode.AESKeyWrapPadding
 KEK, VALUE = bytes(range(32)), bytes(range(100, 132))
 WRAPPED = keywrap.aes_key_wrap(KEK, VALUE)
 ENCODED = keywrap.aes_key_wrap(KEK, bytes(T.KeyValue(T.KeyMaterial(VALUE))))
-A = pkcs11.Attribute
+A, KMIP_ATTRIBUTES = pkcs11.Attribute, 0xCB520002
 TEMPLATE = {A.CLASS: pkcs11.ObjectClass.SECRET_KEY, A.KEY_TYPE: pkcs11.KeyType.AES, A.VALUE: KEK, A.TOKEN: True}
 kek = db.register(aes_key(KEK), usage("WrapKey", "UnwrapKey"), ACTIVE, T.CryptographicParameters(KW))
 
@@ -155,9 +156,6 @@ def digests() -> None:
 
 
 def restrictions_of_the_module(session: pkcs11.Session) -> None:
-    stored = 0xCB520002
-    for attribute in [A.UNWRAP_TEMPLATE, stored]:
-        session.attribute_mapper.register_handler(attribute, bytes, bytes)
     true = ctypes.c_bool(True)
     demands = struct.pack("LPL", A.SENSITIVE, ctypes.addressof(true), 1)
     session.create_object({**TEMPLATE, A.LABEL: "strict", A.UNWRAP_TEMPLATE: demands})
@@ -171,22 +169,26 @@ def restrictions_of_the_module(session: pkcs11.Session) -> None:
             keyraft("key", "release", key.value, "--partition", "db", "--to", "db", "--yes")
         db.refused("NotExtractable", "Get", key, T.KeyWrappingSpecification(by(kek)))
 
-    key = db.create(aes(), T.Sensitive(True), name("guarded"))
+    key = neighbour.register(aes_key(VALUE), T.Sensitive(True), name("guarded"))
+    assert digest(key, neighbour) == hashlib.sha256(VALUE).digest()
     guarded = session.get_key(label="guarded")
     with TestCase().assertRaises(pkcs11.AttributeReadOnly):
-        guarded[stored] += bytes(T.KeyWrappingData(by(strict)))
+        guarded[KMIP_ATTRIBUTES] += bytes(T.KeyWrappingData(by(strict)))
     guarded[A.WRAP_WITH_TRUSTED] = True
-    assert digest(key) is None
+    assert digest(key, neighbour) is None
 
 
 for check in [with_aes, wrong_requests, with_pairs, with_ttlv, sensitive_key_stays_sensitive, digests]:
     check()
-os.environ["KEYRAFT_CONFIG"] = os.path.abspath("db/client.toml")
+os.environ["KEYRAFT_CONFIG"] = os.path.abspath("neighbour/client.toml")
 Path("officer-pin").write_text("officer-1234")
 Path("officer-pin").chmod(0o600)
 keyraft("pin", "set", "--role", "so", "--partition", "db", "--pin-file", "officer-pin")
 token = pkcs11.lib(os.environ["KMIP_MODULE"]).get_token(token_label="db")
 with token.open(rw=True, so_pin="officer-1234") as opened:
     opened.create_object({**TEMPLATE, A.LABEL: "trusted", A.PRIVATE: False, A.TRUSTED: True})
-with token.open(rw=True, user_pin="unused") as opened:
+mapper = pkcs11.attributes.AttributeMapper()
+for attribute in [A.UNWRAP_TEMPLATE, KMIP_ATTRIBUTES]:
+    mapper.register_handler(attribute, bytes, bytes)
+with token.open(rw=True, user_pin="unused", attribute_mapper=mapper) as opened:
     restrictions_of_the_module(opened)
