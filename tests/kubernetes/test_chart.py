@@ -224,6 +224,26 @@ def test_scheduled_backup_is_uploaded_and_no_job_has_more_than_the_join_secret(r
         assert files & {path.name for path in Path("secrets").iterdir()} == {"join-secret"}
 
 
+def test_jobs_with_folders_of_their_own_work_under_an_approval_rule(release, backup):
+    follow("Manage the group from your machine")
+    admin = ("keyraft", "--operator=admin")
+    for job, role in (("backup", ["--backup-only"]), ("jobs", [])):
+        run(*admin, "operator", "add", job, f"--out={job}-folder", *role)
+        run("kubectl", "create", "secret", "generic", job, f"--from-file={job}-folder")
+    run(*admin, "approval", "set", "--required=1", "--approvers=admin")
+    earlier = {it.directory for it in release.nodes.started("keyraft-backup")}
+    run(*UPGRADE, "--set=backup.schedule=* * * * *,backup.operatorSecret=backup,jobs.operatorSecret=jobs")
+    pod = eventually("a backup is uploaded", lambda: [
+        it for it in release.nodes.started("keyraft-backup")
+        if it.directory not in earlier and it.exit_codes.get("upload") == 0
+    ])[0]
+    assert not list(pod.directory.glob("volumes/*/join-secret"))
+    assert "approval approve 1" in refusal(*admin, "approval", "reset")
+    run(*admin, "approval", "approve", "1")
+    run(*admin, "approval", "reset")
+    run(*UPGRADE, "--set=backup.schedule=@yearly,backup.operatorSecret=,jobs.operatorSecret=")
+
+
 def test_group_survives_an_uninstall(release):
     members, values = release.members(), run("helm", "get", "values", "keyraft", "--output=json")
     run("helm", "uninstall", "keyraft", "--wait", "--cascade=foreground")

@@ -32,6 +32,7 @@ backup:
   claimName: ""
   upload: {}
   deadlineSeconds: 3600
+  operatorSecret: ""
 
 kmip:
   enabled: false
@@ -51,6 +52,7 @@ members:
 
 jobs:
   deadlineSeconds: 280
+  operatorSecret: ""
   resources:
     requests: {cpu: 10m, memory: 64Mi}
 

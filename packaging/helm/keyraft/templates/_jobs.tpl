@@ -1,22 +1,40 @@
-{{/* A job manages the group as an operator, whose key exists only in the memory of its pod. */}}
+{{/* A job manages the group as an operator. Its key is in a Secret of the user, or only in the memory of its pod. */}}
+
+{{/* Arguments: the context, and the job. */}}
+{{- define "keyraft.operatorSecret" -}}
+{{ (ternary (first .).Values.backup (first .).Values.jobs (eq (last .) "backup")).operatorSecret }}
+{{- end }}
 
 {{- define "keyraft.jobContainer" -}}
 {{ include "keyraft.container" . }}
 resources: {{ toJson .Values.jobs.resources }}
 {{- end }}
 
+{{/* Arguments: the context, and the job. */}}
 {{- define "keyraft.jobVolumes" -}}
+{{- with include "keyraft.operatorSecret" . -}}
+- name: operator
+  secret:
+    secretName: {{ quote . }}
+    defaultMode: 288 # 0440
+    items:
+      {{- range list "key.pem" "certificate.pem" "authority.pem" "members.txt" }}
+      - {key: {{ . }}, path: folder/{{ . }}}
+      {{- end }}
+{{- else -}}
 - name: operator
   emptyDir: {medium: Memory, sizeLimit: 1Mi}
 - name: join-secret
   secret:
-    secretName: {{ include "keyraft.secretName" . }}
+    secretName: {{ include "keyraft.secretName" (first .) }}
     defaultMode: 288 # 0440
     items: [{key: join-secret, path: join-secret}]
+{{- end }}
 {{- end }}
 
 {{/* Arguments: the context, and the job. Enrolling revokes the earlier key, so each job has its own operator. */}}
 {{- define "keyraft.enroll" -}}
+{{- if not (include "keyraft.operatorSecret" .) -}}
 - name: enroll
   {{- include "keyraft.jobContainer" (first .) | nindent 2 }}
   args: [operator, enroll, job-{{ last . }}, --out=/run/operator/folder, --timeout={{ int (first .).Values.jobs.deadlineSeconds }}s]
@@ -26,6 +44,7 @@ resources: {{ toJson .Values.jobs.resources }}
   volumeMounts:
     - {name: operator, mountPath: /run/operator}
     - {name: join-secret, mountPath: /run/keyraft, readOnly: true}
+{{- end }}
 {{- end }}
 
 {{/*

@@ -12,9 +12,9 @@ metadata:
 spec:
   {{- include "keyraft.hookLimits" . | nindent 2 }}
   {{- if .Values.apply.state }}
-  # Another attempt does not help a file that is faulty, or that contradicts the group.
+  # Another attempt does not help a file that is faulty, contradicts the group, or waits for approval.
   podFailurePolicy:
-    rules: [{action: FailJob, onExitCodes: {containerName: apply, operator: In, values: [2, 3, 4]}}]
+    rules: [{action: FailJob, onExitCodes: {containerName: apply, operator: In, values: [2, 3, 4, 16]}}]
   {{- end }}
   template:
     metadata:
@@ -46,7 +46,7 @@ spec:
         {{- include "keyraft.leave" . | nindent 8 }}
       {{- end }}
       volumes:
-        {{- include "keyraft.jobVolumes" . | nindent 8 }}
+        {{- include "keyraft.jobVolumes" (list . "apply") | nindent 8 }}
         {{- if .Values.apply.state }}
         - name: state
           projected:

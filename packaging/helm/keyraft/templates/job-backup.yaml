@@ -53,7 +53,7 @@ spec:
             {{- include "keyraft.backup" . | nindent 12 }}
           {{- end }}
           volumes:
-            {{- include "keyraft.jobVolumes" . | nindent 12 }}
+            {{- include "keyraft.jobVolumes" (list . "backup") | nindent 12 }}
             - name: backups
               {{- with .Values.backup.claimName }}
               persistentVolumeClaim: {claimName: {{ quote . }}}

@@ -30,4 +30,4 @@ spec:
           volumeMounts:
             - {name: operator, mountPath: /run/operator, readOnly: true}
       volumes:
-        {{- include "keyraft.jobVolumes" . | nindent 8 }}
+        {{- include "keyraft.jobVolumes" (list . "leave") | nindent 8 }}
