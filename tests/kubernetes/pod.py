@@ -111,7 +111,9 @@ class Pod(threading.Thread):
             (path / "..data").mkdir()
             for source in projection.get("sources", [volume]):
                 for name, content in self.files(source).items():
-                    (path / name).symlink_to(f"..data/{name}")
+                    (path / "..data" / name).parent.mkdir(exist_ok=True)
+                    if not (link := path / name.split("/")[0]).is_symlink():
+                        link.symlink_to(f"..data/{link.name}")
                     (path / name).write_bytes(content)
                     os.chmod(path / name, projection["defaultMode"] | 0o440)
         run("chgrp", "-hR", str(self.spec["securityContext"]["fsGroup"]), path)

@@ -225,8 +225,9 @@ def test_scheduled_backup_is_uploaded_and_no_job_has_more_than_the_join_secret(r
 
 
 def test_jobs_with_folders_of_their_own_work_under_an_approval_rule(release, backup):
-    follow("Manage the group from your machine")
-    admin = ("keyraft", "--operator=admin")
+    peer = release.pod("keyraft-0").address + ":7400"
+    admin = ("keyraft", "--operator=approver", f"--via={peer}")
+    run("keyraft", "operator", "enroll", "admin", "--out=approver", f"--peers={peer}", "--join-secret-file=secrets/join-secret")
     for job, role in (("backup", ["--backup-only"]), ("jobs", [])):
         run(*admin, "operator", "add", job, f"--out={job}-folder", *role)
         run("kubectl", "create", "secret", "generic", job, f"--from-file={job}-folder")

@@ -7,7 +7,7 @@ use crate::partition::Objects;
 use crate::{ConnectOptions, Credentials, Error};
 use keyraft_client::domain::{Certification, Name};
 use keyraft_client::operator_folder::KEY;
-use keyraft_client::protocol::PartitionRow;
+use keyraft_client::protocol::{ApiError, FailureKind, PartitionRow, typed};
 use keyraft_client::run_blocking;
 use keyraft_client::text::to_pem;
 use keyraft_engine::transport::pki::{self, PkiError};
@@ -44,7 +44,16 @@ impl NewClient {
         let no_key = |error: PkiError| Error::Unavailable(format!("no key for the client '{name}': {error}"));
         let key = pki::new_tls_key().map_err(no_key)?;
         let certified =
-            run_blocking(group.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose))?;
+            run_blocking(group.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose));
+        // No repetition would have the same key.
+        if let Err(ApiError { approval: Some(id), .. }) = certified {
+            run_blocking(crate::operations::request(group, typed::cancel_approval(id)))?;
+            let text = format!(
+                "a key for the client '{name}' needs approval: use 'keyraft client add', which can wait for that"
+            );
+            return Err(ApiError::new(FailureKind::Refused, text).into());
+        }
+        let certified = certified?;
         let [certificate, authority] = certificate_files(&certified, &contents.kmip_authorities);
         let key = NewFile::secret(KEY, to_pem("PRIVATE KEY", &key).into_bytes());
         let credentials = Credentials::from_pem(&certificate.content, &key.content, &authority.content)

@@ -75,7 +75,9 @@ impl Own<'_> {
                 // Quotas protect the other partitions.
                 P::Set(settings) => settings.quotas.is_empty(),
                 P::Create(_) | P::Delete => false,
-                P::Grant(..) | P::Revoke(_) | P::Protect(_) | P::Unprotect(_) | P::Purge(_) => true,
+                // The team of another partition could then no longer manage its own client.
+                P::Grant(client, _) => client.application().is_none_or(|client| self.has_client(&client)),
+                P::Revoke(_) | P::Protect(_) | P::Unprotect(_) | P::Purge(_) => true,
                 P::RefuseUnlocked(_) | P::RecordUses(..) => true,
             },
             C::BindClient { client, .. }

@@ -6,10 +6,10 @@
 //! may see of the answer is fixed at the same moment, for the same reason.
 
 use crate::{Caller, operator_limits};
-use keyraft_core::domain::Principal;
+use keyraft_core::domain::{Certification, Principal};
 use keyraft_protocol::{
-    ApiError, ApiResult, ApprovalCall, ClientRequest, ConflictRequest, FailureKind, MemberRequest, Request,
-    Senders,
+    ApiError, ApiResult, ApprovalCall, ClientRequest, ConflictRequest, FailureKind, ManagementRequest,
+    MemberRequest, Request, Senders,
 };
 use keyraft_state::{OperatorLimit, State};
 
@@ -65,7 +65,9 @@ pub fn may_send(caller: &Caller, request: &Request) -> bool {
 /// # Errors
 /// [`FailureKind::Forbidden`].
 pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest) -> ApiResult<Admitted<'a>> {
-    let is_read_only = check_sender(state, caller, request.info().senders)?;
+    let senders =
+        if replaces_own_key(caller, request) { Senders::AllOperators } else { request.info().senders };
+    let is_read_only = check_sender(state, caller, senders)?;
     let who = caller.principal();
     let limit = check_limit(state, caller, request)?;
     let is_guarded = check_guarded(state, caller, request)?;
@@ -83,6 +85,14 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
         _ => {}
     }
     Ok(Admitted { caller, who, is_read_only, limit, is_guarded })
+}
+
+/// Whoever has added a read-only approver knows its first key.
+fn replaces_own_key(caller: &Caller, request: &ClientRequest) -> bool {
+    let (Caller::Operator(own, _), ClientRequest::Management(request)) = (caller, request) else {
+        return false;
+    };
+    matches!(&**request, ManagementRequest::Certify { name, purpose: Certification::ReplaceOperator, .. } if name == own)
 }
 
 /// Refuses what lies beyond an operator's limit, and returns that limit.

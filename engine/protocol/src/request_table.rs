@@ -141,9 +141,12 @@ impl ClientRequest {
             Self::RemoveClient(name) => change(Base).audited("client remove", name),
             Self::ChangeAddress(_) => change(Base).audited("address", self.audit_details()),
             Self::RotateSmk { after } => change(Base).audited("smk rotate", format!("after {after}")),
-            Self::Adopt(adoption, partition) => {
-                change(Base).audited("adopt", adoption.content).shown_as("key adopt").in_partition(*partition)
-            }
+            // With an envelope from a copy of a store, an operator could copy any key into any partition.
+            Self::Adopt(adoption, partition) => change(Base)
+                .audited("adopt", adoption.content)
+                .shown_as("key adopt")
+                .in_partition(*partition)
+                .sent_by(Senders::Members),
             Self::KeyCopy(step) => key_copy_row(step).shown_as("key copy"),
             Self::Management(request) => match &**request {
                 ManagementRequest::Change { change, .. } => management_change_row(change),

@@ -4,6 +4,7 @@
 //! The state machine checks each entry again, and uses its approval up. A use or a copy of a key has no entry. Its result
 //! is released only after the log has used the approval up.
 
+mod expiry; // ends expired requests
 mod steps; // what a request asks for (pure)
 
 use crate::audit::AuditLog;

@@ -136,7 +136,10 @@ fn of_call(
             let (all, hash) = (encode(&(kind, mechanism, data))?, Fingerprint::of(data));
             let (detail, parameters) = match kind {
                 // Each run has a new IV, so the mechanism's parameters are left out.
-                UseKind::Encrypt => (format!("encrypt {input}"), keyed(data)?),
+                UseKind::Encrypt => (
+                    format!("encrypt {input} and any IV, which can also reveal an earlier plaintext"),
+                    keyed(data)?,
+                ),
                 UseKind::Verify(_) | UseKind::VerifyRecover => (format!("verify {input}"), keyed(&all)?),
                 UseKind::Decrypt => {
                     (format!("decrypt {input}. Their SHA-256 is {hash}"), Fingerprint::of(&all))
@@ -211,10 +214,12 @@ pub(super) fn id_of(request: &ClientRequest) -> Option<RequestId> {
     }
 }
 
-/// `key delete` sends one request for each object of a key.
+/// The deletion of a key has one request for each of its objects.
 pub(super) fn command_of(request: &ClientRequest) -> Option<ClientId> {
     let ClientRequest::Operator(call) = request else { return None };
-    id_of(request).filter(|_| matches!(call.request, SlotRequest::Manage(_))).map(|id| id.client)
+    id_of(request)
+        .filter(|_| matches!(call.request, SlotRequest::Manage(_) | SlotRequest::Destroy { .. }))
+        .map(|id| id.client)
 }
 
 fn encode(parameters: &impl Serialize) -> ApiResult<zeroize::Zeroizing<Vec<u8>>> {

@@ -218,6 +218,7 @@ pub(super) fn assemble(
     tasks.spawn(distributor.clone().maintain_process_tables());
     tasks.spawn(diagnostics.clone().monitor_leader());
     tasks.spawn(diagnostics.clone().compare_with_refusing_members());
+    tasks.spawn(approvals.clone().expire_requests_loop());
     tasks.spawn(scrubber.clone().run());
     primary.spawn_tasks(tasks);
     serving.spawn_tasks(tasks);

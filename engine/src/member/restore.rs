@@ -105,6 +105,7 @@ impl<L: LogStorage> Restore<L> {
         let replaced = restored.replace_identity(config, &token).await;
         token.close().await;
         let (identity, info, report) = replaced?;
+        self.plan.surviving_log.state.suspend_approval_rules();
         if let Some(report) = report {
             self.plan.surviving_log.state.record_restored_token(identity.member, report);
         }

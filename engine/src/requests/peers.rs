@@ -4,11 +4,11 @@ use super::Service;
 use crate::context::{in_sync_domains, truncated};
 use crate::formation::differing_setting;
 use crate::transport::ConnectionId;
-use keyraft_core::domain::{Certification, Name};
+use keyraft_core::domain::{Certification, Name, Principal};
 use keyraft_core::events::Event;
 use keyraft_protocol::typed::{self, TypedRequest};
 use keyraft_protocol::{
-    ApiError, ApiResult, Applicant, Change, ClientRequest, FailureKind, JoinAnswer, JoinRequest,
+    ApiError, ApiResult, Applicant, Change, ClientRequest, FailureKind, Guarded, JoinAnswer, JoinRequest,
     ManagementRequest, PeerAnswer, PeerRequest, SecretBytes,
 };
 use keyraft_state::SyncState;
@@ -121,6 +121,14 @@ impl Service {
     }
 
     async fn execute<T>(&self, typed: TypedRequest<T>) -> ApiResult<T> {
+        // A peer asks twice a second, which must fill neither log.
+        let own = Principal::of_user(rustix::process::geteuid().as_raw());
+        if let Some(Guarded::Action(action, _)) = typed.request.guarded()
+            && let Some(id) = self.0.cx.state.read(|state| state.awaited_approval(&own, &action))
+        {
+            let text = format!("request {id} waits for approval: see 'keyraft approval show {id}'");
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
         self.call(typed.request).await.and_then(typed.read)
     }
 }

@@ -69,6 +69,17 @@ fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
     Ok(Listing { keys, contents, is_locked: backup.state().is_locked(), recovery_keys })
 }
 
+/// A restore suspends the approval rules.
+fn without_rules(versions: Versions) -> Versions {
+    versions
+        .into_iter()
+        .map(|mut version| {
+            version.state.rules.clear();
+            version
+        })
+        .collect()
+}
+
 impl Life<'_> {
     /// Creates a backup, and compares it with the model. False if there is none.
     pub fn back_up(&mut self, at: usize, number: u32) -> Checked<bool> {
@@ -185,11 +196,7 @@ impl Life<'_> {
         let restored = self.command(machine, &line).or_else(|error| Check::Keys.fails(error))?;
         self.machines[machine].member = restored["member"].as_str().map(Into::into);
         self.is_damaged = false;
-        let suspended = backup.versions.into_iter().map(|mut version| {
-            version.state.rules.clear();
-            version
-        });
-        self.begin_epoch(machine, suspended.collect()).map(|()| true)
+        self.begin_epoch(machine, without_rules(backup.versions)).map(|()| true)
     }
 
     /// Continues with one member: with its token, or with a new one and the recovery key. False if that is refused.
@@ -214,7 +221,9 @@ impl Life<'_> {
         // The command has warned that this member cannot use all keys.
         self.machines[machine].may_lack_token |= forced["warnings"].to_string().contains("lacks generation");
         self.is_damaged = self.machines[machine].may_lack_token;
-        self.begin_epoch(machine, self.model.possible_at(machine)).map(|()| true)
+        let versions = self.model.possible_at(machine);
+        self.begin_epoch(machine, if has_lost_token { without_rules(versions) } else { versions })
+            .map(|()| true)
     }
 
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {

@@ -29,8 +29,8 @@ pub enum OperatorCommand {
         /// Permit only this partition with its keys, PINs and clients. Repeat the option for several
         #[arg(long, value_name = "NAME")]
         partition: Vec<Name>,
-        /// Give an existing operator a new key with the same permissions. The old folder stops working, and all open
-        /// invitations are revoked
+        /// Give an existing operator a new key with the same permissions. The old folder stops working. If the
+        /// operator may invite members, all open invitations are revoked
         #[arg(long, conflicts_with_all = ["read_only", "backup_only", "partition"])]
         replace: bool,
     },
@@ -162,8 +162,8 @@ pub(crate) async fn replace_operator(client: Requests<'_>, name: &Name, out: &Pa
     new.finish(answer, &members, &[])?;
     let folder = out.display().to_string();
     let text = format!(
-        "the operator {name} has a new key in place of its old one, and open invitations were revoked. Copy {folder} \
-         to its machine in a way that keeps {KEY} secret"
+        "the operator {name} has a new key in place of its old one, and its open invitations were revoked. Copy \
+         {folder} to its machine in a way that keeps {KEY} secret"
     );
     Ok(CommandOutput::new(text, Folder { operator: name.clone(), folder, read_only: None }))
 }

@@ -150,6 +150,13 @@ impl Steps<'_> {
             member.check_running(&self.config.socket)?;
             let reason = match step().await {
                 Err(problem) if matches!(problem.exit, Exit::TryAgain | Exit::Unreachable) => problem.message,
+                // In a container, the member would end with this command.
+                Err(problem)
+                    if problem.exit == Exit::NeedsApproval && self.mode.is_some_and(Mode::has_peers) =>
+                {
+                    tokio::time::sleep(NOTE_INTERVAL).await;
+                    problem.message
+                }
                 result => return result,
             };
             if Clock.now() >= end && !self.mode.is_some_and(Mode::has_peers) {

@@ -382,6 +382,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(crate::ceremonies::requests(info()));
     requests.extend(crate::scrubs::requests());
     requests.extend(crate::numbered::requests());
+    requests.extend(crate::approvals::requests());
     requests.extend(crate::values::requests());
     requests.extend([join(), JoinRequest::Prove { proof: vec![1; 33], token: None }].map(Request::Join));
     requests
@@ -512,6 +513,7 @@ pub fn responses() -> Vec<Response> {
     responses.extend(crate::ceremonies::responses());
     responses.extend(crate::scrubs::responses());
     responses.extend(crate::numbered::responses());
+    responses.extend(crate::approvals::responses());
     responses.extend(crate::values::responses());
     responses
 }

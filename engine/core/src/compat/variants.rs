@@ -15,7 +15,7 @@ macro_rules! released_variants {
 
 released_variants! {
     AddressChange: Add | Remove;
-    ApprovalChange: Begin | Finish | Approve | Cancel;
+    ApprovalChange: Begin | Finish | Approve | Cancel | Expire;
     AuditFull: Continue | Stop;
     CeremonyPurpose: Deliver | Lock | Rotate | Copy;
     CertificateUse: Module | Both | Kmip;

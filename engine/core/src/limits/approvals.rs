@@ -14,3 +14,5 @@ pub const APPROVAL_REQUESTS_EACH_MAX: usize = 32;
 pub const APPROVAL_REQUESTS_MAX: usize = 1024;
 /// The encoded steps of one request.
 pub const APPROVAL_STEPS_MAX_BYTES: usize = 16 * 1024;
+/// How often the primary looks for expired requests.
+pub const APPROVAL_EXPIRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);

@@ -88,10 +88,15 @@ impl Key {
     /// See [`Error`].
     pub fn delete(self) -> Result<(), Error> {
         let _call = Call::begin();
+        let mut last = Ok(());
         for object in std::iter::once(self.data.object).chain(self.own_public_key()?) {
-            run_blocking(self.partition.objects()?.delete(object))?;
+            match run_blocking(self.partition.objects()?.delete(object)) {
+                // The public key joins the same request for approval.
+                Err(waits) if waits.approval.is_some() => last = Err(waits),
+                deleted => deleted?,
+            }
         }
-        Ok(())
+        Ok(last?)
     }
 
     /// Asks the group, because the search that found this key may have left out other keys with its value.

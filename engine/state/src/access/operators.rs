@@ -2,7 +2,7 @@
 
 use crate::apply::{Applied, malformed};
 use crate::{Effects, ManagementRejection, Rejection, State};
-use keyraft_core::domain::{Fingerprint, Name, OperatorRole, OperatorScope, PartitionId, Principal};
+use keyraft_core::domain::{Feature, Fingerprint, Name, OperatorRole, OperatorScope, PartitionId, Principal};
 use keyraft_core::limits::{OPERATOR_PARTITIONS_MAX, REMOTE_OPERATORS_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,9 +86,14 @@ impl State {
     }
 
     pub(crate) fn replace_operator_key(&mut self, name: Name, tls: Fingerprint) -> Result<(), Rejection> {
-        self.operator_role(&name)?;
+        // The others replace their own keys too, which must not end the invitations of the group.
+        let may_invite = self.operator_role(&name)? == OperatorRole::of_group(false)
+            || !self.supports(Feature::OperatorRoles);
         if self.access.operators.insert(name.clone(), tls) != Some(tls) {
-            self.revoke_what_was_prepared_by(&name);
+            match may_invite {
+                true => self.revoke_what_was_prepared_by(&name),
+                false => self.drop_requests_of(&Principal::of_operator(&name)),
+            }
         }
         Ok(())
     }

@@ -61,6 +61,21 @@ impl State {
         later.find(|(_, open)| open.request.expires > now).map(|(_, open)| self.status_of(open))
     }
 
+    /// True if a request is still stored after its time.
+    pub fn has_expired_approval(&self, now: UnixMillis) -> bool {
+        self.approvals.open.values().any(|open| open.request.expires <= now)
+    }
+
+    /// The request in which this action of a requester still waits for approvers.
+    pub fn awaited_approval(&self, requester: &Principal, action: &GuardedAction) -> Option<ApprovalId> {
+        self.steps().find_map(|((id, _), open, step, _)| {
+            (open.request.requester == *requester
+                && step.action == *action
+                && !self.status_of(open).is_approved())
+            .then_some(id)
+        })
+    }
+
     fn status_of(&self, open: &OpenRequest) -> ApprovalStatus {
         let rules =
             BTreeMap::from_iter(open.request.steps.iter().flat_map(|step| self.rules_for(&step.action)));
@@ -90,6 +105,7 @@ impl State {
             ApprovalChange::Begin { requester, step, command } => {
                 self.begin_step(now, requester, step, command)
             }
+            ApprovalChange::Expire => return Ok(Effects::default()),
             ApprovalChange::Approve(id, approval) => self.approve(id, &approval).map(|()| id),
             ApprovalChange::Cancel(id, who) => self.cancel(id, &who).map(|()| id),
             ApprovalChange::Finish(id, step) => {

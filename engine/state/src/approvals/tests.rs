@@ -289,3 +289,29 @@ fn one_requester_cannot_fill_the_list() {
     assert_eq!(opened.count(), limits::APPROVAL_REQUESTS_EACH_MAX);
     it.try_begin("ann", GuardedAction::RemoveOperator(name("mal")), None).expect("opens");
 }
+
+#[test]
+fn begun_step_expires_too() {
+    let mut it = Fixture::new(RuleScope::Group);
+    it.approve(INVITE, "ann bob");
+    it.now = LIFE_MS;
+    assert!(it.state.has_expired_approval(UnixMillis(it.now)));
+    it.change(ApprovalChange::Expire).expect("is applied");
+    assert!(!it.can_invite());
+}
+
+#[test]
+fn entries_and_signed_bytes_have_their_format() {
+    let step =
+        ApprovalStep { action: GuardedAction::RemoveMember(MemberId(2)), detail: None, parameters: None };
+    let (id, requester) = (ApprovalId(7), Principal("a".into()));
+    let begin = ApprovalChange::Begin { requester: requester.clone(), step: step.clone(), command: None };
+    let entry = codec::encode(&Command::Approval(UnixMillis(9), begin.into()));
+    assert_eq!(entry, Ok(vec![1, 44, 9, 0, 1, b'a', 16, 2, 0, 0, 0]));
+    let (group, epoch, expires) = (GroupId([5; 8]), ClusterEpoch(3), UnixMillis(9));
+    let signed = ApprovalRequest { group, epoch, id, requester, expires, steps: vec![step] }.signed_bytes();
+    assert_eq!(
+        signed,
+        Ok([&b"keyraft approval 1\0\x01"[..], &[5; 8], &[3, 7, 1, b'a', 9, 1, 16, 2, 0, 0]].concat())
+    );
+}

@@ -226,3 +226,23 @@ async fn how_to_runs_as_it_is_written() {
     let list = run_json(&group, "approval list").await;
     assert_eq!(json!([list["rules"][0]["approvers"], list["requests"]]), json!([["ann", "eve"], []]));
 }
+
+#[tokio::test]
+async fn library_deletes_a_pair_with_one_request() {
+    let group = form(1).await;
+    run_all(&group, "", &format!("key create ec:p256 --label tls\n{RULE}"), Done).await;
+    let options = keyraft::ConnectOptions::new().operator(group.path("ann")).expect("reads the folder");
+    let library = keyraft::Group::connect_with(options).expect("connects");
+    let refusal =
+        library.admin().add_client("web", "ca", keyraft::ClientRole::User).await.expect_err("cannot wait");
+    assert!(refusal.to_string().contains("keyraft client add"), "{refusal}");
+    let delete = async || library.keys().await.expect("lists").remove(0).delete().await;
+    delete().await.expect_err("waits");
+    let requests = &run_json(&group, "approval list").await["requests"];
+    assert!(requests[1].is_null(), "{requests}");
+    for who in ["ann", "bob"] {
+        approve(&group, who, &requests[0]).await;
+    }
+    delete().await.expect("is approved");
+    assert_eq!(run_json(&group, "key list").await["objects"], json!([]));
+}

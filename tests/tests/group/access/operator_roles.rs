@@ -70,6 +70,8 @@ async fn limited_operators_stay_within_their_limits() {
     run_all(&group, "", "operator set job --whole-group", Refused).await;
     run_json(&group, "operator set ann --partition ca").await;
     run_all(&group, ann, "key list --partition ca\noperator add ann --replace --out ann-2", Done).await;
+    run_all(&group, "--operator eve ", "operator add ann --replace --out more", Refused).await;
+    run_all(&group, "--operator eve ", "operator add eve --replace --out eve-2", Done).await;
     let all = &run_json(&group, "operator list").await["operators"];
     assert_eq!(
         json!([all[0]["partitions"], all[1]["partitions"], all[2]["backup_only"]]),

@@ -152,4 +152,6 @@ pub enum ApprovalChange {
     /// Drops a request for its requester, or takes back the approval of another operator.
     #[display("Cancel {_0}")]
     Cancel(ApprovalId, Principal),
+    /// Only drops the expired requests, as every change does.
+    Expire,
 }

@@ -142,7 +142,7 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::AddClient { .. } => [(R::AddClient { name: none(), signing_request: vec![], host_config: None }, TRIES)];
         R::RemoveClient(_) => [(R::RemoveClient(none()), TRIES)];
         R::CompareAndSet(_) => [(R::CompareAndSet(compare.into()), operators(Code(CKR_OBJECT_HANDLE_INVALID)))];
-        R::Adopt(..) => [PartitionId::DEFAULT, CA].map(|partition| (R::Adopt(adoption(), partition), TRIES));
+        R::Adopt(..) => [PartitionId::DEFAULT, CA].map(|partition| (R::Adopt(adoption(), partition), NOBODY));
         R::RecordBackup(_) => [(R::RecordBackup(point), MANAGES)];
         R::ChangeDomain(DomainChange::Add { .. }) =>
             [(R::ChangeDomain(DomainChange::Add { name: String::new(), secret: secret("") }), ROOT_TRIES)];
