@@ -5,6 +5,8 @@
 
 #[path = "fuzz/approvals.rs"]
 mod approvals; // samples of approvals
+#[path = "fuzz/audit.rs"]
+mod audit; // samples of requests about audit logs
 #[path = "fuzz/ceremonies.rs"]
 mod ceremonies; // samples of locked groups
 #[path = "fuzz/ceremony_files.rs"]

@@ -194,6 +194,9 @@ impl AuditDetails {
             LockRequest::Apply(answer) => {
                 self.with("ceremony", answer.request.id).with("purpose", answer.request.purpose)
             }
+            LockRequest::SetRecoveryKeys(new) => {
+                self.with_some("recovery_keys", new.after.iter().map(|key| Fingerprint::of(key)))
+            }
             LockRequest::AcceptToken(name) => self.with("accept", name),
             _ => self,
         }

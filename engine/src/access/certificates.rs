@@ -97,7 +97,7 @@ impl Access {
         let authority = self.seal_authority(certificate, &key, generation)?;
         self.cx.propose_simple(Command::ReplaceAuthority(authority)).await?;
         info!(code = Event::AuthorityRotated.code(), %generation, "the group has a new CA");
-        self.audit.audit_event("authority rotate", generation);
+        self.audit.audit_event("authority rotate", generation, &[("generation", &generation)]);
         Ok(())
     }
 

@@ -7,20 +7,18 @@
 mod expiry; // ends expired requests
 mod steps; // what a request asks for (pure)
 
-use crate::audit::AuditLog;
 use crate::context::{Context, rejection_failure, truncated, unexpected};
 use crate::keyring::Keyring;
 use crate::quorum::Quorum;
 use crate::router::Router;
 use futures::FutureExt;
 use keyraft_core::domain::{
-    ApprovalChange, ApprovalId, ApprovalStatus, ApprovalStep, AttributeType, Fingerprint, ObjectId,
-    Principal, listed,
+    ApprovalChange, ApprovalId, ApprovalStatus, ApprovalStep, AttributeType, Fingerprint, ObjectId, Principal,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ApprovalAnswer, ApprovalCall, ApprovalRow, ClientRequest, FailureKind,
-    Guarded, InDoubt,
+    Answer, ApiError, ApiResult, ApprovalAnswer, ApprovalCall, ApprovalRow, AuditDetails, ClientRequest,
+    FailureKind, Guarded, InDoubt,
 };
 use keyraft_state::{Command, CommandResult, State};
 use std::sync::Arc;
@@ -31,7 +29,6 @@ pub(crate) struct Approvals {
     cx: Arc<Context>,
     quorum: Arc<Quorum>,
     keyring: Arc<Keyring>,
-    audit: Arc<AuditLog>,
     router: Arc<Router>,
 }
 
@@ -45,11 +42,12 @@ impl Approvals {
         request.guarded().is_some() && self.cx.state.read(|state| !state.approval_rules().active.is_empty())
     }
 
-    /// Succeeds if the request may run now.
+    /// Succeeds if the request may run now. If it needs approval, `noted` gets the details for its audit record.
     pub async fn begin(
         &self,
         requester: &Principal,
         request: &ClientRequest,
+        noted: &mut AuditDetails,
     ) -> ApiResult<Option<Unfinished>> {
         let Some(guarded) = request.guarded() else { return Ok(None) };
         // The keys of a partition without a rule stay usable without a quorum.
@@ -76,13 +74,14 @@ impl Approvals {
             self.propose_at_primary(ApprovalChange::Begin { requester, step: step.clone(), command }).await?;
         let status = row.ok_or_else(ApiError::unexpected_answer)?.status;
         let id = status.request.id;
+        *noted = AuditDetails::default().with("approval", id).with("step", &step);
         if !status.is_approved() {
             let text = format!("this needs the approval of request {id}: see 'keyraft approval show {id}'");
-            self.audit.audit_event("approval request", format!("request {id}: {step}"));
             return Err(ApiError { approval: Some(id), ..ApiError::new(FailureKind::Refused, text) });
         }
-        let by = if status.by_recovery_key { "the recovery key".into() } else { listed(status.approvers()) };
-        self.audit.audit_event("approval use", format!("request {id}, approved by {by}: {step}"));
+        *noted = std::mem::take(noted)
+            .with_some("approvers", status.approvers())
+            .with_some("by_recovery_key", status.by_recovery_key.then_some(true));
         match step.action.has_entry() {
             true => Ok(None),
             // The new key would stay, even if the answer were withheld.

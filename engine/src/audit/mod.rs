@@ -4,6 +4,7 @@
 //! Invariants: a head is only published after its record was synced. Synced bytes are never changed. A file is only
 //! deleted after all other members hold a head that allows it.
 
+mod approved; // approvals in the records of their requests
 mod fetch; // sends the files to operators
 mod files; // names and reads the files
 mod fingerprints; // the fingerprints of the keys in records
@@ -32,6 +33,7 @@ pub use kept::path_of;
 pub use queue::Queue;
 pub use reader::{Line, merge_by_time, read_log};
 pub use record::{Class, Outcome, Record, sha256_hex, share};
+pub(crate) use recording::AuditedRequest;
 pub(crate) use requests::{add_answer, describe_call, describe_request, describe_values};
 pub use uses::KeyInUse;
 pub use verify::{Verification, continues, verify};

@@ -6,6 +6,7 @@ use super::{AuditLog, Class, Outcome, Record};
 use keyraft_core::domain::{ObjectId, PartitionId};
 use keyraft_core::limits;
 use keyraft_protocol::AuditDetails;
+use std::fmt::Display;
 
 pub(super) const MEMBER_START: &str = "member start";
 pub(super) const MEMBER_STOP: &str = "member stop";
@@ -40,9 +41,10 @@ impl AuditLog {
         }
     }
 
-    /// Records what this member has done without a request.
-    pub fn audit_event(&self, action: &str, detail: impl std::fmt::Display) {
-        self.record_own(Record::new(action).with_detail(detail));
+    /// Records what this member has done without a request, in a text and in named fields.
+    pub fn audit_event(&self, action: &str, detail: impl Display, fields: &[(&str, &dyn Display)]) {
+        let record = Record::new(action).with_detail(detail);
+        self.record_own(fields.iter().fold(record, |record, (name, value)| record.with(name, value)));
     }
 
     /// Records that the time of deleted objects has ended.

@@ -24,12 +24,12 @@ use tracing::error;
 /// What is remembered of a request until its result is there.
 #[must_use]
 pub struct AuditedRequest {
-    description: Option<(Class, Record)>,
+    pub(super) description: Option<(Class, Record)>,
     values: Option<ValueRequest>,
     value_name: Option<String>,
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
-    signing: Option<Signing>,
+    pub(super) signing: Option<Signing>,
 }
 
 impl AuditLog {
@@ -206,6 +206,7 @@ impl AuditLog {
             record.add_detail(format!("for {}", call.who));
             record.set("principal", &call.who);
         }
+        description.iter_mut().for_each(|(_, record)| self.add_approver(&request, record));
         let result = execute(request).await;
         if let Some((class, record)) = description {
             self.record_result(class, Record { who: member_principal(from), ..record }, self.cx.me, &result);
@@ -328,7 +329,7 @@ impl AuditLog {
     }
 
     /// Describes a request with the names that this member knows.
-    fn describe(&self, request: &ClientRequest, uses: bool) -> Option<(Class, Record)> {
+    pub(super) fn describe(&self, request: &ClientRequest, uses: bool) -> Option<(Class, Record)> {
         let (class, mut record) = audit::describe_request(request, uses)?;
         let partition = match (request, record.objects.first()) {
             (ClientRequest::KeyCopy(_), Some(exported)) => {

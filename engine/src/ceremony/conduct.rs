@@ -238,7 +238,7 @@ impl Ceremonies {
         failpoints::point("ceremony.ending").await;
         self.propose(LockChange::End(id)).await?;
         info!(code = Event::CeremonyEnded.code(), ceremony = %id, reason, "a ceremony has ended");
-        self.audit.audit_event("ceremony end", format!("{id}: {reason}"));
+        self.audit.audit_event("ceremony end", format!("{id}: {reason}"), &[("ceremony", &id)]);
         self.clean_up().await;
         Ok(())
     }

@@ -87,7 +87,11 @@ impl Ceremonies {
             code = Event::TransportKeyGenerated.code(), ceremony = %id, %purpose, %fingerprint,
             "the token has generated the transport key for a ceremony"
         );
-        self.audit.audit_event("ceremony key", format!("{id} ({purpose}): {fingerprint}"));
+        self.audit.audit_event(
+            "ceremony key",
+            format!("{id} ({purpose}): {fingerprint}"),
+            &[("ceremony", &id), ("purpose", &purpose), ("transport_key", &fingerprint)],
+        );
         failpoints::point("ceremony.key_generated").await;
         Ok(())
     }
@@ -156,7 +160,11 @@ impl Ceremonies {
             code = Event::LockedSmkReceived.code(), ceremony = %id.ceremony, smk = %target,
             "the token has received the locked SMK, and destroyed its transport key"
         );
-        self.audit.audit_event("ceremony receive", format!("{}: locked SMK {target}", id.ceremony));
+        self.audit.audit_event(
+            "ceremony receive",
+            format!("{}: locked SMK {target}", id.ceremony),
+            &[("ceremony", &id.ceremony), ("locked_smk", &target)],
+        );
         failpoints::point("ceremony.key_destroyed").await;
         Ok(())
     }
@@ -194,7 +202,7 @@ impl Ceremonies {
         let ended = self.part.lock().take();
         if let Some(Part { ceremony, .. }) = ended {
             info!(code = Event::CeremonyKeysDestroyed.code(), %ceremony, "the token has no key of the ceremony any more");
-            self.audit.audit_event("ceremony close", ceremony);
+            self.audit.audit_event("ceremony close", ceremony, &[("ceremony", &ceremony)]);
         }
         Ok(())
     }

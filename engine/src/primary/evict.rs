@@ -29,8 +29,11 @@ impl Primary {
         }
         match self.remove_member_if(member, Removal::KeepingQuorum).await {
             Ok(_) => {
-                self.audit
-                    .audit_event("member remove", format!("{named}: its data directory was rolled back"));
+                self.audit.audit_event(
+                    "member remove",
+                    format!("{named}: its data directory was rolled back"),
+                    &[("member", &member)],
+                );
                 error!(
                     code = Event::RolledBackMemberRemoved.code(), %member,
                     "removed {named} from the group: its data directory was older than what it had \

@@ -1,6 +1,7 @@
 //! Records the requests of applications and operators, and hands them to their features.
 
 use super::Dispatcher;
+use crate::audit::AuditedRequest;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
 use futures::FutureExt;
@@ -9,8 +10,8 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, Guard, admit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, FailureKind, Route, Senders, SlotAnswer, SlotCall,
-    SlotRequest,
+    Answer, ApiError, ApiResult, AuditDetails, ClientRequest, FailureKind, Route, Senders, SlotAnswer,
+    SlotCall, SlotRequest,
 };
 use keyraft_state::Command;
 use tracing::info;
@@ -21,6 +22,7 @@ impl Dispatcher {
         &self,
         client: &Admitted<'_>,
         request: ClientRequest,
+        audited: &mut AuditedRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
         self.processes.check_copy_may_answer(&request)?;
@@ -31,7 +33,7 @@ impl Dispatcher {
         let guard = Guard::of(&request);
         let execute = || async {
             if self.approvals.may_apply_to(&request) {
-                return self.route_if_approved(client, request, by).boxed().await;
+                return self.route_if_approved(client, request, audited, by).boxed().await;
             }
             self.route_request(request, by).await
         };
@@ -46,9 +48,13 @@ impl Dispatcher {
         &self,
         client: &Admitted<'_>,
         request: ClientRequest,
+        audited: &mut AuditedRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
-        let unfinished = self.approvals.begin(client.who(), &request).await?;
+        let mut noted = AuditDetails::default();
+        let begun = self.approvals.begin(client.who(), &request, &mut noted).await;
+        self.audit.add_approval(client, &request, audited, noted);
+        let unfinished = begun?;
         let answer = self.route_request(request, by).await?;
         let is_incomplete = matches!(&answer, Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::SendSealed(_)));
         if let Some(step) = unfinished.filter(|_| !is_incomplete) {
@@ -286,9 +292,9 @@ impl Dispatcher {
         mut request: ClientRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
-        let audited = self.audit.begin_request(client, &mut request).await?;
+        let mut audited = self.audit.begin_request(client, &mut request).await?;
         // Boxed, because the type of this future would be too deep for the compiler.
-        let result = self.client(client, request, by).boxed().await;
+        let result = self.client(client, request, &mut audited, by).boxed().await;
         self.audit.finish_request(client, audited, *by, result).await
     }
 }

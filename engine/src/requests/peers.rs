@@ -85,9 +85,11 @@ impl Service {
                 self.execute(typed::check_removal(member)).await?;
             }
             self.0.primary.remove_dead_member(member).await?;
-            self.0
-                .audit
-                .audit_event("member remove", format!("{named}: replaced by a holder of the join secret"));
+            self.0.audit.audit_event(
+                "member remove",
+                format!("{named}: replaced by a holder of the join secret"),
+                &[("member", &member)],
+            );
             tracing::warn!(
                 code = Event::NamesakeReplaced.code(), %member,
                 "removed {named}, which does not answer: an empty member with its name takes its place"
@@ -95,7 +97,11 @@ impl Service {
             role = row.serving_role;
         }
         let invitation = self.execute(typed::invite(INVITATION_LIFE_SECONDS, role)).await?;
-        self.0.audit.audit_event("join secret", format!("invited '{}'", truncated(&applicant.name)));
+        self.0.audit.audit_event(
+            "join secret",
+            format!("invited '{}'", truncated(&applicant.name)),
+            &[("name", &applicant.name)],
+        );
         Ok(PeerAnswer::Invited(SecretBytes(invitation.into_bytes().into()), role))
     }
 
@@ -116,7 +122,11 @@ impl Service {
             add.request = ClientRequest::Management(Box::new(replace));
         }
         let (certificate, topology) = self.execute(add).await?;
-        self.0.audit.audit_event("join secret", format!("enrolled the operator {name}"));
+        self.0.audit.audit_event(
+            "join secret",
+            format!("enrolled the operator {name}"),
+            &[("operator", &name)],
+        );
         Ok(PeerAnswer::Enrolled(certificate, topology))
     }
 

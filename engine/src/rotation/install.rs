@@ -139,13 +139,21 @@ impl Rotation {
         };
         self.propose(install_command(installation, locked, answer, earlier)).await?;
         if let Some(keys) = new_keys {
+            let listed =
+                Vec::from_iter(keys.iter().map(|key| keyraft_core::domain::Fingerprint::of(key).to_string()))
+                    .join(" ");
             self.audit.audit_event(
                 "recovery-key install",
                 format!("{generation}: {}", list_recovery_keys(keys, "and")),
+                &[("generation", &generation), ("recovery_keys", &listed)],
             );
         }
         info!(code = Event::GenerationInstalled.code(), %generation, %reason, "the SMK was rotated");
-        self.audit.audit_event("smk install", format!("{generation}: {reason}"));
+        self.audit.audit_event(
+            "smk install",
+            format!("{generation}: {reason}"),
+            &[("generation", &generation)],
+        );
         Ok(())
     }
 

@@ -146,7 +146,7 @@ impl Rotation {
         failpoints::point("rotation.unused").await;
         self.propose_rotation(RotationChange::Retire(generation)).await?;
         info!(code = Event::GenerationRetired.code(), %generation, "a generation of the SMK was retired");
-        self.audit.audit_event("smk retire", generation);
+        self.audit.audit_event("smk retire", generation, &[("generation", &generation)]);
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use keyraft_core::domain::{
     ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId, KeyAlgorithm, KeyDefaults,
     KeyFingerprint, KeyLock, LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient,
     NoFingerprint, ObjectClass, ObjectId, PartitionChange, PartitionId, PartitionSettings, Principal,
-    QuotaUsage, RecoveryCopy, Resource, Role, Unlocked,
+    QuotaUsage, RecordedScope, RecoveryCopy, Resource, Role, Unlocked,
 };
 use keyraft_protocol::{
     Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, Batch, BatchPart, CallTarget,
@@ -61,6 +61,8 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         PartitionChange::Unprotect(vec![OBJECT]),
         PartitionChange::Purge(vec![OBJECT]),
         PartitionChange::RefuseUnlocked(true),
+        PartitionChange::RecordUses(RecordedScope::Partition, true),
+        PartitionChange::RecordUses(RecordedScope::Keys(vec![OBJECT]), false),
     ];
     let purposes = [
         Certification::AddClient { partition: name(), role: ClientRole::User, host_config: Some(name()) },
@@ -254,6 +256,7 @@ pub fn commands() -> Vec<Command> {
     let of_values = crate::values::object_changes(objects[0].clone());
     let of_objects = [
         ObjectChange::Create { objects: objects.clone(), protected: true },
+        ObjectChange::CreateRecorded { objects: objects.clone(), protected: true },
         ObjectChange::Replace(objects[0].clone()),
         ObjectChange::Restrict { object: objects[0].clone(), locks: true },
         ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Ordinary },

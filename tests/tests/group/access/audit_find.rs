@@ -300,3 +300,36 @@ async fn local_commands_name_the_person_and_have_named_details() {
         "{syslog}"
     );
 }
+
+#[tokio::test]
+async fn approved_signature_is_found_with_its_approvers() {
+    let group = form(2).await;
+    make_primary(&group, 1).await;
+    let script =
+        "$K key create ec:p256 --label root; $K operator add ann --out ann; $K operator add bob --out bob
+        $K approval set --required 2 --approvers ann,bob";
+    shell(&group, script).await;
+    let sign = "key sign root --in foreign.pem --out root.sig";
+    run(&group, 0, sign, Exit::NeedsApproval).await;
+    let all = all_records(&group).await;
+    let refusal = &all
+        .iter()
+        .find(|it| it.action == "sign" && it.outcome == Outcome::Refused)
+        .expect("is recorded")
+        .details;
+    assert!(refusal["step"].contains("sign 32 bytes") && !refusal.contains_key("approvers"), "{refusal:?}");
+    let (id, first) = (&refusal["approval"], group.status(0).await.members.remove(0).address);
+    for who in ["ann", "bob"] {
+        run_json(&group, &format!("--operator {who} --via {first} approval approve {id}")).await;
+    }
+    run(&group, 0, sign, Exit::Done).await;
+    let details = find(&group, "root.sig --data foreign.pem", "made").await["records"][0]["details"].take();
+    assert_eq!(json!([details["approval"], details["approvers"]]), json!([id, "ann bob"]));
+    find(&group, "foreign.pem --key root", "not-made").await;
+    let all = all_records(&group).await;
+    let forwarded =
+        all.iter().find(|it| it.action == "approval approve" && it.who == "member:m1").expect("is recorded");
+    assert_eq!(forwarded.details["principal"], "operator:ann");
+    run_json(&group, "audit set --uses true").await;
+    run(&group, 0, "audit set --uses false", Exit::NeedsApproval).await;
+}

@@ -217,6 +217,7 @@ fn describe(record: &Record) -> String {
         ("for", Some(record.who.clone())),
         ("login uid", record.login_uid.map(|uid| uid.to_string())),
         ("sudo user", record.sudo_user.clone()),
+        ("approved by", record.details.get("approvers").cloned()),
         ("partition", record.partition.clone()),
         ("key", record.label.clone()),
         ("object", record.objects.first().map(ToString::to_string).or(record.detail.clone())),
