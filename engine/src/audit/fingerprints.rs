@@ -3,8 +3,11 @@
 use crate::context::Context;
 use crate::keyring::Keyring;
 use data_encoding::HEXLOWER;
-use keyraft_core::domain::{EnvelopeContent, Fingerprint, Generation, KeyFingerprint, ObjectClass, ObjectId};
+use keyraft_core::domain::{
+    EnvelopeContent, Fingerprint, Generation, KeyFingerprint, ObjectClass, ObjectId, SessionObjectId,
+};
 use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Sealed, SlotAnswer};
 use keyraft_token::{Token, fingerprint_without_token};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -26,18 +29,70 @@ impl From<KeyFingerprint> for Known {
     }
 }
 
+/// Why this member cannot tell which key a session object is.
+#[derive(Clone, Copy)]
+pub(super) enum UnknownKey {
+    NotSent(SessionObjectId),
+    DoesNotOpen,
+}
+
+impl UnknownKey {
+    /// A token may still have had the key. Its signature must not leave with a record that does not name the key.
+    pub fn withhold(self, result: &mut ApiResult<Answer>) {
+        let Ok(Answer::Slot(reply) | Answer::Operator { reply, .. }) = result else { return };
+        match self {
+            Self::NotSent(name) => reply.answer = SlotAnswer::SendSealed(name),
+            Self::DoesNotOpen => {
+                *result = Err(ApiError::new(
+                    FailureKind::NotInSync,
+                    "this member cannot open the session object for its audit log",
+                ))
+            }
+        }
+    }
+}
+
 #[derive(derive_new::new)]
 pub(super) struct Fingerprints {
     cx: Arc<Context>,
     keys: Option<(Arc<Keyring>, Token)>,
     #[new(default)]
     known: RwLock<BTreeMap<ObjectId, Known>>,
+    #[new(default)]
+    of_sessions: RwLock<BTreeMap<SessionObjectId, Option<String>>>,
 }
 
 impl Fingerprints {
     /// A key's fingerprint, as far as it is known without a call to the token.
     pub fn get(&self, key: ObjectId) -> Option<String> {
         if let Known::Value(value) = self.look_up(key)? { Some(HEXLOWER.encode(&value.0)) } else { None }
+    }
+
+    /// The fingerprint of a private session key. An error if this member has never been able to open it.
+    pub fn of_session(
+        &self,
+        name: SessionObjectId,
+        sealed: Option<&Sealed>,
+    ) -> Result<Option<String>, UnknownKey> {
+        if let Some(known) = self.of_sessions.read().get(&name) {
+            return Ok(known.clone());
+        }
+        let Some((keyring, _)) = &self.keys else { return Ok(None) };
+        let content = keyring.open_sealed(
+            name,
+            sealed.ok_or(UnknownKey::NotSent(name))?,
+            cryptoki_sys::CKR_KEY_HANDLE_INVALID,
+        );
+        let fingerprint = match fingerprint_without_token(&content.map_err(|_| UnknownKey::DoesNotOpen)?) {
+            Some(KeyFingerprint::Public(value)) => Some(value.to_string()),
+            _ => None,
+        };
+        let mut known = self.of_sessions.write();
+        if known.len() >= limits::AUDIT_KEYS_MAX {
+            known.clear();
+        }
+        known.insert(name, fingerprint.clone());
+        Ok(fingerprint)
     }
 
     pub fn needs_token(&self, key: ObjectId) -> bool {

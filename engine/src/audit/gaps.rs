@@ -19,6 +19,8 @@ pub enum GapKind {
     Unavailable,
     /// No quorum has confirmed the list of members.
     NoQuorum,
+    /// No other member holds a head of the log.
+    Unconfirmed,
     /// A member has left the group.
     Removed,
     /// The group was restored, or its quorum was forced.
@@ -56,7 +58,7 @@ impl Gap {
 
     /// True if a later attempt may find it closed.
     pub fn is_temporary(&self) -> bool {
-        matches!(self.kind, GapKind::Unavailable | GapKind::NoQuorum)
+        matches!(self.kind, GapKind::Unavailable | GapKind::NoQuorum | GapKind::Unconfirmed)
     }
 
     /// True if it reaches beyond this time.
@@ -73,6 +75,7 @@ impl fmt::Display for Gap {
         match self.kind {
             GapKind::Unavailable => write!(f, "{member} has not sent all its records"),
             GapKind::NoQuorum => write!(f, "no quorum confirms that these are all members"),
+            GapKind::Unconfirmed => write!(f, "the log of {member} may have been cut"),
             GapKind::Removed => write!(f, "{member} was a member before {until}, and its log is missing"),
             GapKind::Epoch => {
                 write!(f, "the group was restored or forced before {until}, so logs may be missing")

@@ -7,7 +7,7 @@ use keyraft_protocol::AuditFileName;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -55,12 +55,24 @@ pub(super) fn list_shares(dir: &Path) -> io::Result<BTreeMap<String, Vec<AuditFi
     Ok(shares)
 }
 
+/// The chain gives up half of the space once records outlast their files.
+pub(super) fn room_of_chain(dir: &Path, keep_bytes: u64) -> u64 {
+    if dir.join(KEPT).exists() { keep_bytes / 2 } else { keep_bytes }
+}
+
 /// Deletes the oldest file of the chain. False if it does not begin before this record. It can be repeated after a crash.
-pub(super) fn delete_oldest(dir: &Path, before: u64, keep_bytes: u64) -> io::Result<bool> {
+/// Without `keep_bytes`, its records are not kept.
+pub(super) fn delete_oldest(dir: &Path, before: u64, keep_bytes: Option<u64>) -> io::Result<bool> {
     let files = list_files(dir)?;
     let Some(oldest) = files.first().filter(|file| file.first < before && files.len() > 1) else {
         return Ok(false);
     };
+    let Some(keep_bytes) = keep_bytes else { return remove(oldest).map(|()| true) };
+    for later in &files[1..] {
+        if is_begun_by_older_release(later)? {
+            return remove(oldest).map(|()| true);
+        }
+    }
     let content = oldest.read()?;
     let mut shares = BTreeMap::<_, Vec<_>>::new();
     for (place, line) in content.lines().filter_map(|line| Some((Place::of(line)?, line))) {
@@ -76,6 +88,14 @@ pub(super) fn delete_oldest(dir: &Path, before: u64, keep_bytes: u64) -> io::Res
     }
     trim(dir, room)?;
     remove(oldest).map(|()| true)
+}
+
+/// Such a file, from a downgrade, lacks the heads of the shares. So nothing would link the records before it to the chain.
+fn is_begun_by_older_release(file: &AuditFile) -> io::Result<bool> {
+    let mut line = Vec::new();
+    BufReader::new(File::open(&file.path)?.take(limits::AUDIT_READ_MAX_BYTES))
+        .read_until(b'\n', &mut line)?;
+    Ok(super::Record::parse(&line).is_some_and(|record| record.share.is_none()))
 }
 
 /// Appends those of the numbered lines that the directory lacks.

@@ -2,7 +2,7 @@
 
 use super::queue::RECORDS_LOST;
 use super::recording::member_principal;
-use super::{AuditLog, Class, Outcome, Record};
+use super::{AuditLog, Class, Outcome, Record, share};
 use keyraft_core::domain::{ObjectId, PartitionId};
 use keyraft_core::limits;
 use keyraft_protocol::AuditDetails;
@@ -68,7 +68,10 @@ impl AuditLog {
     pub(super) fn stamped(&self, mut record: Record) -> Record {
         let (group, member) = self.names.clone();
         (record.time_ms, record.group, record.member) = (self.cx.clock.unix().0, Some(group), member);
-        record.share.get_or_insert_with(|| super::share::GROUP.into());
+        let name = record.share.get_or_insert_with(|| share::GROUP.into());
+        if record.signature_sha256.is_some() && *name == share::OTHER {
+            *name = share::OVERFLOW.into();
+        }
         record
     }
 

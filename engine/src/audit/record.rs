@@ -14,8 +14,10 @@ pub mod share {
     pub const GROUP: &str = "_group";
     /// The records `key in use`.
     pub const KEYS: &str = "_keys";
-    /// The requests of callers that have no right to them.
+    /// The requests of callers that have no right to them. It never has a signature.
     pub const OTHER: &str = "_other";
+    /// The records of partitions that have no share, or that a lagging member did not know the caller to have.
+    pub const OVERFLOW: &str = "_overflow";
 }
 
 /// How a request is recorded.

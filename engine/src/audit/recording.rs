@@ -1,5 +1,6 @@
 //! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
 
+use super::fingerprints::UnknownKey;
 use super::requests::{
     attempted_use, called_partition, first_disclosed_name, generates_key, partition_change, requested_name,
     slot_request,
@@ -30,6 +31,7 @@ pub struct AuditedRequest {
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
     pub(super) signing: Option<Signing>,
+    unknown_key: Option<UnknownKey>,
 }
 
 impl AuditLog {
@@ -42,9 +44,12 @@ impl AuditLog {
         let (partition, call) = (called_partition(request), slot_request(request));
         let is_recorded = call.is_some_and(|call| self.records_use(partition, call));
         let signing = call.and_then(|call| Signing::of(partition, call, is_recorded));
+        let fingerprint =
+            call.filter(|_| is_recorded).map_or(Ok(None), |call| self.session_fingerprint(call));
         let mut description = self.describe(request, is_recorded);
         if let Some((class, record)) = &mut description {
             record.who.clone_from(&client.who().0);
+            record.fingerprint = fingerprint.clone().unwrap_or_default();
             // An application's login names the person, so its uses need not ask the kernel again.
             if *class == Class::Change || !matches!(request, ClientRequest::Slot(_)) {
                 self.add_person(client.caller(), record);
@@ -74,6 +79,7 @@ impl AuditLog {
             value_name: requested_name(request),
             partition,
             signing,
+            unknown_key: fingerprint.err(),
             attempted: attempted_use(request),
         })
     }
@@ -82,10 +88,13 @@ impl AuditLog {
     pub async fn finish_request(
         &self,
         client: &Admitted<'_>,
-        AuditedRequest { description, values, value_name, partition, attempted, signing }: AuditedRequest,
+        audited: AuditedRequest,
         by: MemberId,
-        result: ApiResult<Answer>,
+        mut result: ApiResult<Answer>,
     ) -> ApiResult<Answer> {
+        let AuditedRequest { description, values, value_name, partition, attempted, signing, unknown_key } =
+            audited;
+        unknown_key.inspect(|key| key.withhold(&mut result));
         let who = client.who();
         let lacks_grant = result
             .as_ref()
@@ -184,11 +193,12 @@ impl AuditLog {
         if is_recorded && (self.check_may_record().is_err() || self.needs_token_for(&call.request)) {
             return None;
         }
+        let fingerprint = if is_recorded { self.session_fingerprint(&call.request).ok()? } else { None };
         let result = execute()?;
         if is_recorded && let Some((class, mut record)) = audit::describe_call(call, true) {
             (record.who, record.partition) = (call.who.0.clone(), self.shown_partition(call.partition()));
             record.share = Some(share_of(record.partition.as_deref()));
-            self.record_result(class, record, self.cx.me, &result);
+            self.record_result(class, Record { fingerprint, ..record }, self.cx.me, &result);
         }
         Some(self.release_signature(Signing::of(call.partition(), &call.request, is_recorded), result))
     }
@@ -316,7 +326,7 @@ impl AuditLog {
 
     /// Why this member refuses uses of keys for the sake of its audit log.
     pub fn audit_refusal(&self) -> Option<ApiError> {
-        self.check_may_record().err().filter(|_| self.cx.state.read(|state| state.options().audit_uses))
+        self.check_may_record().err().filter(|_| self.cx.state.read(keyraft_state::State::may_record_uses))
     }
 
     pub(super) fn report_audit_problem(&self, problem: String) {

@@ -30,7 +30,7 @@ fn log_with(actions: &[&str]) -> (TempDir, Vec<AuditFile>, AuditHead) {
 }
 
 fn delete_before(dir: &Path, seq: u64, keep_bytes: u64) {
-    while kept::delete_oldest(dir, seq, keep_bytes).expect("deletes") {}
+    while kept::delete_oldest(dir, seq, Some(keep_bytes)).expect("deletes") {}
 }
 
 fn in_share(share: &str) -> Record {
@@ -158,7 +158,7 @@ fn quiet_share_outlasts_a_busy_one_and_every_change_of_its_records_is_found() {
         // A crash before the deletion makes the member keep the same lines again.
         let oldest = list_files(dir).expect("lists").remove(0).path;
         let bytes = fs::read(&oldest).expect("reads");
-        kept::delete_oldest(dir, written.kept_from, KEEP).expect("deletes");
+        kept::delete_oldest(dir, written.kept_from, Some(KEEP)).expect("deletes");
         fs::write(oldest, bytes).expect("writes");
         assert_eq!(problems(dir, written), "");
         delete_before(dir, written.kept_from, KEEP);
@@ -182,6 +182,8 @@ fn quiet_share_outlasts_a_busy_one_and_every_change_of_its_records_is_found() {
         "{numbers:?}"
     );
     assert_eq!(gaps(), ["web"]);
+    let bytes: usize = read_log(dir, 0).expect("lists").map(|line| line.expect("reads").bytes.len()).sum();
+    assert!(bytes as u64 <= KEEP + 3 * KEEP / limits::AUDIT_FILES_MIN, "{bytes}");
     let path = AuditFile::new(&dir.join("kept/ca"), 1).path;
     let original = fs::read(&path).expect("reads");
     for at in 0..original.len() {
@@ -235,4 +237,21 @@ fn records_never_go_to_a_file_that_was_moved_or_replaced() {
         let newest = AuditFile::new(dir.path(), if is_replaced { 1 } else { 4 });
         assert!(has_record(&newest.path) && !has_record(&moved));
     }
+}
+
+#[test]
+fn files_of_a_downgrade_raise_no_alarm_when_they_are_deleted() {
+    let dir = tempdir().expect("a directory");
+    let dir = dir.path();
+    let write =
+        || Writer::open(dir).expect("opens").append(&mut vec![in_share("ca"); 3], SMALL).expect("writes");
+    let older =
+        Record { seq: 4, prev: data_encoding::HEXLOWER.encode(&write().hash), ..Record::new("member start") };
+    fs::write(AuditFile::new(dir, 4).path, serde_json::to_string(&older).expect("encodes") + "\n")
+        .expect("writes");
+    let [.., head] = [(); 3].map(|()| write());
+    while kept::delete_oldest(dir, u64::MAX, Some(u64::MAX)).expect("deletes") {
+        assert_eq!(problems(dir, AuditHead { kept_from: head.seq, ..head }), "");
+    }
+    assert_eq!(read_log(dir, 0).expect("lists").count(), 9);
 }

@@ -1,6 +1,7 @@
 //! Decides which uses are recorded, and notes once a day each key that signs. These notes, and not the history of the
 //! settings, show later whether all signatures of a key were recorded, whatever was copied, moved or cut off.
 
+use super::fingerprints::UnknownKey;
 use super::requests::{called_partition, slot_request};
 use super::{AuditLog, Class, Outcome, Record, share};
 use cryptoki_sys::CKM_RSA_X_509;
@@ -167,6 +168,18 @@ impl AuditLog {
     /// True if the fingerprint of this call's key has yet to be computed by the token.
     pub(super) fn needs_token_for(&self, request: &SlotRequest) -> bool {
         matches!(used_key(request), Some(KeyRef::Object(key)) if self.fingerprints.needs_token(*key))
+    }
+
+    /// The fingerprint of the session object with which a call signs.
+    pub(super) fn session_fingerprint(&self, request: &SlotRequest) -> Result<Option<String>, UnknownKey> {
+        match request {
+            SlotRequest::Use { key: KeyRef::Session { name, sealed }, kind, mechanism, .. }
+                if is_signature(kind, mechanism) =>
+            {
+                self.fingerprints.of_session(*name, sealed.as_deref())
+            }
+            _ => Ok(None),
+        }
     }
 
     pub(super) fn add_fingerprint(&self, record: &mut Record) {

@@ -101,7 +101,7 @@ impl Writer {
             }
             if let Some(name) = &mut record.share {
                 if self.shares.len() >= limits::AUDIT_SHARES_MAX && !self.shares.contains_key(name) {
-                    *name = share::OTHER.into();
+                    *name = share::OVERFLOW.into();
                 }
                 record.share_prev =
                     shares.get(name).or_else(|| self.shares.get(name)).map(|hash| HEXLOWER.encode(hash));
@@ -134,8 +134,9 @@ impl Writer {
         (AuditFile::new(&self.dir, self.head.seq.saturating_add(1)), 0, None)
     }
 
-    /// The first record of the newest files that together have `keep_bytes`.
+    /// The first record of the newest files that together have the chain's part of `keep_bytes`.
     fn oldest_to_keep(&self, keep_bytes: u64) -> io::Result<u64> {
+        let keep_bytes = super::kept::room_of_chain(&self.dir, keep_bytes);
         let mut total = 0u64;
         for file in list_files(&self.dir)?.iter().rev() {
             total = total.saturating_add(file.length()?.min(limits::AUDIT_READ_MAX_BYTES));

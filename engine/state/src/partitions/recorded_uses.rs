@@ -15,6 +15,12 @@ pub(crate) struct RecordedUses {
 }
 
 impl State {
+    /// False if no use of any key is recorded.
+    pub fn may_record_uses(&self) -> bool {
+        let RecordedUses { partitions, objects } = &self.recorded_uses;
+        self.options.audit_uses || !partitions.is_empty() || !objects.is_empty()
+    }
+
     /// True if a partition is set to record the uses of all its keys.
     pub fn records_uses_in(&self, partition: PartitionId) -> bool {
         self.recorded_uses.partitions.contains_key(&partition)

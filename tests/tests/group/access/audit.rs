@@ -362,13 +362,17 @@ async fn full_disk_does_what_the_option_says() {
     let key = create_at(socket, "before", P256).await.expect("creates");
     let readable = group.json(1, &["key", "create", "aes:128", "--extractable", "--no-sensitive"]).await;
     let readable = ObjectId(readable["objects"][0]["object"].as_u64().expect("is a number"));
-    set_option(&group, 1, "audit_uses", "true").await;
+    run_json(&group, "key protect before").await;
     set_option(&group, 1, "audit_full", "stop").await;
 
     let filler = disk.fill();
     create(&objects(socket, limits::ATTEMPT), "refused", P256).await.expect_err("is refused");
     wait_logged([&group.members[1]], &[Event::AuditNotWritten.code()]).await;
     assert_eq!(sign_once(socket, &key, None, STEP_LIMIT).await, Err(FailureKind::NotInSync));
+    let health =
+        keyraft_node::member_client::request(socket, STEP_LIMIT, keyraft_protocol::typed::health_reports())
+            .await;
+    assert!(health.expect("answers")[1].report.as_ref().is_some_and(|report| report.refuses.is_some()));
     let read = objects(socket, limits::ATTEMPT).read(readable).await;
     assert!(
         read.is_err_and(|failure| failure.message.contains("audit log")),

@@ -15,6 +15,7 @@ use keyraft_tests::clients::{PIN, module, set_user_pin};
 use keyraft_tests::commands::{make_primary, remove_member, run, run_json};
 use keyraft_tests::group::{program, write_private};
 use keyraft_tests::keys::{create_at, sign_once};
+use keyraft_tests::logs::wait_audit_confirmed;
 use keyraft_tests::{Group, STEP_LIMIT, eventually, root};
 use serde_json::{Value, json};
 use std::fs;
@@ -27,6 +28,9 @@ async fn form(members: usize) -> Group {
     let mut group = Group::prepare(&vec![Embedded; members]);
     group.create_group().await;
     shell(&group, FOREIGN).await;
+    for index in (0..members).filter(|_| members > 1) {
+        wait_audit_confirmed(&group, index, members - 1).await;
+    }
     group
 }
 
@@ -114,9 +118,14 @@ async fn certificates_crls_and_signatures_of_real_programs_are_found() {
             );
         }
     }
-    for doubtful in
-        ["forged.der", "parts.sig --data ca.cnf", "random.sig", "random.sig --key ec", "random.sig --key mac"]
-    {
+    for doubtful in [
+        "ec.pem --key rsa",
+        "forged.der",
+        "parts.sig --data ca.cnf",
+        "random.sig",
+        "random.sig --key ec",
+        "random.sig --key mac",
+    ] {
         find(&group, doubtful, "unknown").await;
     }
     find(&group, "foreign.pem", "not-made").await;
@@ -169,6 +178,11 @@ async fn no_signature_is_denied_while_a_gap_could_hide_it() {
     shell(&group, "cp -r c/data/audit edited; sed -i /signature_sha256/s/uid:/client:/ edited/*").await;
     find(&group, "root.csr --copy m3=edited", "unknown").await;
     run(&group, 0, "audit verify --all --copy m3=edited", Exit::CheckFailed).await;
+    assert!(
+        run(&group, 0, "audit verify --all --copy m9=c/data/audit", Exit::CheckFailed)
+            .await
+            .contains("gap: the log of m9 may have been cut")
+    );
 
     group.kill(1);
     group.start(1).await;
@@ -239,11 +253,22 @@ async fn copies_of_a_recorded_key_are_recorded() {
         let SlotAnswer::Created(mut created) = call(&group, request).await else { panic!("no object") };
         key = created.remove(0).key;
         let (mechanism, data) = (Mechanism::plain(CKM_ECDSA), SecretBytes(vec![sequence as u8; 32].into()));
+        if let KeyRef::Session { name, .. } = key {
+            // The token has this key already, but the record could not name it.
+            let key = KeyRef::Session { name, sealed: None };
+            let request = SlotRequest::Use {
+                key,
+                kind: UseKind::Sign,
+                mechanism: mechanism.clone(),
+                data: data.clone(),
+            };
+            assert!(matches!(call(&group, request).await, SlotAnswer::SendSealed(_)));
+        }
         let signed =
             call(&group, SlotRequest::Use { key: key.clone(), kind: UseKind::Sign, mechanism, data }).await;
         let SlotAnswer::Output(signature) = signed else { panic!("no signature") };
         fs::write(group.path("copy.sig"), &*signature.0).expect("writes");
-        find(&group, "copy.sig", "made").await;
+        find(&group, "copy.sig --key root", "made").await;
     }
     find(&group, "foreign.pem", "not-made").await;
 }

@@ -140,6 +140,9 @@ impl Sources {
                 *text = text.replace(&*dir.to_string_lossy(), "audit");
             }
             let held_by = add_holders(&mut result, &holders, member);
+            if held_by.is_empty() && holders.iter().any(|(holder, _)| *holder != member) {
+                found.gaps.push(Gap::new(GapKind::Unconfirmed, Some(member), None));
+            }
             found.logs.push(Log { member, dir, result, held_by });
         }
         Ok(files)

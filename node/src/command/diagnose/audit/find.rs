@@ -20,7 +20,7 @@ pub struct AuditFind {
     /// For a signature: the file that it claims to sign, which is compared with the record
     #[arg(long, value_name = "FILE")]
     pub data: Option<PathBuf>,
-    /// Object id or label of the key that seems to have signed. Then gaps that only concern other keys do not matter
+    /// Object id or label of the key that seems to have signed. Then the records and gaps of other keys do not count
     #[arg(long, value_name = "KEY")]
     pub key: Option<String>,
     /// The partition of that key. Without it, 'default'
@@ -44,9 +44,10 @@ enum Verdict {
 struct Search {
     signatures: BTreeSet<String>,
     data: Option<BTreeSet<String>>,
+    key: Option<ObjectId>,
     fingerprint: Option<String>,
     found: Vec<(MemberId, Record)>,
-    /// The records that have either the signature or the data.
+    /// The records that have only the signature or only the data, or are of another key.
     similar: Vec<Record>,
     /// The shares in which the key's signatures were recorded.
     shares: BTreeSet<String>,
@@ -54,6 +55,14 @@ struct Search {
 }
 
 impl Search {
+    /// Any client can put the name of a CA into a certificate, and sign it with a key of its own.
+    fn is_of_key(&self, record: &Record) -> bool {
+        match record.fingerprint {
+            Some(_) if self.fingerprint.is_some() => record.fingerprint == self.fingerprint,
+            _ => self.key.is_none() || record.objects.first() == self.key.as_ref(),
+        }
+    }
+
     fn add(&mut self, member: MemberId, record: &Record) {
         if let Some(signature) = &record.signature_sha256 {
             let has_data = self
@@ -61,8 +70,10 @@ impl Search {
                 .as_ref()
                 .map(|all| record.data_sha256.as_ref().is_some_and(|hash| all.contains(hash)));
             match (self.signatures.contains(signature), has_data) {
-                (true, None | Some(true)) => self.found.push((member, record.clone())),
-                (true, Some(false)) | (false, Some(true)) => self.similar.push(record.clone()),
+                (true, None | Some(true)) if self.is_of_key(record) => {
+                    self.found.push((member, record.clone()))
+                }
+                (true, _) | (false, Some(true)) => self.similar.push(record.clone()),
                 (false, None | Some(false)) => {}
             }
             self.found.truncate(limits::AUDIT_FINDINGS_MAX);
@@ -84,7 +95,7 @@ impl Search {
     /// Leaves the gaps that could hide the record.
     fn select_gaps(&self, gaps: &mut Vec<Gap>, since: u64) {
         let matters = |name: &str| {
-            [share::GROUP, share::KEYS, share::OTHER].contains(&name) || self.shares.contains(name)
+            [share::GROUP, share::KEYS, share::OVERFLOW].contains(&name) || self.shares.contains(name)
         };
         gaps.retain(|gap| gap.share.as_deref().is_none_or(matters));
         for ((member, share), until) in self.not_recorded_until.iter().filter(|(_, until)| **until > since) {
@@ -115,7 +126,7 @@ impl AuditFind {
                 .pop()
                 .and_then(|it| Some(it.value().ok()?.to_string()));
             search.fingerprint = fingerprint.or(row.bytes(AttributeType::PUBLIC_KEY_INFO).map(sha256_hex));
-            algorithm = row.algorithm;
+            (search.key, algorithm) = (Some(row.object), row.algorithm);
         }
         let add = |member, record: &Record, _: &[u8]| {
             search.add(member, record);
@@ -165,9 +176,18 @@ impl AuditFind {
         };
         let (why, help) = if !search.found.is_empty() {
             let content = if search.data.is_some() { " over this content" } else { "" };
-            return (Verdict::Made, format!("made: the group has made this signature{content}"), None);
+            return (
+                Verdict::Made,
+                format!("made: the group has made this signature{content}, with the key below"),
+                None,
+            );
         } else if !logs.problems().is_empty() {
             ("an audit log was changed", "run 'keyraft audit verify --all'")
+        } else if search.similar.iter().any(|record| has_signature(record) && !search.is_of_key(record)) {
+            (
+                "the group has made this signature, but with another key",
+                "check who may use the key in these records",
+            )
         } else if search.similar.iter().any(has_signature) {
             (
                 "the group has made this signature, but its record does not show this content",
