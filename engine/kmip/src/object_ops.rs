@@ -114,11 +114,7 @@ impl Call<'_> {
         let registered = object.stored.get(Tag::KEY_WRAPPING_DATA).filter(|_| wrap_type != Some(NOT_WRAPPED));
         let value = match (self.payload.get(Tag::KEY_WRAPPING_SPECIFICATION), registered) {
             (Some(specification), _) => self.wrap(&object, format, specification).await?,
-            (None, Some(data)) => self.wrap(&object, format, data).await.map_err(|mut failure| {
-                failure.message =
-                    format!("object {id} cannot be wrapped as it was registered: {}", failure.message);
-                failure
-            })?,
+            (None, Some(data)) => self.wrap_as_registered(&object, format, data).await?,
             (None, None) => self.value_in_clear(&object, format).await?,
         };
         self.clear_fresh(&object).await;

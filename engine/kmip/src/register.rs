@@ -16,6 +16,15 @@ use keyraft_core::domain::{
 };
 use keyraft_protocol::{ApiError, CreatedObject, KeyRef, Persistence, SlotRequest};
 
+fn check_readable(attributes: &Item) -> Result<()> {
+    let protections = [Tag::SENSITIVE.boolean(true), Tag::EXTRACTABLE.boolean(false)];
+    if attributes.fields().iter().any(|item| protections.contains(item)) {
+        Err(needs_no_encoding())
+    } else {
+        Ok(())
+    }
+}
+
 impl Call<'_> {
     pub async fn register(&mut self) -> Result<Vec<Item>> {
         let (class, tag) = object_type::read(self.payload.require(Tag::OBJECT_TYPE)?)?;
@@ -32,7 +41,8 @@ impl Call<'_> {
         let (attributes, number) = self.registered_attributes(class, value)?;
         let object = key_block::read(class, value, number)?;
         let settings = self.settings().await?;
-        let template = self.registered_template(class, object.algorithm(), value, &attributes, settings)?;
+        let template =
+            self.registered_template(class, object.algorithm(), value, &attributes, settings).await?;
         self.create_one(&object, &template, settings, None).await
     }
 
@@ -41,16 +51,12 @@ impl Call<'_> {
         settings.require(Feature::KmipUnwrapping, "Register of a wrapped key")?;
         let wrapping = self.read_wrapping(data, ObjectClass::PrivateKey).await?;
         let (attributes, number) = self.registered_attributes(class, value)?;
-        let sensitive = Tag::SENSITIVE.boolean(true);
         if wrapping.is_encoded {
-            if attributes
-                .fields()
-                .iter()
-                .any(|item| *item == sensitive || *item == Tag::EXTRACTABLE.boolean(false))
-            {
-                return Err(needs_no_encoding());
-            }
-            return self.register_clear(class, &self.decode_key_value(value, &wrapping).await?).await;
+            check_readable(&attributes)?;
+            let value = self.decode_key_value(value, &attributes, &wrapping).await?;
+            // The Key Value can have further attributes.
+            check_readable(&self.registered_attributes(class, &value)?.0)?;
+            return self.register_clear(class, &value).await;
         }
         if !class.is_resident() {
             return Err(
@@ -62,11 +68,12 @@ impl Call<'_> {
         if attributes.fields().contains(&Tag::SENSITIVE.boolean(false)) {
             return Err(Reason::PermissionDenied.because("a key that is wrapped with No Encoding stays sensitive: leave out Sensitive = false, or register it in clear"));
         }
-        let mut attributes = overriding(attributes.fields().to_vec(), &[sensitive]).fields().to_vec();
+        let mut attributes =
+            overriding(attributes.fields().to_vec(), &[Tag::SENSITIVE.boolean(true)]).fields().to_vec();
         attributes.extend(block.get(Tag::CRYPTOGRAPHIC_LENGTH).cloned());
         let attributes = Tag::ATTRIBUTES.structure(attributes);
         let key = self.wrapped_key_type(class, block, number, &attributes, &wrapping).await?;
-        let mut template = self.registered_template(class, Some(key), value, &attributes, settings)?;
+        let mut template = self.registered_template(class, Some(key), value, &attributes, settings).await?;
         template.extend(key_template(class, key.key_type()));
         template.insert(A::TOKEN, V::Bool(true));
         if key.is_pair() {
@@ -132,7 +139,7 @@ impl Call<'_> {
         Ok((attributes, number))
     }
 
-    fn registered_template(
+    async fn registered_template(
         &self,
         class: ObjectClass,
         key: Option<KeyAlgorithm>,
@@ -154,6 +161,7 @@ impl Call<'_> {
         // Get wraps the key anew. The wrapped key itself is not stored, because other clients could read and unwrap it.
         if let Some(data) = in_block(Tag::KEY_WRAPPING_DATA) {
             edit.store(data.clone());
+            edit.store(self.wrapping_group().await?);
         }
         let mut template = edit.finish()?;
         if class.is_resident() && settings.level.supports(Feature::KeyOwners) {

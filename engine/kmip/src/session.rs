@@ -272,6 +272,23 @@ mod tests {
     }
 
     #[test]
+    fn key_from_another_group_is_not_wrapped_with_whatever_has_the_old_identifier() {
+        let class = keyraft_core::domain::ObjectClass::SecretKey;
+        let record = keyraft_core::domain::AttributeRecord { class, algorithm: None, attributes: [].into() };
+        let (mut key, data) =
+            (crate::object::Object::of_record(&record), Tag::KEY_WRAPPING_DATA.structure([]));
+        let slot = Slot::new(|request| async { group_at_level_2(request) }.boxed());
+        let objects = &ObjectClient::new(slot, 0).with_pin(secret(&[]));
+        let call = Call { objects, version: Version::V2_0, now: 0, payload: &data, placeholder: &mut None };
+        // In its own group, the port goes on to read the data.
+        for (group, reason) in [(1, Reason::MissingData), (2, Reason::WrappingObjectNotFound)] {
+            key.stored = Tag::ATTRIBUTES.structure([Tag(0x54_0001).bytes(&[group; 8])]);
+            let result = call.wrap_as_registered(&key, None, &data).now_or_never().expect("does not wait");
+            assert_eq!(result.map_err(|failure| failure.reason), Err(reason));
+        }
+    }
+
+    #[test]
     fn batch_stops_at_an_error_unless_it_asks_to_continue() {
         let (version, failed) = (Version(2, 1), Some(Reason::OperationNotSupported as u32));
         let with = |options: &[Item]| reasons(version, options, &[QUERY, CERTIFY, QUERY]);

@@ -15,6 +15,9 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, CreateMethod, CreatedObject, KeyRef, Persistence, SlotRequest};
 
+/// Stored beside Key Wrapping Data: the group in which its identifier means the wrapping key. KMIP leaves this tag to vendors.
+const WRAPPING_GROUP: Tag = Tag(0x54_0001);
+
 /// What a Key Wrapping Specification or Key Wrapping Data says.
 pub(crate) struct Wrapping {
     key: Object,
@@ -44,8 +47,11 @@ impl Wrapping {
 /// True if two values of CKA_KEYRAFT_KMIP_ATTRIBUTES have the same Key Wrapping Data. A client that could change it would
 /// choose the key with which Get wraps for the owner.
 pub fn keeps_wrapping(old: &[u8], new: &[u8]) -> bool {
-    let data =
-        |stored| ttlv::decode(stored).ok()?.into_iter().find(|item| item.tag == Tag::KEY_WRAPPING_DATA);
+    let data = |stored| {
+        let mut items = ttlv::decode(stored).unwrap_or_default();
+        items.retain(|item| [Tag::KEY_WRAPPING_DATA, WRAPPING_GROUP].contains(&item.tag));
+        items
+    };
     data(old) == data(new)
 }
 
@@ -113,11 +119,43 @@ impl Call<'_> {
         self.read(identifier(id).map_err(of_wrapping)?).await.map_err(of_wrapping)
     }
 
+    pub async fn wrapping_group(&self) -> Result<Item> {
+        let info = self.objects.call(SlotRequest::Info).await?.info().map_err(ApiError::from)?;
+        Ok(WRAPPING_GROUP.bytes(&info.group.0))
+    }
+
+    pub async fn wrap_as_registered(
+        &self,
+        object: &Object,
+        format: Option<u32>,
+        data: &Item,
+    ) -> Result<Item> {
+        let group = self.wrapping_group().await?;
+        let result = if object.stored.fields().contains(&group) {
+            self.wrap(object, format, data).await
+        } else {
+            Err(Reason::WrappingObjectNotFound.because("its wrapping key is in another group"))
+        };
+        result.map_err(|mut failure| {
+            failure.message = format!(
+                "object {} cannot be wrapped as it was registered: {}. A Key Wrapping Specification can name another key",
+                object.row.object, failure.message
+            );
+            failure
+        })
+    }
+
     /// The object for the response to Get.
     pub async fn wrap(&self, object: &Object, format: Option<u32>, specification: &Item) -> Result<Item> {
         let Wrapping { key: by, mechanism, is_encoded } =
             self.read_wrapping(specification, ObjectClass::PublicKey).await?;
         let (format, key) = if is_encoded {
+            // The slot would apply these rules to the session key, and not to the object.
+            let has_template = matches!(by.row.attributes.get(&A::WRAP_TEMPLATE), Some(V::Template(demands)) if !demands.is_empty());
+            if has_template || object.flag(A::WRAP_WITH_TRUSTED) {
+                return Err(Reason::EncodingOptionError
+                    .because("one of the keys restricts wrapping, which is only checked with No Encoding"));
+            }
             let format = format.unwrap_or(key_block::format_of(object));
             (format, self.encode_key_value(object, format).await?)
         } else {
@@ -148,9 +186,31 @@ impl Call<'_> {
         Ok(self.create_session_key(CreateMethod::Create { template }).await?.0)
     }
 
+    /// A client may have forgotten to name No Encoding. If the length shows that, its key never leaves the token.
+    async fn check_encoded_length(&self, block: &Item, wrapping: &Wrapping, key_bits: usize) -> Result<()> {
+        let sensitive = key_template(ObjectClass::SecretKey, CKK_GENERIC_SECRET);
+        let (_, record) = self.create_session_key(wrapping.unwrap_method(block, sensitive)?).await?;
+        let bytes = record.algorithm.and_then(|key| key.secret_bytes()).map_or(0, usize::from);
+        if bytes.is_multiple_of(8) && bytes >= key_bits / 8 + 2 * ttlv::HEADER_BYTES {
+            return Ok(());
+        }
+        Err(Reason::EncodingOptionError.because("the length of the Key Value does not fit TTLV: if it is only the key, name the Encoding Option No Encoding"))
+    }
+
     /// The object of a Register with TTLV Encoding, with its Key Value in clear.
-    pub async fn decode_key_value(&self, value: &Item, wrapping: &Wrapping) -> Result<Item> {
+    pub async fn decode_key_value(
+        &self,
+        value: &Item,
+        attributes: &Item,
+        wrapping: &Wrapping,
+    ) -> Result<Item> {
         let block = value.require(Tag::KEY_BLOCK)?;
+        let key_bits = match (value.tag, attributes.get(Tag::CRYPTOGRAPHIC_LENGTH)) {
+            (Tag::SYMMETRIC_KEY, Some(length)) => length.count()?,
+            (Tag::SYMMETRIC_KEY, None) => block.require(Tag::CRYPTOGRAPHIC_LENGTH)?.count()?,
+            _ => 0,
+        };
+        self.check_encoded_length(block, wrapping, key_bits).await?;
         let (_, record) = self.create_session_key(wrapping.unwrap_method(block, readable_secret())?).await?;
         // The decoder's error could name bytes of the key.
         let decoded = ttlv::decode(record.bytes(A::VALUE)).unwrap_or_default();

@@ -2,7 +2,6 @@
 //! objects are encrypted and returned to the module, which keeps them.
 
 use super::batch::{check_form, public_key_of};
-use super::kmip::plan_unwrapped_key;
 use super::source::{ObjectSource, PartSource, set_storage_attributes, templates_of};
 use super::{Destination, Objects, OpenedObject, SlotError};
 use crate::context::{internal, token_failure};
@@ -246,7 +245,7 @@ impl Objects {
                 let by = self.open_object(permit, unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID).await?;
                 let record = &by.content.record;
                 may_unwrap(record, mechanism.number, permit)?;
-                let plan = plan_unwrapped_key(record, template, permit)?;
+                let plan = self.plan_unwrapped_key(record, template, permit)?;
                 check_trusted(&plan.attributes, permit)?;
                 inputs::check_unwrap(record.algorithm, mechanism, wrapped)?;
                 ObjectSource::Unwrapped {

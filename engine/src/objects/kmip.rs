@@ -77,38 +77,56 @@ impl Objects {
         keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(client)))
             .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), ..Condition::default() })
     }
-}
 
-/// An owner may wrap its key with any other, whatever restricts the key. That must not free a key that only a trusted key
-/// could wrap, or lift the demands of a template.
-fn check_stays_inside(unwrapping: &AttributeRecord, template: &Attributes) -> ApiResult<()> {
-    let is_restricted = unwrapping.flag(A::TRUSTED) || unwrapping.has_requirements(A::UNWRAP_TEMPLATE);
-    if is_restricted && template.get(&A::EXTRACTABLE) == Some(&V::Bool(true)) {
-        let text = "the wrapping key is trusted, or has a template for the keys that it unwraps: register the key with \
+    /// A private key cannot be trusted itself, but unwraps what its trusted public key has wrapped.
+    fn has_trusted_public_key(&self, key: &AttributeRecord, permit: &Permit<'_>) -> bool {
+        let Some(public) = key.attributes.get(&A::PUBLIC_KEY_INFO) else { return false };
+        let template = [(A::PUBLIC_KEY_INFO, public.clone()), (A::TRUSTED, V::Bool(true))].into();
+        self.cx.state.read(|state| {
+            let is_own = |id| state.content_in(permit.partition(), id).is_some();
+            !self.index.search(&template, true, None, 1, is_own).objects.is_empty()
+        })
+    }
+
+    /// An owner may wrap its key with any other, whatever restricts the key. That must not free a key that only a trusted key
+    /// could wrap, or lift the demands of a template.
+    fn check_stays_inside(
+        &self,
+        unwrapping: &AttributeRecord,
+        template: &Attributes,
+        permit: &Permit<'_>,
+    ) -> ApiResult<()> {
+        let is_restricted = unwrapping.flag(A::TRUSTED)
+            || unwrapping.has_requirements(A::UNWRAP_TEMPLATE)
+            || self.has_trusted_public_key(unwrapping, permit);
+        if is_restricted && template.get(&A::EXTRACTABLE) == Some(&V::Bool(true)) {
+            let text = "the wrapping key is trusted, or has a template for the keys that it unwraps: register the key with \
                     No Encoding and Extractable = false";
-        return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
+            return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Checks the template of an unwrapped key. Only a KMIP client can ask to own that key.
-pub(super) fn plan_unwrapped_key(
-    unwrapping: &AttributeRecord,
-    template: &Attributes,
-    permit: &Permit<'_>,
-) -> ApiResult<ImportPlan> {
-    let required = unwrapping.attributes.get(&A::UNWRAP_TEMPLATE);
-    if is_kmip(permit) {
-        check_stays_inside(unwrapping, template)?;
+    /// Checks the template of an unwrapped key. Only a KMIP client can ask to own that key.
+    pub(super) fn plan_unwrapped_key(
+        &self,
+        unwrapping: &AttributeRecord,
+        template: &Attributes,
+        permit: &Permit<'_>,
+    ) -> ApiResult<ImportPlan> {
+        let required = unwrapping.attributes.get(&A::UNWRAP_TEMPLATE);
+        if is_kmip(permit) {
+            self.check_stays_inside(unwrapping, template, permit)?;
+        }
+        let (Caller::Kmip(client), Some(certificate), true) =
+            (permit.caller(), permit.certificate(), key_owner::is_requested(template))
+        else {
+            return template::unwrap_or_derive_template(template, required, None);
+        };
+        let mut template = template.clone();
+        template.remove(&A::OWNER);
+        let mut plan = template::unwrap_or_derive_template(&template, required, None)?;
+        plan.attributes.insert(A::OWNER, key_owner::value(client, certificate));
+        Ok(plan)
     }
-    let (Caller::Kmip(client), Some(certificate), true) =
-        (permit.caller(), permit.certificate(), key_owner::is_requested(template))
-    else {
-        return template::unwrap_or_derive_template(template, required, None);
-    };
-    let mut template = template.clone();
-    template.remove(&A::OWNER);
-    let mut plan = template::unwrap_or_derive_template(&template, required, None)?;
-    plan.attributes.insert(A::OWNER, key_owner::value(client, certificate));
-    Ok(plan)
 }

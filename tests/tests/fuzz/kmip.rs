@@ -60,7 +60,7 @@ fn answer(request: ClientRequest) -> Answer {
             let value = if let CreateMethod::Unwrap { wrapped, .. } = *by { wrapped } else { Vec::new() };
             let record = Some(AttributeRecord {
                 class: ObjectClass::SecretKey,
-                algorithm: Some(KeyAlgorithm::Aes { bits: 128 }),
+                algorithm: Some(KeyAlgorithm::Aes { bits: if value.len() == 32 { 256 } else { 128 } }),
                 attributes: [(AttributeType::VALUE, AttributeValue::Bytes(value))].into(),
             });
             let key = KeyRef::Object(ObjectId(1));
@@ -125,10 +125,12 @@ fn wrapped(encoding: u32) -> Vec<(u32, Vec<Item>)> {
         Tag::ENCRYPTION_KEY_INFORMATION.structure([Tag::UNIQUE_IDENTIFIER.text("1"), parameters]),
         Tag::ENCODING_OPTION.enumeration(encoding),
     ];
+    let encoded = encode(&[Tag::KEY_VALUE.structure([Tag::KEY_MATERIAL.bytes(&[7; 16])])]);
     let block = Tag::KEY_BLOCK.structure([
         Tag::KEY_FORMAT_TYPE.enumeration(1),
-        Tag::KEY_VALUE.bytes(&encode(&[Tag::KEY_VALUE.structure([Tag::KEY_MATERIAL.bytes(&[7; 16])])])),
+        Tag::KEY_VALUE.bytes(if encoding == 1 { &encoded[16..] } else { &encoded[..] }),
         Tag::CRYPTOGRAPHIC_ALGORITHM.enumeration(3),
+        Tag::CRYPTOGRAPHIC_LENGTH.integer(128),
         Tag::KEY_WRAPPING_DATA.structure(wrapping.clone()),
     ]);
     vec![

@@ -36,6 +36,7 @@ WRAPPED = keywrap.aes_key_wrap(KEK, VALUE)
 ENCODED = keywrap.aes_key_wrap(KEK, bytes(T.KeyValue(T.KeyMaterial(VALUE))))
 A, KMIP_ATTRIBUTES = pkcs11.Attribute, 0xCB520002
 TEMPLATE = {A.CLASS: pkcs11.ObjectClass.SECRET_KEY, A.KEY_TYPE: pkcs11.KeyType.AES, A.VALUE: KEK, A.TOKEN: True}
+TRUSTED_PAIR = rsa.generate_private_key(65537, 2048)
 kek = db.register(aes_key(KEK), usage("WrapKey", "UnwrapKey"), ACTIVE, T.CryptographicParameters(KW))
 
 
@@ -45,7 +46,7 @@ def by(key: Field, parameter: Field | None = KW, encoding: Field | None = BARE) 
 
 
 def symmetric(wrapped: bytes | Field, wrapping: list, *described: Field) -> Field:
-    block = T.KeyBlock(T.KeyFormatType.Raw, T.KeyValue(wrapped), described or AES, T.KeyWrappingData(wrapping))
+    block = T.KeyBlock(T.KeyFormatType.Raw, T.KeyValue(wrapped), described or aes()[:2], T.KeyWrappingData(wrapping))
     return T.SymmetricKey(block)
 
 
@@ -98,6 +99,9 @@ def wrong_requests() -> None:
     only_wraps, inactive = db.register(aes_key(KEK), usage("WrapKey"), ACTIVE), db.register(aes_key(KEK))
     refused("IncompatibleCryptographicUsageMask", symmetric(WRAPPED, by(only_wraps)))
     refused("WrongKeyLifecycleState", symmetric(WRAPPED, by(inactive)))
+    key = db.register(symmetric(WRAPPED, by(db.register(aes_key(KEK), usage("UnwrapKey"), ACTIVE))))
+    assert "Key Wrapping Specification" in db.refused("IncompatibleCryptographicUsageMask", "Get", key)
+    assert get(key, by(kek)) == WRAPPED
     db.call("Destroy", inactive)
     refused("WrappingObjectDestroyed", symmetric(WRAPPED, by(inactive)))
 
@@ -120,7 +124,7 @@ def with_pairs() -> None:
     for method, scheme in [(T.PaddingMethod.OAEP, oaep), (T.PaddingMethod.PKCS1v15, padding.PKCS1v15())]:
         for value in [VALUE[:16], VALUE]:
             wrapped = pair.public_key().encrypt(value, scheme)
-            key = db.register(symmetric(wrapped, by(public, method)))
+            key = db.register(symmetric(wrapped, by(public, method), AES))
             assert (pair.decrypt(get(key), scheme), digest(key)) == (value, hashlib.sha256(value).digest())
     refused("MissingData", symmetric(wrapped, by(public, method), HMAC))
 
@@ -135,13 +139,16 @@ def with_ttlv() -> None:
     db.refused("EncodingOptionError", "Get", sensitive, T.KeyWrappingSpecification(wrapping))
     for protection in [T.Sensitive(True), T.Extractable(False)]:
         refused("EncodingOptionError", symmetric(ENCODED, wrapping), protection)
-    assert "No Encoding" in refused("EncodingOptionError", symmetric(WRAPPED, wrapping))
+        inner = bytes(T.KeyValue(T.KeyMaterial(VALUE), T.Attributes(protection)))
+        refused("EncodingOptionError", symmetric(keywrap.aes_key_wrap(KEK, inner), wrapping))
+    assert "No Encoding" in refused("EncodingOptionError", symmetric(WRAPPED, wrapping, *aes(128)[:2]))
 
 
 def sensitive_key_stays_sensitive() -> None:
     wrapped = get(db.create(aes(), T.Sensitive(True)), by(kek))
     refused("PermissionDenied", symmetric(wrapped, by(kek)), T.Sensitive(False))
-    refused("EncodingOptionError", symmetric(wrapped, by(kek, encoding=None)))
+    assert "length" in refused("EncodingOptionError", symmetric(wrapped, by(kek, encoding=None)))
+    refused("MissingData", symmetric(wrapped, by(kek, encoding=None), AES))
     copy = db.register(symmetric(wrapped, by(kek)))
     keyraft("key", "release", copy.value, "--partition", "db", "--to", "db", "--yes")
     db.refused("Sensitive", "Get", copy, T.KeyWrapType.NotWrapped)
@@ -169,6 +176,16 @@ def restrictions_of_the_module(session: pkcs11.Session) -> None:
             keyraft("key", "release", key.value, "--partition", "db", "--to", "db", "--yes")
         db.refused("NotExtractable", "Get", key, T.KeyWrappingSpecification(by(kek)))
 
+    wrapped = TRUSTED_PAIR.public_key().encrypt(VALUE, padding.PKCS1v15())
+    der = TRUSTED_PAIR.private_bytes(ser.Encoding.DER, ser.PrivateFormat.PKCS8, ser.NoEncryption())
+    private = db.register(T.PrivateKey(key_block("PKCS8", der, T.CryptographicAlgorithm.RSA)), ACTIVE)
+    for half in [private, db.locate(name("trusted pair"))[0]]:
+        assert "trusted" in refused("PermissionDenied", symmetric(wrapped, by(half, T.PaddingMethod.PKCS1v15)))
+
+    key = neighbour.register(aes_key(VALUE), name("readable"))
+    session.get_key(label="readable")[A.WRAP_WITH_TRUSTED] = True
+    neighbour.refused("EncodingOptionError", "Get", key, T.KeyWrappingSpecification(by(kek, encoding=None)))
+
     key = neighbour.register(aes_key(VALUE), T.Sensitive(True), name("guarded"))
     assert digest(key, neighbour) == hashlib.sha256(VALUE).digest()
     guarded = session.get_key(label="guarded")
@@ -187,6 +204,10 @@ keyraft("pin", "set", "--role", "so", "--partition", "db", "--pin-file", "office
 token = pkcs11.lib(os.environ["KMIP_MODULE"]).get_token(token_label="db")
 with token.open(rw=True, so_pin="officer-1234") as opened:
     opened.create_object({**TEMPLATE, A.LABEL: "trusted", A.PRIVATE: False, A.TRUSTED: True})
+    opened.create_object({
+        A.CLASS: pkcs11.ObjectClass.PUBLIC_KEY, A.KEY_TYPE: pkcs11.KeyType.RSA, A.TOKEN: True, A.LABEL: "trusted pair",
+        A.MODULUS: TRUSTED_PAIR.public_key().public_numbers().n.to_bytes(256, "big"), A.PUBLIC_EXPONENT: b"\1\0\1",
+        A.TRUSTED: True})
 mapper = pkcs11.attributes.AttributeMapper()
 for attribute in [A.UNWRAP_TEMPLATE, KMIP_ATTRIBUTES]:
     mapper.register_handler(attribute, bytes, bytes)
