@@ -358,3 +358,25 @@ async fn approved_signature_is_found_with_its_approvers() {
     run_json(&group, "audit set --uses true").await;
     run(&group, 0, "audit set --uses false", Exit::NeedsApproval).await;
 }
+
+#[tokio::test]
+async fn restored_group_finds_earlier_signatures_only_in_a_copy_of_the_old_log() {
+    let mut group = Group::form_recoverable(&[Embedded]).await;
+    let script = "$K key create ec:p256 --label root --protect; $K backup create keys.backup
+        $K key csr root --subject /CN=a --out old.csr";
+    shell(&group, script).await;
+    group.stop(0).await;
+    fs::rename(group.members[0].data(), group.path("old")).expect("moves");
+    run_json(
+        &group,
+        "backup restore keys.backup --recovery-key recovery.key --create-token --token-so-pin-file so-pin",
+    )
+    .await;
+    group.start(0).await;
+    group.wait_in_sync().await;
+    run_json(&group, "key csr root --subject /CN=b --out new.csr").await;
+    assert_eq!(find(&group, "old.csr", "unknown").await["gaps"][0]["kind"], "epoch");
+    for file in ["old.csr", "new.csr"] {
+        find(&group, &format!("{file} --key root --copy m1=old/audit"), "made").await;
+    }
+}

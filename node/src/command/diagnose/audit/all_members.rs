@@ -3,6 +3,7 @@
 use super::{Holders, Verified, add_holders, existing_files, heads_of, read_error};
 use crate::command::prelude::*;
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::ClusterEpoch;
 use keyraft_engine::audit::{self, Gap, GapKind, GapSearch, Record, Verification};
 use keyraft_protocol::{AuditAnswer, AuditFileName, AuditListing, AuditRequest};
 use std::fs;
@@ -42,6 +43,8 @@ struct Log {
     dir: PathBuf,
     result: Verification,
     held_by: Vec<(MemberId, u64)>,
+    /// True for the log that a member with this id wrote before the group was restored.
+    is_replaced: bool,
 }
 
 /// What is known about the logs apart from their records.
@@ -71,12 +74,12 @@ impl Sources {
             }
         };
         let members = Vec::from_iter(group.members.iter().map(|row| row.member));
-        let _files = self.collect(client, &members, &mut found).await?;
+        let _files = self.collect(client, &members, group.epoch, &mut found).await?;
         let readers = found.logs.iter().map(|log| audit::read_log(&log.dir, 0).map_err(read_error(&log.dir)));
         let readers = readers.collect::<Result<Vec<_>>>()?;
         let (mut search, id) = (GapSearch::default(), group.group.to_string());
         for (position, line) in audit::merge_by_time(readers) {
-            let Log { member, dir, result, .. } = &mut found.logs[position];
+            let Log { member, dir, result, is_replaced, .. } = &mut found.logs[position];
             let line = line.map_err(read_error(dir))?;
             // The verification has reported a line that is no record.
             let Some(record) = line.record else { continue };
@@ -85,7 +88,10 @@ impl Sources {
             if is_foreign && result.problems.is_empty() {
                 result.problems.push(format!("record {} is of another member or group", record.seq));
             }
-            search.add(*member, &record);
+            // The gap of the epoch covers all that such a log lacks.
+            if !*is_replaced {
+                search.add(*member, &record);
+            }
             visit(*member, &record, &line.bytes)?;
         }
         found.gaps.extend(search.finish(group.epoch, &members));
@@ -99,6 +105,7 @@ impl Sources {
         &self,
         client: Requests<'_>,
         members: &[MemberId],
+        epoch: ClusterEpoch,
         found: &mut Findings,
     ) -> Result<TempDir> {
         let files = tempfile::Builder::new()
@@ -106,7 +113,21 @@ impl Sources {
             .permissions(fs::Permissions::from_mode(0o700))
             .tempdir()
             .map_err(write_error)?;
-        let copies = self.copy.iter().map(|(member, dir)| (*member, Some(dir)));
+        let mut copies = Vec::new();
+        for (member, dir) in &self.copy {
+            if members.contains(member) && last_epoch(dir)?.is_some_and(|last| last < epoch) {
+                let result = audit::verify(dir, &[]).map_err(read_error(dir))?;
+                found.logs.push(Log {
+                    member: *member,
+                    dir: dir.clone(),
+                    result,
+                    held_by: Vec::new(),
+                    is_replaced: true,
+                });
+            } else {
+                copies.push((*member, Some(dir)));
+            }
+        }
         for (member, copy) in BTreeMap::from_iter(members.iter().map(|member| (*member, None)).chain(copies))
         {
             let dir = copy.cloned().unwrap_or_else(|| files.path().join(member.to_string()));
@@ -143,10 +164,16 @@ impl Sources {
             if held_by.is_empty() && holders.iter().any(|(holder, _)| *holder != member) {
                 found.gaps.push(Gap::new(GapKind::Unconfirmed, Some(member), None));
             }
-            found.logs.push(Log { member, dir, result, held_by });
+            found.logs.push(Log { member, dir, result, held_by, is_replaced: false });
         }
         Ok(files)
     }
+}
+
+/// A restored member has the id of an earlier one, but a new log. So the heads do not fit the earlier one's log.
+fn last_epoch(dir: &Path) -> Result<Option<ClusterEpoch>> {
+    let lines = audit::read_log(dir, 0).map_err(read_error(dir))?;
+    Ok(lines.filter_map(|line| line.ok()?.record?.details.get("epoch")?.parse().ok()).max().map(ClusterEpoch))
 }
 
 struct Download<'a> {
@@ -236,7 +263,7 @@ impl Findings {
     }
 
     pub fn is_intact(&self, member: MemberId) -> bool {
-        self.logs.iter().any(|log| log.member == member && log.result.problems.is_empty())
+        self.logs.iter().all(|log| log.member != member || log.result.problems.is_empty())
     }
 
     /// The lines about errors and gaps.
