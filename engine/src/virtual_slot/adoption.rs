@@ -21,6 +21,9 @@ pub fn check_copyable(foreign: &ForeignRecord) -> ApiResult<()> {
     let record = &foreign.record;
     if record.class == ObjectClass::Data {
         return Err(match key_value::number(&record.attributes, A::CLASS).unwrap_or(CKO_DATA) {
+            CKO_DATA if record.flag(A::PRIVATE) => {
+                refuse("data objects are not adopted: copy it with 'pkcs11-tool --write-object --private'")
+            }
             CKO_DATA => refuse("data objects are not adopted: export it, and use 'keyraft key import data'"),
             other => refuse(format!("groups have no objects of its CKA_CLASS, {other:#x}")),
         });
@@ -126,6 +129,17 @@ mod tests {
         let mut attributes: Attributes = flags.iter().map(|flag| (*flag, V::Bool(true))).collect();
         attributes.insert(A::KEY_TYPE, V::Number(algorithm.key_type()));
         AttributeRecord { class: ObjectClass::SecretKey, algorithm: Some(algorithm), attributes }
+    }
+
+    #[test]
+    fn advice_keeps_a_data_object_private() {
+        for is_private in [false, true] {
+            let attributes = [(A::PRIVATE, V::Bool(is_private))].into();
+            let record = AttributeRecord { class: ObjectClass::Data, algorithm: None, attributes };
+            let refusal =
+                check_copyable(&ForeignRecord { record, unreadable: None }).expect_err("is refused");
+            assert_eq!(refusal.message.contains("key import data"), !is_private);
+        }
     }
 
     #[test]

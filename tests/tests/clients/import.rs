@@ -276,8 +276,13 @@ fn names_in_use(s: &Shell<'_>) {
         assert_eq!(s.json(&import("a.bin"))["objects"], s.json(&import("a.bin"))["objects"]);
         s.refused(&import("b.bin"), Exit::Refused, "another value");
     }
+    s.json("key import secret:32 a.bin --label long --only derive");
+    s.refused("key import secret:32 b.bin --label long --if-absent", Exit::Refused, "another value");
+    // It is too short for a fingerprint.
+    s.run("head -c 8 a.bin > short.bin");
     let [first, again] =
-        ["key import secret:32 a.bin --label kdf --only derive --if-absent"; 2].map(|line| s.json(line));
+        ["key import secret:8 short.bin --encoding raw --label kdf --only derive --if-absent"; 2]
+            .map(|line| s.json(line));
     assert_eq!(first["objects"], again["objects"]);
     assert!(again["warnings"].to_string().contains("cannot be compared"), "{again}");
     assert_eq!(s.json("key import web.pem --if-absent")["created"], json!([]));

@@ -55,7 +55,22 @@ use() {
     result() { tool "$@" -o result >&2 && test -s result && sha256sum result && rm result; }
     java_tool keytool -list | sort
     java_tool keytool -certreq -alias java | openssl req -verify -noout -pubkey 2>&1
+    cat >Decrypt.java <<'END'
+class Decrypt {
+    public static void main(String[] arguments) throws Exception {
+        var provider = java.security.Security.getProvider("SunPKCS11").configure("java.cfg");
+        var store = java.security.KeyStore.getInstance("PKCS11", provider);
+        store.load(null, System.getenv("PIN").toCharArray());
+        var cipher = javax.crypto.Cipher.getInstance("AES/ECB/NoPadding", provider);
+        cipher.init(javax.crypto.Cipher.DECRYPT_MODE, store.getKey("java-aes", null));
+        System.out.println(java.util.Arrays.toString(cipher.doFinal(new byte[16])));
+    }
+}
+END
+    java -XX:TieredStopAtLevel=1 Decrypt.java
     ods dnskey "$(cat ods-id)" zone.test 257 8
+    # Generates a key, signs with it, and deletes it.
+    ods-hsmspeed -c ods.xml -r keys -i 2 -s 2048 -t 1 2>&1 | grep -iE -o 'error|fail|2 signatures'
     result --sign -m SHA256-RSA-PKCS --id "$(cat ods-id)" -i text
     result --sign -m SHA256-RSA-PKCS --id 01 -i text
     result --sign -m EDDSA --id 02 -i text

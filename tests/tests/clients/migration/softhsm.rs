@@ -138,7 +138,12 @@ async fn damaged_token_is_refused_with_the_name_of_the_file() {
     );
     assert!(list(&group.members[0].socket).await.is_empty());
     shell(&group, "rm -r tokens/second");
-    assert_counts(&import(&group, "", Exit::Done).await, &[("secret imported", 1), ("deleted or lost", 1)]);
+    assert_counts(
+        &import(&group, "", Exit::Refused).await,
+        &[("secret imported", 1), ("deleted or lost", 1)],
+    );
+    fs::write(&key, &good_key[..good_key.len() - 24]).expect("writes");
+    assert_counts(&import(&group, "", Exit::Done).await, &[("lacks CKA_ALLOWED_MECHANISMS", 1)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,4 +170,48 @@ async fn locked_group_names_or_refuses_the_keys_that_it_cannot_lock() {
     assert_counts(&rows, &[("fixed secret imported", 1), ("refuses unlocked keys", 1), ("NOT locked", 0)]);
     run_json(&group, "partition set default --unlocked-keys allow").await;
     assert_counts(&import(&group, "", Exit::Done).await, &[("fixed secret present", 1), ("NOT locked", 1)]);
+}
+
+/// Changes the value of each private object of this class into another valid one. Returns the name of the last file.
+fn damage_value(group: &Group, class: u64) -> String {
+    let [class, value] = [[cryptoki_sys::CKA_CLASS, 2, class], [cryptoki_sys::CKA_VALUE, 3, 64]]
+        .map(|it| it.map(u64::to_be_bytes).concat());
+    let mut name = None;
+    for path in shell(group, "ls tokens/*/*-*.object").lines().map(|path| group.path(path)) {
+        let mut file = fs::read(&path).expect("reads");
+        if file[8..].starts_with(&class) {
+            let iv = file.windows(value.len()).position(|it| it == value).expect("has a value") + value.len();
+            file[iv + 9] ^= 1;
+            fs::write(&path, file).expect("writes");
+            name = path.file_name().map(|name| name.display().to_string());
+        }
+    }
+    name.expect("there is such an object")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_with_another_value_or_other_usages_is_no_success() {
+    let group = Group::form(&[Embedded]).await;
+    let import_pair = "rm -rf tokens; new_token
+        openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -subj /CN=a -outform DER -out certificate
+        softhsm2-util --import key.pem --token \"$TOKEN\" --label ca --id 01 --pin $PIN";
+    for rest in ["", "--no-public-key; tool --write-object certificate --type cert --id 01"] {
+        shell(&group, &format!("{import_pair} {rest}"));
+        let file = damage_value(&group, cryptoki_sys::CKO_PRIVATE_KEY);
+        assert_counts(
+            &run(&group, 0, &import_line(&group, ""), Exit::Usage).await,
+            &[(&file, 1), ("damaged", 1)],
+        );
+    }
+    shell(
+        &group,
+        "rm -r tokens; new_token; tool --write-object text --type secrkey --key-type aes:32 --label aes --private
+         keyraft key import aes:256 text --encoding raw --label aes --only encrypt; keyraft partition create other",
+    );
+    assert_counts(&import(&group, "", Exit::Refused).await, &[("secret differs", 1), ("CKA_DECRYPT", 1)]);
+    damage_value(&group, cryptoki_sys::CKO_SECRET_KEY);
+    assert_counts(
+        &import(&group, "--partition other", Exit::Refused).await,
+        &[("differs in CKA_CHECK_VALUE", 1)],
+    );
 }

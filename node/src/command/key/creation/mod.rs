@@ -243,11 +243,11 @@ pub(super) async fn has_value(
         NewObject::Data(value) => return Ok(Some(row.bytes(A::VALUE) == Some(&value.0))),
         _ => return Ok(Some(true)),
     };
+    let theirs = objects.fingerprints(&[row.object]).await?.pop().and_then(|it| it.value().ok());
+    if let Some((ours, theirs)) = fingerprint_of_secret(algorithm, value).zip(theirs) {
+        return Ok(Some(ours == theirs));
+    }
     if let KeyAlgorithm::Aes { .. } = algorithm {
-        let theirs = objects.fingerprints(&[row.object]).await?.pop().and_then(|it| it.value().ok());
-        if let Some((ours, theirs)) = fingerprint_of_secret(algorithm, value).zip(theirs) {
-            return Ok(Some(ours == theirs));
-        }
         return Ok(row
             .bytes(A::CHECK_VALUE)
             .zip(encrypt_zeros(value))

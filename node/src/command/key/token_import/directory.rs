@@ -93,7 +93,9 @@ impl Directory {
     pub fn missing_files(&self) -> Result<Vec<String>> {
         let locks = list(&self.path)?.into_iter().filter(|path| has_extension(path, "lock"));
         let missing = locks.map(|lock| lock.with_extension("object")).filter(|object| !object.exists());
-        let warning = |path: PathBuf| format!("{} has a lock file, but was deleted or lost", path.display());
+        let warning = |path: PathBuf| {
+            format!("{} was deleted or lost: restore it, or remove its .lock file", path.display())
+        };
         Ok(missing.map(warning).collect())
     }
 }

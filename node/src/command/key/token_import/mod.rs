@@ -29,8 +29,9 @@ pub(super) async fn run(
 ) -> Result<CommandOutput> {
     let directory = Directory::find(path, import.token.as_deref())?;
     let mut warnings = directory.missing_files()?;
+    let lost = warnings.len();
     let (files, sources) = read(&directory, &user_pin(import, &directory)?, &mut warnings)?;
-    let count: usize = sources.values().map(Vec::len).sum();
+    let count = lost + sources.values().map(Vec::len).sum::<usize>();
     let objects = client.objects()?.protecting(import.traits.protect);
     let progress = spinner("importing", global.json);
     let (mut results, mut rows) = (Vec::new(), Vec::new());
@@ -55,7 +56,7 @@ pub(super) async fn run(
             warnings.push(format!("the labels, locks and protection were not checked: {failure}"))
         }
     }
-    let left = results.iter().filter(|result| !result.reason.is_empty()).count();
+    let left = lost + results.iter().filter(|result| !result.reason.is_empty()).count();
     let problem = if directory.read_objects().ok().as_ref() != Some(&files) {
         let help = "stop the programs that use the token, and run the command again";
         Some(CommandError::new(Exit::TryAgain, "the token was changed during the import", help))
@@ -66,7 +67,7 @@ pub(super) async fn run(
         (left > 0).then(|| CommandError::refused(what, help))
     };
     with_problem(
-        report(&directory, results, &global.partition()).with_warnings(&warnings),
+        report(&directory, results, count, &global.partition()).with_warnings(&warnings),
         problem,
         global.json,
     )
@@ -101,6 +102,7 @@ fn read(directory: &Directory, pin: &[u8], warnings: &mut Vec<String>) -> Result
         let what = format!("the token {} has no objects", directory.describe());
         return Err(CommandError::usage(what, "check that this is the right token, with all of its files"));
     }
+    sources.values().try_for_each(|namesakes| source::check_pairs(namesakes))?;
     // A key comes before its public key and its certificate, as in the import of a file.
     sources.values_mut().for_each(|all| all.sort_by_key(|it| std::cmp::Reverse(it.original.class())));
     Ok((files, sources))
@@ -134,7 +136,12 @@ async fn check_partition(
     Ok(warnings)
 }
 
-fn report(directory: &Directory, mut objects: Vec<TokenObject>, partition: &Name) -> CommandOutput {
+fn report(
+    directory: &Directory,
+    mut objects: Vec<TokenObject>,
+    all: usize,
+    partition: &Name,
+) -> CommandOutput {
     objects.sort_by(|one, other| one.label.cmp(&other.label));
     let cells = objects.iter().map(|it| {
         let (object, kind) = (it.object.map(|id| id.to_string()).unwrap_or_default(), it.kind.clone());
@@ -148,7 +155,7 @@ fn report(directory: &Directory, mut objects: Vec<TokenObject>, partition: &Name
         ]
     });
     let mut text = table(&["OBJECT", "CLASS", "KIND", "LABEL", "ID", "RESULT"], cells);
-    let (all, there) = (objects.len(), objects.iter().filter(|it| it.object.is_some()).count());
+    let there = objects.iter().filter(|it| it.object.is_some()).count();
     text += &format!(
         "\n\nthe partition '{partition}' has {there} of {all} objects of the token {}",
         directory.describe()

@@ -1,12 +1,14 @@
 //! What each object of a SoftHSM token becomes in a group. Pure.
 
+use crate::command::key::selection::certified_key;
 use crate::command::prelude::*;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyAlgorithm, ObjectClass};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass};
 use keyraft_custody::check_values::{encrypt_zeros, sha1};
 use keyraft_engine::virtual_slot::adoption;
+use keyraft_engine::virtual_slot::certificate::Fields;
 use keyraft_engine::virtual_slot::template::{self, ImportedObject};
 use keyraft_key_file::softhsm::Object;
-use keyraft_token::key_math;
+use keyraft_token::{PublicKey, key_math};
 use std::collections::BTreeSet;
 
 /// The beginning of the CKA_ID of everything that a member keeps in its token.
@@ -25,10 +27,12 @@ pub(super) struct Source {
 pub(super) struct Plan {
     pub template: Object,
     pub algorithm: Option<KeyAlgorithm>,
-    /// The SubjectPublicKeyInfo of either key of a pair.
+    /// The SubjectPublicKeyInfo of either key of a pair, or of a certificate.
     pub public_key: Option<Vec<u8>>,
     /// The attributes of the original that the template cannot have.
     pub left_out: Vec<A>,
+    /// The usages and restrictions that a copy must have.
+    permissions: Attributes,
 }
 
 impl Source {
@@ -68,14 +72,17 @@ impl Source {
             && [A::LABEL, A::ID, A::APPLICATION, A::OBJECT_ID, A::URL].iter().all(is_equal)
     }
 
-    /// The attributes that could not be imported, or that protect only the original.
+    /// The attributes that could not be imported, or in which this copy has other permissions.
     pub fn lacking_in(&self, row: &ObjectRow) -> Vec<A> {
-        let protections = [(A::PRIVATE, true), (A::SENSITIVE, true), (A::EXTRACTABLE, false)];
-        let protections =
-            protections.into_iter().filter(|(name, it)| self.original.0.get(name) == Some(&V::Bool(*it)));
-        let left_out = self.plan.iter().flat_map(|plan| plan.left_out.iter().copied());
-        let compared = left_out.chain(protections.map(|(name, _)| name));
-        compared.filter(|name| row.attributes.get(name) != self.original.0.get(name)).collect()
+        let Ok(plan) = &self.plan else { return Vec::new() };
+        let left_out = plan.left_out.iter().filter_map(|name| self.original.0.get_key_value(name));
+        let lacking = left_out
+            .chain(&plan.permissions)
+            .filter(|&(name, value)| row.attributes.get(name) != Some(value));
+        lacking
+            .map(|(name, _)| *name)
+            .chain(self.contradicts_check_value().then_some(A::CHECK_VALUE))
+            .collect()
     }
 
     fn is(&self, class: ObjectClass) -> bool {
@@ -101,33 +108,66 @@ fn plan(original: &Object) -> Result<Plan, String> {
     }
     let (template, left_out) = adoption::import_template(class, &original.0);
     let template = Object(template);
-    let (algorithm, public_key) = match template::create(&template.0).map_err(|refusal| refusal.message)? {
+    let created = template::create(&template.0).map_err(|refusal| refusal.message)?;
+    let (algorithm, attributes, public_key) = match &created {
         ImportedObject::Key(key, value) => {
-            let public = key.algorithm.is_pair().then(|| key_math::public_of(&value)).flatten();
-            (Some(key.algorithm), public.map(|key| key.spki().to_vec()))
+            let public = key.algorithm.is_pair().then(|| key_math::public_of(value)).flatten();
+            (Some(key.algorithm), &key.attributes, public.map(|key| key.spki().to_vec()))
         }
-        ImportedObject::Plain(record) => {
-            (record.algorithm, record.algorithm.map(|_| record.bytes(A::PUBLIC_KEY_INFO).to_vec()))
+        ImportedObject::Plain(record) if class == ObjectClass::Certificate => {
+            (None, &record.attributes, Fields::of(record.bytes(A::VALUE)).as_ref().map(certified_key))
         }
+        ImportedObject::Plain(record) => (
+            record.algorithm,
+            &record.attributes,
+            record.algorithm.map(|_| record.bytes(A::PUBLIC_KEY_INFO).to_vec()),
+        ),
     };
-    Ok(Plan { template, algorithm, public_key, left_out })
+    let permissions = attributes.iter().filter(|(name, value)| is_permission(**name, value));
+    let permissions = permissions.map(|(name, value)| (*name, value.clone())).collect();
+    Ok(Plan { template, algorithm, public_key, left_out, permissions })
 }
 
-/// What the owner should know about objects with one [name](Source::name).
-pub(super) fn warnings(namesakes: &[Source]) -> Vec<String> {
-    let keys = |class| -> BTreeSet<_> {
-        namesakes.iter().filter(|it| it.is(class)).filter_map(Source::public_key).collect()
+/// A copy may be better protected than its original, but has to permit the same uses.
+fn is_permission(name: A, value: &V) -> bool {
+    match name {
+        A::PRIVATE | A::SENSITIVE | A::WRAP_WITH_TRUSTED | A::ALWAYS_AUTHENTICATE => *value == V::Bool(true),
+        A::EXTRACTABLE | A::MODIFIABLE | A::COPYABLE | A::DESTROYABLE => *value == V::Bool(false),
+        _ => name.is_usage() || name == A::ALLOWED_MECHANISMS || A::TEMPLATES.contains(&name),
+    }
+}
+
+/// A damaged private key on a curve is another valid key, so only the objects with its [name](Source::name) show that.
+pub(super) fn check_pairs(namesakes: &[Source]) -> Result<()> {
+    let (private, public): (Vec<_>, Vec<_>) = namesakes.iter().partition(|it| it.is(ObjectClass::PrivateKey));
+    let unmatched = |own: &[&Source], others: &[&Source]| -> BTreeMap<KeyAlgorithm, String> {
+        let known = BTreeSet::from_iter(others.iter().map(|it| it.public_key()));
+        let lone = own.iter().filter(|it| !known.contains(&it.public_key()));
+        lone.filter_map(|it| Some((PublicKey::parse(it.public_key()?)?.algorithm(), printable(&it.file))))
+            .collect()
     };
-    let public = keys(ObjectClass::PublicKey);
-    let has_lone_public_key = !public.is_subset(&keys(ObjectClass::PrivateKey));
+    let lone_public = unmatched(&public, &private);
+    for (algorithm, file) in unmatched(&private, &public) {
+        if let Some(other) = lone_public.get(&algorithm) {
+            return Err(CommandError::usage(
+                format!("{file} or {other} is damaged: they have the same id or label, but not the same key"),
+                "restore them from a backup. If they are unrelated, import a copy of the directory without the second",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// What the owner should know about these objects.
+pub(super) fn warnings(namesakes: &[Source]) -> Vec<String> {
     let mut warnings = Vec::new();
     for source in namesakes {
         let mut warn = |what: &str| warnings.push(format!("'{}' ({}) {what}", source.label(), source.file));
         if source.contradicts_check_value() {
             warn("does not have its CKA_CHECK_VALUE: unless the key was derived, its file is damaged");
         }
-        if has_lone_public_key && source.public_key().is_some_and(|key| !public.contains(key)) {
-            warn("does not match the public key with its CKA_ID: one of their files may be damaged");
+        if source.algorithm().is_some() && !source.original.0.contains_key(&A::ALLOWED_MECHANISMS) {
+            warn("lacks CKA_ALLOWED_MECHANISMS: unless an old SoftHSM has written it, its file is cut off");
         }
         if source.original.flag(A::PRIVATE) {
             continue;
