@@ -27,6 +27,12 @@ const FOREIGN: &str = "openssl req -x509 -newkey ec -pkeyopt group:P-256 -noenc 
 async fn form(members: usize) -> Group {
     let mut group = Group::prepare(&vec![Embedded; members]);
     group.create_group().await;
+    confirmed(group).await
+}
+
+/// Waits until the members hold each other's heads, and writes a foreign certificate.
+async fn confirmed(group: Group) -> Group {
+    let members = group.members.len();
     shell(&group, FOREIGN).await;
     for index in (0..members).filter(|_| members > 1) {
         wait_audit_confirmed(&group, index, members - 1).await;
@@ -328,7 +334,10 @@ async fn local_commands_name_the_person_and_have_named_details() {
 
 #[tokio::test]
 async fn approved_signature_is_found_with_its_approvers() {
-    let group = form(2).await;
+    let mut group = Group::prepare(&[Embedded; 2]);
+    run_json(&group, "recovery-key create --out vault").await;
+    group.create_group_with(&["--recovery-key", "vault/recovery.pem"]).await;
+    let group = confirmed(group).await;
     make_primary(&group, 1).await;
     let script =
         "$K key create ec:p256 --label root; $K operator add ann --out ann; $K operator add bob --out bob
