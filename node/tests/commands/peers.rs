@@ -232,6 +232,12 @@ fn repeated_setup_applies_what_has_changed_and_refuses_another_group() {
         [SECRET.into(), first_pin]
     );
 
+    fs::copy(machine.path("in/own.pem"), machine.path("recovery.pem")).expect("copies");
+    let old = machine.json("recovery-key list")["keys"][0]["fingerprint"].take();
+    machine.json(&format!("recovery-key replace {} in/recovery.pem", old.as_str().expect("is text")));
+    let codes = ["recovery", "own"].map(|key| repeat(&format!("--recovery-key in/{key}.pem")).status.code());
+    assert_eq!(codes, [Some(0), Some(4)]);
+
     let with_metrics = format!("--serve --metrics {metrics}");
     for (options, has_metrics) in
         [(with_metrics.as_str(), true), ("--serve", true), ("--serve --new-group", false)]

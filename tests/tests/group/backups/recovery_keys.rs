@@ -1,8 +1,10 @@
 //! Recovery keys that are added, replaced and removed.
 
-use keyraft_core::domain::{Fingerprint, KeyAlgorithm};
+use keyraft_core::domain::{CeremonyPurpose, Fingerprint, KeyAlgorithm};
 use keyraft_node::encoding::from_pem;
 use keyraft_node::exit::Exit::{self, Done, NotFound, Refused, Usage};
+use keyraft_node::member_client::Requests;
+use keyraft_protocol::{BeginCeremony, SetRecoveryKeys, typed};
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key, restore};
@@ -184,4 +186,24 @@ async fn change_waits_for_approval_also_after_a_group_with_two_keys_is_locked() 
     approve(&group, &remove).await;
     ceremony(&mut group, &remove, "recovery.key", Some(&second)).await;
     assert_eq!(back_up(&group, "last").await, json!([second]));
+}
+
+#[tokio::test]
+async fn request_must_fit_the_group_and_accepts_no_token() {
+    let mut group = locked::form_ordinary(&[SoftHsm]).await;
+    let (_, new) = from_pem(&fs::read(new_key(&group, "second").0).expect("reads")).expect("is PEM");
+    let refusal = async |group: &Group, ceremony: Option<BeginCeremony>| {
+        let client = Requests::new(&group.members[0].socket, keyraft_tests::STEP_LIMIT);
+        let before = client.request(typed::backup_keys()).await.expect("answers").recovery;
+        let change = SetRecoveryKeys { before, after: vec![new.clone()], ceremony };
+        client.request(typed::set_recovery_keys(change)).await.expect_err("is refused").message
+    };
+    let rotation = BeginCeremony::from(CeremonyPurpose::Rotate);
+    assert!(refusal(&group, Some(rotation.clone())).await.contains("run the command again"));
+    let locking = locked::request(&group, 0, locked::LOCK).await;
+    assert!(refusal(&group, None).await.contains("is still running"));
+    locking.finish(&mut group, 0).await;
+    assert!(refusal(&group, None).await.contains("locked meanwhile"));
+    let accepting = BeginCeremony { accept: ["a".into()].into(), ..rotation };
+    assert!(refusal(&group, Some(accepting)).await.contains("only rotates"));
 }
