@@ -87,10 +87,13 @@ impl State {
         {
             return Err(malformed("the backup is not one of this group's log"));
         }
-        // A slow backup can end after a later one, or after the removal of its recovery key.
-        if point.index >= self.recovery.last_removal
-            && self.backups.last.as_ref().is_none_or(|last| last.index <= point.index)
-        {
+        if point.index < self.recovery.last_removal {
+            return Err(malformed(
+                "a recovery key of the backup was removed meanwhile, so create another backup",
+            ));
+        }
+        // A slow backup can end after a later one.
+        if self.backups.last.as_ref().is_none_or(|last| last.index <= point.index) {
             self.backups.last = Some(Arc::new(point));
             self.recount_newer_keys();
         }
@@ -166,6 +169,11 @@ mod tests {
             apply(&mut state, Command::RecordBackup(recorded));
             assert_eq!((state.last_backup(), state.keys_newer_than_backup()), (Some(UnixMillis(5)), 2));
         }
+        state.recovery.last_removal = state.applied;
+        assert!(matches!(
+            apply(&mut state, Command::RecordBackup(point.clone())),
+            CommandResult::Rejected(_)
+        ));
         let future = Command::RecordBackup(BackupPoint { index: LogIndex(u64::MAX), ..point });
         assert!(matches!(apply(&mut state, future), CommandResult::Rejected(_)));
     }

@@ -25,7 +25,12 @@ pub(crate) async fn create_in(
     let path = dir.join(&name);
     let (mut view, is_recorded) =
         create_backup(client, &path, global.operator.is_some(), global.json).await?;
-    read_without_key(&path)?;
+    let checked = read_without_key(&path)?.origin.is_some();
+    if !checked && !global.json {
+        eprintln!(
+            "warning: the file was not checked, because backups are signed only when all members are upgraded"
+        );
+    }
     let mut pruned = Vec::new();
     if is_recorded {
         let entries =
@@ -40,7 +45,7 @@ pub(crate) async fn create_in(
     } else {
         view.text += "\nno earlier backup was deleted, because the group has not confirmed this one";
     }
-    Ok(view.with(Series { file: path.display().to_string(), pruned }))
+    Ok(view.with(Series { file: path.display().to_string(), checked, pruned }))
 }
 
 /// The files to delete. The new one stays whatever the clock says.
@@ -56,7 +61,7 @@ fn outdated(mut names: Vec<String>, prefix: &str, new: &str, keep: u16) -> Vec<S
 }
 
 fields! {
-    struct Series { file: String, pruned: Vec<String> }
+    struct Series { file: String, checked: bool, pruned: Vec<String> }
 }
 
 #[cfg(test)]
