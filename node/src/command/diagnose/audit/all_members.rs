@@ -15,7 +15,7 @@ use tempfile::TempDir;
 #[derive(Debug, Args)]
 pub struct Sources {
     /// The time from which the logs matter, in UTC, such as 2027-01-31 or 2027-01-31T14:00:00Z. Earlier gaps are ignored
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "DATE", value_parser = parse_time)]
     pub since: Option<u64>,
     /// A copy of the directory 'audit' of a removed or stopped member, such as m2=m2-audit (repeatable)
     #[arg(long, value_name = "ID=DIR", value_parser = parse_copy)]
