@@ -34,11 +34,11 @@ pub(crate) async fn create_in(
     let mut pruned = Vec::new();
     if is_recorded {
         let entries =
-            fs::read_dir(dir).map_err(|e| CommandError::io(&format!("reading {}", dir.display()), &e))?;
+            fs::read_dir(dir).map_err(|e| CommandError::io(format!("reading {}", dir.display()), &e))?;
         let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         for old in outdated(names.collect(), &prefix, &name, keep).iter().map(|old| dir.join(old)) {
             fs::remove_file(&old)
-                .map_err(|e| CommandError::io(&format!("deleting {}", old.display()), &e))?;
+                .map_err(|e| CommandError::io(format!("deleting {}", old.display()), &e))?;
             pruned.push(old.display().to_string());
         }
         view.text.extend(pruned.iter().map(|old| format!("\ndeleted {old}")));
