@@ -222,6 +222,11 @@ impl Life<'_> {
             (Some(id), ..) if approves => {
                 (self.approve(at, id, 0) && self.approve(at, id, 1)).then_some(true)
             }
+            // The next request must not count the approvals of a cancelled one.
+            (Some(id), ..) => {
+                let _ = self.approve(at, id, 0) && self.approve(at, id, 1);
+                self.command_once(at, &format!("approval cancel {id}")).is_ok().then_some(false)
+            }
             (None, false, _) => None,
             _ => Some(false),
         };

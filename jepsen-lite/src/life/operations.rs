@@ -221,7 +221,7 @@ operations! {
     Approvals {
         8 "rule" [Running, OneOf(&["group", "default", "p1"]), OneOf(&["set", "set", "reset"])]
             |life, s| life.set_rule(s.machine(0), s.word(1), s.word(2) == "set");
-        20 "run-later" [Running, OneOf(&["approve", "approve", "wait"])]
+        20 "run-later" [Running, OneOf(&["approve", "approve", "cancel"])]
             |life, s| life.run_later(s.machine(0), s.word(1) == "approve");
     }
     Real {
