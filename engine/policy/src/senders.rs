@@ -148,9 +148,9 @@ pub(crate) fn check_sender(state: &State, caller: &Caller, senders: Senders) -> 
             "the operator '{name}' is read-only, and may only read the status and lists: use the folder of an \
              operator for which 'keyraft operator add' ran without --read-only"
         ),
-        Caller::Operator(..) => {
-            "recovery keys and cloning domains are changed on the member's machine: run this there, without --operator".into()
-        }
+        Caller::Operator(..) => "recovery keys and cloning domains are changed on the member's machine: \
+             run 'keyraft recovery-key' or 'keyraft domain' there, without --operator"
+            .into(),
         _ => "this connection may not send this request".into(),
     };
     Err(ApiError::new(FailureKind::Forbidden, text))
