@@ -24,7 +24,7 @@ pub(super) const KEEP_DELETED_SECONDS: u64 = KEEP_DELETED_DAYS * 86_400;
 
 /// The group as the running member knows it.
 pub(super) async fn describe(config: &Config) -> Result<(GroupStatus, Option<LockStatus>)> {
-    let client = SocketClient::new(config.socket.clone());
+    let client = SocketClient::for_person(config.socket.clone());
     let client = Requests::new(&client, limits::ATTEMPT);
     let status = client.status().await?;
     // After a start, the state may still be from before the member's admission.
@@ -58,7 +58,7 @@ pub(super) struct Steps<'a> {
 impl Steps<'_> {
     /// Waits until the member is in sync, and gives the applications of this machine a certificate and a configuration.
     pub async fn run(&self, member: &mut StartedMember) -> Result<(GroupStatus, Option<LockStatus>)> {
-        let client = SocketClient::new(self.config.socket.clone());
+        let client = SocketClient::for_person(self.config.socket.clone());
         let client = Requests::new(&client, self.limit);
         let (status, lock) = self.wait(member, async || describe(self.config).await).await?;
         if self.mode != Some(Mode::Rejoin) {

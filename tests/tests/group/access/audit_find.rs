@@ -315,7 +315,11 @@ async fn local_commands_name_the_person_and_have_named_details() {
     let logs_in = root("setting a login uid");
     let login = if logs_in { "printf 4242 > /proc/self/loginuid" } else { "" };
     shell(&group, &format!("{login}\nSUDO_USER=ann $K option set audit_uses true; unset SUDO_USER; $K client add web --out web")).await;
+    // This command creates its key through the library, on a second connection.
+    shell(&group, "SUDO_USER=bob $K key-ring create orders").await;
     let all = all_records(&group).await;
+    let ring = all.iter().find(|it| json!(it)["label"].to_string().contains("orders")).expect("is recorded");
+    assert_eq!(ring.sudo_user.as_deref(), Some("bob"));
     let [option, client] =
         ["option set", "client add"].map(|action| all.iter().find(|it| it.action == action).expect(action));
     assert_eq!([&option.sudo_user, &client.sudo_user].map(Option::as_deref), [Some("ann"), None]);
