@@ -64,7 +64,7 @@ pub(crate) fn create_file(path: &Path, text: &str) -> Result<()> {
     create().map_err(|error| creation_error(path, &error))
 }
 
-fn directory_of(path: &Path) -> &Path {
+pub(crate) fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

@@ -3,6 +3,7 @@
 use super::report::write_out;
 use crate::encoding::Encoding;
 use crate::exit::{CommandError, Result};
+use crate::text_file::directory_of;
 use keyraft_core::limits;
 use std::fs::{self, File, Permissions};
 use std::io::{self, IsTerminal, Read};
@@ -106,6 +107,30 @@ pub(crate) fn make_private(path: &Path) -> Result<()> {
     })
 }
 
+/// Comes before the use of a key, which cannot be taken back, and may use an approval up.
+pub(crate) fn check_writable(path: Option<&Path>) -> Result<()> {
+    let Some(path) = file(path) else { return Ok(()) };
+    let may_write = |path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).map_err(io::Error::from);
+    let result = match may_write(path) {
+        _ if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") => {
+            Err(io::ErrorKind::IsADirectory.into())
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => match path.is_symlink() {
+            true => Ok(()),
+            false => may_write(directory_of(path)),
+        },
+        result => result,
+    };
+    result.map_err(|error| unwritable(path, &error))
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> CommandError {
+    CommandError::usage(
+        format!("cannot write {}: {error}", path.display()),
+        "use a file that you can write to",
+    )
+}
+
 /// Writes to a new file, which only its owner can read, or to standard output. Text ends with a line break.
 pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<()> {
     let mut bytes = Zeroizing::new(bytes.to_vec());
@@ -121,10 +146,7 @@ pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<()>
                 options.write(true).create(true).truncate(true).mode(0o600);
                 options.open(path)?.write_all(&bytes)
             };
-            write().map_err(|e| {
-                let what = format!("cannot write {}: {e}", path.display());
-                CommandError::usage(what, "use a file that you can write to")
-            })
+            write().map_err(|error| unwritable(path, &error))
         }
         None => {
             if text || io::stdout().is_terminal() {

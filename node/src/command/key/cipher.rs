@@ -45,6 +45,7 @@ impl Action for KeyEncrypt {
         let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Public).await?;
         let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
         check_aad(named, cipher)?;
+        streams::check_writable(cipher.streams.out.as_deref())?;
         let data = streams::read_up_to(cipher.streams.input.as_deref(), data_max_bytes(named))?;
         let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
         let (operation, mut prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
@@ -71,6 +72,7 @@ impl Action for KeyDecrypt {
         let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Private).await?;
         let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
         check_aad(named, cipher)?;
+        streams::check_writable(cipher.streams.out.as_deref())?;
         let input = streams::read_up_to(
             cipher.streams.input.as_deref(),
             limits::CIPHERTEXT_FILE_FACTOR * data_max_bytes(named),

@@ -78,6 +78,8 @@ impl Action for KeyDecapsulate {
         let with = &self.with;
         let objects = client.objects()?;
         let row = KeyLookup::new(&objects).find(&with.key, KeyRole::Private).await?;
+        streams::check_writable(with.secret.as_deref())?;
+        streams::file(with.secret.as_deref()).map_or(Ok(()), streams::make_private)?;
         let input = streams::read(self.input.as_deref())?;
         let ciphertext = Encoding::decode_or_raw(with.encoding, &input, "the ciphertext")?;
         let at = find_optional_member(client, with.at.as_ref()).await?;

@@ -46,6 +46,7 @@ impl Action for KeySign {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Private).await?;
+        streams::check_writable(self.streams.out.as_deref())?;
         let named = choose_mechanism(&self.with, &row, Purpose::Sign)?;
         let context = self.context.as_deref().unwrap_or_default().as_bytes();
         let method = SignatureMethod { named, context, format: self.format };

@@ -127,6 +127,9 @@ async fn approval_is_for_one_requester_and_one_signature_and_survives_a_failover
     for other in [SIGN.into(), by_ann.replace("domain-secret", "tls.sig")] {
         assert_ne!(ask(&group, &other).await["request"], request["request"]);
     }
+    for unwritable in ["missing/root.sig", "ann", "new/", "tls.sig/root.sig"] {
+        run(&group, 0, &by_ann.replace("root.sig", unwritable), Exit::Usage).await;
+    }
     let runs = ["1.sig", "2.sig", "3.sig"].map(async |file| {
         (group.run(0, &Vec::from_iter(by_ann.replace("root.sig", file).split(' '))).await.code, file)
     });
