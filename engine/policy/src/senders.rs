@@ -35,6 +35,12 @@ impl Admitted<'_> {
         &self.who
     }
 
+    /// For what a member does at the request of a peer. Approvers must not take it for a local person's command.
+    #[must_use]
+    pub fn for_join_secret(self) -> Self {
+        Self { who: Principal::join_secret(), ..self }
+    }
+
     /// The same for the last record of the request.
     pub fn into_who(self) -> Principal {
         self.who

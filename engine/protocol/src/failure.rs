@@ -142,6 +142,12 @@ impl ApiError {
         )
     }
 
+    /// The request can be repeated once it is approved.
+    pub fn needs_approval(id: keyraft_core::domain::ApprovalId) -> Self {
+        let text = format!("this needs the approval of request {id}: see 'keyraft approval show {id}'");
+        Self { approval: Some(id), ..Self::new(FailureKind::Refused, text) }
+    }
+
     /// True if the token's return value does not show who caused the error ([`is_indeterminate`]). Another
     /// member's token can decide that.
     pub fn is_doubtful(&self) -> bool {

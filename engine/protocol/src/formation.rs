@@ -2,7 +2,9 @@
 //! [`JoinRequest::WithSecret`](super::JoinRequest::WithSecret), and need feature level 8.
 
 use super::{SecretBytes, Topology};
-use keyraft_core::domain::{ClusterEpoch, DomainId, Fingerprint, GroupId, MemberId, Name, ServingRole};
+use keyraft_core::domain::{
+    ApprovalId, ClusterEpoch, DomainId, Fingerprint, GroupId, MemberId, Name, OperatorRole, ServingRole,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -13,8 +15,9 @@ pub enum PeerRequest {
     Invite(Applicant),
     /// A stopped member asks whether it was removed.
     IsRemoved(GroupId, ClusterEpoch, MemberId),
-    /// A job asks for the certificate of an operator, with a certificate request in DER.
-    Enroll(Name, Vec<u8>),
+    /// A job asks for the certificate of an operator, with a certificate request in DER. Without a role, an existing
+    /// operator keeps its own, and a new one gets full access.
+    Enroll(Name, Vec<u8>, Option<OperatorRole>),
 }
 
 /// A machine that wants to become a member.
@@ -69,4 +72,6 @@ pub enum PeerAnswer {
     Later(String),
     /// The peer has a group, which does not fit the caller's configuration, for this reason.
     Refused(String),
+    /// The peer has a group, whose operators have to approve this request first.
+    NeedsApproval(ApprovalId),
 }

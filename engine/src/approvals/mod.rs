@@ -76,8 +76,7 @@ impl Approvals {
         let id = status.request.id;
         *noted = AuditDetails::default().with("approval", id).with("step", &step);
         if !status.is_approved() {
-            let text = format!("this needs the approval of request {id}: see 'keyraft approval show {id}'");
-            return Err(ApiError { approval: Some(id), ..ApiError::new(FailureKind::Refused, text) });
+            return Err(ApiError::needs_approval(id));
         }
         *noted = std::mem::take(noted)
             .with_some("approvers", status.approvers())

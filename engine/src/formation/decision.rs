@@ -48,6 +48,9 @@ pub fn decide(
             Ok(PeerAnswer::Empty { .. }) => continue,
             Ok(PeerAnswer::AskPrimary(primary)) => format!("{peer} has a group, whose primary is {primary}"),
             Ok(PeerAnswer::Later(why)) => format!("{peer} has a group, but {why}"),
+            Ok(PeerAnswer::NeedsApproval(id)) => {
+                format!("{peer} has a group, but request {id} waits for approval: see 'keyraft approval show {id}'")
+            }
             Ok(PeerAnswer::IsRemoved(_) | PeerAnswer::Enrolled(..)) => {
                 format!("{peer} sent an unexpected answer")
             }

@@ -93,7 +93,7 @@ mod tests {
         let Ok(JoinAnswer::Greeted(challenge)) = send(1, JoinRequest::Greet).await else {
             panic!("is not greeted")
         };
-        let request = PeerRequest::Enroll("job".parse().expect("is a name"), Vec::new());
+        let request = PeerRequest::Enroll("job".parse().expect("is a name"), Vec::new(), None);
         let sealed = secret.seal(Binding::Request(&challenge), &request, [0; 12]).expect("seals");
         for (connection, is_answered) in [(2, false), (1, true), (1, false)] {
             assert_eq!(send(connection, JoinRequest::WithSecret(sealed.clone())).await.is_ok(), is_answered);

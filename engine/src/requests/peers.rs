@@ -4,12 +4,13 @@ use super::Service;
 use crate::context::{in_sync_domains, truncated};
 use crate::formation::differing_setting;
 use crate::transport::ConnectionId;
-use keyraft_core::domain::{Certification, Name, Principal};
+use keyraft_core::domain::{Certification, Name, OperatorRole};
 use keyraft_core::events::Event;
+use keyraft_policy::Caller;
 use keyraft_protocol::typed::{self, TypedRequest};
 use keyraft_protocol::{
-    ApiError, ApiResult, Applicant, Change, ClientRequest, FailureKind, Guarded, JoinAnswer, JoinRequest,
-    ManagementRequest, PeerAnswer, PeerRequest, SecretBytes,
+    ApiError, ApiResult, Applicant, Change, FailureKind, Guarded, JoinAnswer, JoinRequest, PeerAnswer,
+    PeerRequest, SecretBytes,
 };
 use keyraft_state::SyncState;
 
@@ -26,7 +27,9 @@ impl Service {
             return Err(ApiError::new(FailureKind::Forbidden, "it has a group, but no join secret"));
         };
         let execute = |request| async {
-            self.execute_for_peer(request).await.unwrap_or_else(|failure| PeerAnswer::Later(failure.message))
+            self.execute_for_peer(request).await.unwrap_or_else(|failure| {
+                failure.approval.map_or(PeerAnswer::Later(failure.message), PeerAnswer::NeedsApproval)
+            })
         };
         responder.respond(connection, step, execute).await.inspect_err(|failure| {
             if failure.kind == FailureKind::Forbidden {
@@ -46,7 +49,9 @@ impl Service {
             PeerRequest::IsRemoved(group, epoch, member) => Ok(PeerAnswer::IsRemoved(
                 (group, epoch) == (cx.group, cx.epoch) && self.0.diagnostics.removed(member).is_some(),
             )),
-            PeerRequest::Enroll(name, signing_request) => self.enroll_operator(name, signing_request).await,
+            PeerRequest::Enroll(name, signing_request, role) => {
+                self.enroll_operator(name, signing_request, role).await
+            }
         }
     }
 
@@ -105,23 +110,28 @@ impl Service {
         Ok(PeerAnswer::Invited(SecretBytes(invitation.into_bytes().into()), role))
     }
 
-    async fn enroll_operator(&self, name: Name, signing_request: Vec<u8>) -> ApiResult<PeerAnswer> {
+    async fn enroll_operator(
+        &self,
+        name: Name,
+        signing_request: Vec<u8>,
+        role: Option<OperatorRole>,
+    ) -> ApiResult<PeerAnswer> {
         let cx = &self.0.cx;
         if !cx.formation.as_ref().is_some_and(|formation| formation.operators.contains(&name)) {
             return Ok(PeerAnswer::Refused(format!("its formation.operators does not list '{name}'")));
         }
-        let mut add = typed::add_operator(name.clone(), signing_request.clone(), false);
-        if cx.state.read(|state| state.access().operators().any(|(listed, _)| *listed == name)) {
-            let (id, name) = (Change { request: cx.own_request()?, watermark: 0 }, name.clone());
-            let replace = ManagementRequest::Certify {
-                id,
-                name,
-                signing_request,
-                purpose: Certification::ReplaceOperator,
-            };
-            add.request = ClientRequest::Management(Box::new(replace));
-        }
-        let (certificate, topology) = self.execute(add).await?;
+        let purpose = match cx.state.read(|state| state.operator_role(&name)) {
+            Ok(present) if role.as_ref().is_some_and(|role| *role != present) => {
+                return Ok(PeerAnswer::Refused(format!(
+                    "'{name}' exists, and has {present}: run 'keyraft operator remove {name}' first"
+                )));
+            }
+            Ok(_) => Certification::ReplaceOperator,
+            Err(_) => Certification::AddOperator(role.unwrap_or(OperatorRole::of_group(false))),
+        };
+        let id = Change { request: cx.own_request()?, watermark: 0 };
+        let (certificate, topology) =
+            self.execute(typed::certify(id, name.clone(), signing_request, purpose)).await?;
         self.0.audit.audit_event(
             "join secret",
             format!("enrolled the operator {name}"),
@@ -131,14 +141,14 @@ impl Service {
     }
 
     async fn execute<T>(&self, typed: TypedRequest<T>) -> ApiResult<T> {
+        let (caller, mut request) = (Caller::Program(rustix::process::geteuid().as_raw()), typed.request);
+        let peer = self.admit(&caller, &mut request)?.for_join_secret();
         // A peer asks twice a second, which must fill neither log.
-        let own = Principal::of_user(rustix::process::geteuid().as_raw());
-        if let Some(Guarded::Action(action, _)) = typed.request.guarded()
-            && let Some(id) = self.0.cx.state.read(|state| state.awaited_approval(&own, &action))
+        if let Some(Guarded::Action(action, _)) = request.guarded()
+            && let Some(id) = self.0.cx.state.read(|state| state.awaited_approval(peer.who(), &action))
         {
-            let text = format!("request {id} waits for approval: see 'keyraft approval show {id}'");
-            return Err(ApiError::new(FailureKind::Refused, text));
+            return Err(ApiError::needs_approval(id));
         }
-        self.call(typed.request).await.and_then(typed.read)
+        self.0.execute_and_record(peer, request).await.and_then(typed.read)
     }
 }

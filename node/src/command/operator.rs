@@ -63,7 +63,7 @@ impl Action for OperatorCommand {
     const TASK: Task = Task::ManageGroup(3);
     const EXAMPLES: &[&str] = &[
         "operator add ann --out ann/",
-        "operator enroll backup --out backup/ --peers a.internal --join-secret-file join-secret",
+        "operator enroll backup --backup-only --out backup/ --peers a.internal --join-secret-file join-secret",
         "operator list",
         "operator refresh --operator ann/",
         "operator remove ann",

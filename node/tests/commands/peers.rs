@@ -282,3 +282,43 @@ fn member_starts_again_with_a_read_only_root_and_files_of_its_group() {
         assert_eq!(machine.stop(), Some(0));
     }
 }
+
+#[test]
+fn peer_and_job_wait_for_approval() {
+    let (mut peers, office) = (Peers::new(3), Peers::empty_machine());
+    office.json("recovery-key create --out vault");
+    let options = "--recovery-key in/recovery.pem --rejoin --enroll-operators ann,job";
+    let start = |peers: &mut Peers, at: usize| {
+        private(&peers.machines[at].path("in/recovery.pem"), &office.text_of("vault/recovery.pem"));
+        peers.start(at, options);
+    };
+    (0..3).for_each(|at| start(&mut peers, at));
+    (0..3).for_each(|at| peers.expect_log(at, "The group has 3 members"));
+    peers.machines[1].json("key create ec:p256 --label kept");
+    let enroll = format!("operator enroll --peers {} --join-secret-file in/secret", peers.addresses[0]);
+    office.json(&format!("{enroll} ann --out ann"));
+    office.expect_error(
+        &format!("{enroll} ann --out less --backup-only --timeout 5"),
+        4,
+        "operator remove ann",
+    );
+    office.json("--operator ann approval set --required 1 --approvers ann");
+
+    let job = format!("{enroll} job --out job --backup-only");
+    office.expect_error(&job, 16, "request 1");
+    assert_eq!(office.json("--operator ann approval approve 1")["requester"], "join-secret");
+    office.json(&job);
+    office.json("--operator job backup create keys.backup");
+    office.expect_error("--operator job key sign kept --in in/secret", 4, "backups");
+
+    peers.machines[2].stop();
+    peers.machines[2] = Peers::empty_machine();
+    start(&mut peers, 2);
+    for (request, step) in [(2, "remove the member"), (3, "invitation"), (4, "p2-m4")] {
+        peers.expect_log(2, &format!("approval show {request}"));
+        let approved = office.json(&format!("--operator ann approval approve {request}"));
+        assert!(approved["steps"].to_string().contains(step), "{approved}");
+    }
+    peers.expect_log(2, "is set up as m4");
+    peers.sign_at(2);
+}

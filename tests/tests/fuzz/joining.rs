@@ -224,7 +224,11 @@ fn messages_of_peers() {
     let requests = vec![
         PeerRequest::Invite(applicant),
         PeerRequest::IsRemoved(GROUP, ClusterEpoch(2), JOINER),
-        PeerRequest::Enroll("job".parse().expect("is a name"), vec![6]),
+        PeerRequest::Enroll(
+            "job".parse().expect("is a name"),
+            vec![6],
+            Some(keyraft_core::domain::OperatorRole::BackupOnly),
+        ),
     ];
     let answers = vec![
         PeerAnswer::Empty { address: "a".into(), peers: ["b".into()].into(), expects },

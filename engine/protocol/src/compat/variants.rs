@@ -36,7 +36,7 @@ keyraft_core::released_variants! {
     ObjectStatus: Held | Dropped | Refused | Failing;
     OwnList: Objects | Fenced | Clients;
     OwnListRequest: Objects | Clients;
-    PeerAnswer: Empty | Invited | IsRemoved | Enrolled | AskPrimary | Later | Refused;
+    PeerAnswer: Empty | Invited | IsRemoved | Enrolled | AskPrimary | Later | Refused | NeedsApproval;
     PeerRequest: Invite | IsRemoved | Enroll;
     Persistence: Replicated | Session | Protected;
     ProcessRequest: Call | Identify | Introduce;

@@ -5,6 +5,7 @@ use crate::command::prelude::*;
 use crate::secret::SecretSource;
 use crate::setup::peer_addresses;
 use keyraft_client::operator_folder::{MEMBERS, format_member};
+use keyraft_core::domain::OperatorRole;
 use keyraft_engine::formation::ask;
 use keyraft_engine::transport::Pinned;
 use keyraft_protocol::{PeerAnswer, PeerRequest};
@@ -17,6 +18,9 @@ pub struct Enroll {
     /// Directory for the new files
     #[arg(long, value_name = "FOLDER")]
     pub out: PathBuf,
+    /// Let the operator only create backups
+    #[arg(long)]
+    pub backup_only: bool,
     /// Addresses of one or more members, separated by commas
     #[arg(long, env = "KEYRAFT_PEERS", value_name = "HOST[:PORT]", value_delimiter = ',', required = true)]
     pub peers: Vec<String>,
@@ -30,7 +34,11 @@ impl Enroll {
     pub(super) async fn write_folder(&self, limit: Duration) -> Result<()> {
         let (_, secret) = SecretSource::File(self.join_secret_file.clone()).read_join_secret()?;
         let new = NewCredentials::begin(&self.out, &format!("operator-{}", self.name), MEMBERS)?;
-        let request = PeerRequest::Enroll(self.name.clone(), new.signing_request()?);
+        let request = PeerRequest::Enroll(
+            self.name.clone(),
+            new.signing_request()?,
+            self.backup_only.then_some(OperatorRole::BackupOnly),
+        );
         let (peers, end) = (peer_addresses(&self.peers, None), tokio::time::Instant::now() + limit);
         let mut failures = BTreeMap::new();
         // During a rolling restart, only some members may have the new secret or the new list of operators.
@@ -48,6 +56,7 @@ impl Enroll {
                 }
                 Ok(PeerAnswer::Refused(why)) => ApiError::new(FailureKind::Forbidden, why),
                 Ok(PeerAnswer::Later(why)) => ApiError::new(FailureKind::Busy, why),
+                Ok(PeerAnswer::NeedsApproval(id)) => return Err(new.fail(ApiError::needs_approval(id))),
                 Ok(_) => ApiError::new(FailureKind::Busy, "it has no group yet"),
                 Err(failure) => failure,
             };

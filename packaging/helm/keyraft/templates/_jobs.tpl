@@ -37,7 +37,7 @@ resources: {{ toJson .Values.jobs.resources }}
 {{- if not (include "keyraft.operatorSecret" .) -}}
 - name: enroll
   {{- include "keyraft.jobContainer" (first .) | nindent 2 }}
-  args: [operator, enroll, job-{{ last . }}, --out=/run/operator/folder, --timeout={{ int (first .).Values.jobs.deadlineSeconds }}s]
+  args: [operator, enroll, job-{{ last . }}, {{ if eq (last .) "backup" }}--backup-only, {{ end }}--out=/run/operator/folder, --timeout={{ int (first .).Values.jobs.deadlineSeconds }}s]
   env:
     - {name: KEYRAFT_PEERS, value: {{ include "keyraft.peers" (first .) | quote }}}
     - {name: KEYRAFT_JOIN_SECRET_FILE, value: /run/keyraft/join-secret}

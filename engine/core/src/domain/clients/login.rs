@@ -19,6 +19,11 @@ impl Principal {
         Self(Self::OPERATOR.into())
     }
 
+    /// The name of all holders of the join secret.
+    pub fn join_secret() -> Self {
+        Self("join-secret".into())
+    }
+
     /// The name of an application with a certificate.
     pub fn of_application(name: &ApplicationName) -> Self {
         Self(format!("client:{name}"))
