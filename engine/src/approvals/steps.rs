@@ -70,6 +70,16 @@ fn circumstances(state: &State, action: &A) -> Option<String> {
         A::RemoveMember(member) => {
             state.member(*member).map(|row| format!("its name is '{}'", row.info.name))
         }
+        A::SetRecoveryKeys(after) => {
+            let before = state.recovery_fingerprints();
+            let added =
+                after.difference(&before).map(|key| match state.former_recovery_keys().contains(key) {
+                    true => format!("{key} was REMOVED earlier, and gets all keys again"),
+                    false => format!("{key} is new, and gets all keys"),
+                });
+            let removed = before.difference(after).map(|key| format!("{key} is removed"));
+            Some(Vec::from_iter(added.chain(removed)).join("; "))
+        }
         _ => None,
     }
 }

@@ -89,7 +89,12 @@ impl Action for RecoveryKeyCommand {
         if after == keys.recovery {
             return Ok(report(&keys, "The group has this recovery key already."));
         }
-        change(client, SetRecoveryKeys { before: keys.recovery, after, ceremony: None }, request).await
+        let added = after.iter().filter(|key| !keys.recovery.contains(key)).map(|key| Fingerprint::of(key));
+        let warnings = Vec::from_iter(added.filter(|key| keys.former.contains(key)).map(|key| {
+            format!("the recovery key {key} was removed earlier. If it may be stolen, replace it before the next backup")
+        }));
+        let new = SetRecoveryKeys { before: keys.recovery, after, ceremony: None };
+        Ok(change(client, new, request).await?.with_warnings(&warnings))
     }
 }
 
@@ -141,7 +146,9 @@ async fn change(
         change.before = both;
     }
     if let Some(request) = client.request(typed::set_recovery_keys(change)).await? {
-        return write_request(request, &options.out);
+        let mut view = write_request(request, &options.out)?;
+        view.text += "\nThat command asks for the fingerprints of the other recovery keys too. After the ceremony, create a backup.";
+        return Ok(view);
     }
     let next = "Next, create a backup, and verify it with each private key. Earlier backups still need the keys of \
                 their time.";

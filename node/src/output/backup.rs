@@ -10,10 +10,10 @@ pub fn backup_status(status: BackupStatus, has_newer_values: bool, now: UnixMill
     // The member that created it may have a faster clock.
     let age = status.last.map(|last| now.0.saturating_sub(last.0));
     let keys = match (status.newer_keys, has_newer_values) {
-        (0, true) => "some values are".into(),
-        (1, true) => "1 key and some values are".into(),
+        (0, true) => "some values or data objects are".into(),
+        (1, true) => "1 key and some values or data objects are".into(),
         (1, false) => "1 key is".into(),
-        (keys, true) => format!("{keys} keys and some values are"),
+        (keys, true) => format!("{keys} keys and some values or data objects are"),
         (keys, false) => format!("{keys} keys are"),
     };
     let text = match age {

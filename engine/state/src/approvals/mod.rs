@@ -90,7 +90,8 @@ impl State {
         ApprovalStatus { request: open.request.clone(), rules: rules.collect(), by_recovery_key }
     }
 
-    fn recovery_fingerprints(&self) -> BTreeSet<Fingerprint> {
+    /// The present recovery keys.
+    pub fn recovery_fingerprints(&self) -> BTreeSet<Fingerprint> {
         self.recovery_keys().iter().map(|key| Fingerprint::of(key)).collect()
     }
 

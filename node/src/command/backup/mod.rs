@@ -121,8 +121,8 @@ impl Action for BackupCommand {
             }
             Self::Create { file, keep: Some(keep) } => series::create_in(client, file, *keep, global).await,
             Self::Verify { options, ask_group: true, .. } => {
-                let signers = client.request(typed::backup_keys()).await?.signers;
-                inspect(options, false, &Trusted::Members(client.status().await?.group, signers)).await
+                let keys = client.request(typed::backup_keys()).await?;
+                inspect(options, false, &Trusted::Members(client.status().await?.group, keys)).await
             }
             Self::Restore { options, keys: Some(keys), partition, allow_duplicate } => {
                 restore_keys(client, options, keys, partition.as_ref(), *allow_duplicate).await

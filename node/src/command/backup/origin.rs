@@ -5,12 +5,13 @@ use crate::command::ceremony::fingerprints::FingerprintPrefix;
 use crate::command::prelude::*;
 use keyraft_core::domain::{Fingerprint, GroupId};
 use keyraft_custody::backup::{Header, Origin};
+use keyraft_protocol::BackupKeys;
 
 /// Who must have signed a backup.
 pub(crate) enum Trusted<'a> {
     Anybody,
     Keys(&'a [FingerprintPrefix]),
-    Members(GroupId, Vec<(MemberId, Fingerprint)>),
+    Members(GroupId, BackupKeys),
 }
 
 impl Trusted<'_> {
@@ -23,7 +24,7 @@ impl Trusted<'_> {
             (Self::Keys(_), Some(it)) => (it, "a key that --signer names".to_string()),
             (Self::Members(group, keys), Some(it)) => {
                 if it.summary.group == *group
-                    && keys.contains(&(it.summary.member, Fingerprint::of(&it.signer)))
+                    && keys.signers.contains(&(it.summary.member, Fingerprint::of(&it.signer)))
                 {
                     return Ok(true);
                 }
@@ -51,7 +52,11 @@ fn unsigned() -> CommandError {
 pub(crate) fn describe_header(header: &Header, trusted: &Trusted<'_>) -> Result<CommandOutput> {
     let json = HeaderFields::new(header, trusted.check(header.origin.as_ref())?);
     let mut text = String::new();
-    text.extend(json.recovery_keys.iter().map(|key| format!("\nopens with the recovery key {key}")));
+    for (key, _) in &header.file_keys {
+        let is_removed = matches!(trusted, Trusted::Members(_, keys) if !keys.recovery.contains(key));
+        let remark = if is_removed { ", which the group no longer has" } else { "" };
+        text += &format!("\nopens with the recovery key {}{remark}", Fingerprint::of(key));
+    }
     let signed = if json.signer_checked { "signed by the trusted key" } else { "signed by the key" };
     text.extend(json.signer.iter().map(|key| format!("\n{signed} {key}")));
     Ok(CommandOutput::new(text, json))

@@ -37,8 +37,7 @@ pub(crate) async fn create_in(
             fs::read_dir(dir).map_err(|e| CommandError::io(format!("reading {}", dir.display()), &e))?;
         let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         for old in outdated(names.collect(), &prefix, &name, keep).iter().map(|old| dir.join(old)) {
-            fs::remove_file(&old)
-                .map_err(|e| CommandError::io(format!("deleting {}", old.display()), &e))?;
+            fs::remove_file(&old).map_err(|e| CommandError::io(format!("deleting {}", old.display()), &e))?;
             pruned.push(old.display().to_string());
         }
         view.text.extend(pruned.iter().map(|old| format!("\ndeleted {old}")));

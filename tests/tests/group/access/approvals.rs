@@ -168,6 +168,8 @@ async fn recovery_key_is_the_way_out_and_a_restore_suspends_the_rule() {
     assert!(status().await);
     run_json(&group, RULE).await;
     assert!(!status().await);
+    let steps = ask(&group, "recovery-key add foreign.pem").await["steps"].to_string();
+    assert!(steps.contains("is new, and gets all keys") && !steps.contains("is removed"), "{steps}");
     ask(&group, SIGN).await;
 }
 

@@ -91,6 +91,14 @@ async fn change_keys_while_a_member_is_away(replication: &str) {
     group.wait_in_sync().await;
     run(&group, 2, "smk rotate --wait", Done).await;
     assert_eq!(back_up(&group, "last").await, json!([third]));
+    expect(
+        &group,
+        "backup verify both --ask-group",
+        Done,
+        &format!("{second}, which the group no longer has"),
+    )
+    .await;
+    expect(&group, "recovery-key add second.pem", Done, "was removed earlier").await;
 }
 
 #[tokio::test]
