@@ -154,6 +154,12 @@ async fn smk_in_the_token_of_a_member_is_never_imported() {
     let rows = import(&group, "", Exit::Refused).await;
     assert!(rows.contains("private skipped it belongs to a keyraft member"), "{rows}");
     assert!(list(&group.members[0].socket).await.is_empty());
+    shell(
+        &group,
+        r#"echo "directories.tokendir = $PWD/tokens" >"$SOFTHSM2_CONF"
+         PIN=$(cat token-pin) pkcs11-tool --module "$MODULE" --login --pin env:PIN --keygen --key-type aes:32 --sensitive --label own"#,
+    );
+    assert_counts(&import(&group, "", Exit::Refused).await, &[("own secret imported", 1)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

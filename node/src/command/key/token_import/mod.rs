@@ -13,6 +13,7 @@ use crate::command::report::spinner;
 use crate::secret::{KEY_PASSWORD_VARIABLE, ask_hidden, key_file_password};
 use directory::{Directory, Files, in_file};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock};
+use keyraft_key_file::softhsm::TokenKey;
 use source::Source;
 use std::collections::BTreeSet;
 use transfer::{Outcome, transfer};
@@ -30,7 +31,10 @@ pub(super) async fn run(
     let directory = Directory::find(path, import.token.as_deref())?;
     let mut warnings = directory.missing_files()?;
     let lost = warnings.len();
-    let (files, sources) = read(&directory, &user_pin(import, &directory)?, &mut warnings)?;
+    keyraft_token::key_math::init();
+    let key = directory.token.unlock(&user_pin(import, &directory)?);
+    let key = key.map_err(|error| in_file(&directory.token_file(), error))?;
+    let (files, sources) = read(&directory, &key, &mut warnings)?;
     let count = lost + sources.values().map(Vec::len).sum::<usize>();
     let objects = client.objects()?.protecting(import.traits.protect);
     let progress = spinner("importing", global.json);
@@ -57,7 +61,8 @@ pub(super) async fn run(
         }
     }
     let left = lost + results.iter().filter(|result| !result.reason.is_empty()).count();
-    let problem = if directory.read_objects().ok().as_ref() != Some(&files) {
+    let present = directory.read_objects().ok().map(|files| without_members(files, &key));
+    let problem = if present != Some(without_members(files, &key)) {
         let help = "stop the programs that use the token, and run the command again";
         Some(CommandError::new(Exit::TryAgain, "the token was changed during the import", help))
     } else {
@@ -84,9 +89,13 @@ fn user_pin(import: &KeyImport, directory: &Directory) -> Result<Zeroizing<Vec<u
     })
 }
 
-fn read(directory: &Directory, pin: &[u8], warnings: &mut Vec<String>) -> Result<(Files, Sources)> {
-    keyraft_token::key_math::init();
-    let key = directory.token.unlock(pin).map_err(|error| in_file(&directory.token_file(), error))?;
+/// A member that uses this token stores the imported keys in it, which is no change of the source.
+fn without_members(mut files: Files, key: &TokenKey) -> Files {
+    files.retain(|_, content| !key.read(content).is_ok_and(|object| source::is_of_member(&object)));
+    files
+}
+
+fn read(directory: &Directory, key: &TokenKey, warnings: &mut Vec<String>) -> Result<(Files, Sources)> {
     let (files, mut sources) = (directory.read_objects()?, Sources::new());
     for (path, content) in &files {
         let object = key.read(content).map_err(|error| in_file(path, error))?;

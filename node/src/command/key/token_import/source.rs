@@ -97,9 +97,13 @@ impl Source {
     }
 }
 
+pub(super) fn is_of_member(object: &Object) -> bool {
+    object.bytes(A::ID).starts_with(MEMBER_TAG)
+}
+
 fn plan(original: &Object) -> Result<Plan, String> {
     // An application that could use an SMK could unwrap every key of its group.
-    if original.bytes(A::ID).starts_with(MEMBER_TAG) {
+    if is_of_member(original) {
         return Err("it belongs to a keyraft member: 'keyraft key copy' copies the keys of a group".into());
     }
     let class = original.class().ok_or("groups have only keys, certificates and data objects")?;
