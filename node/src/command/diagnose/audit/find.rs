@@ -203,6 +203,8 @@ impl AuditFind {
                 "no record matches, but the file may be a MAC, or a container around a signature",
                 "extract the signature itself, and name its private key with --key",
             )
+        } else if logs.gaps.iter().any(Gap::is_temporary) {
+            ("no record matches, but the logs have gaps", "try again when 'keyraft status' shows all members")
         } else if !logs.gaps.is_empty() {
             (
                 "no record matches, but the logs have gaps",
@@ -215,7 +217,8 @@ impl AuditFind {
                 .sources
                 .since
                 .map_or(String::new(), |time| format!(" since {}", format_utc(UnixMillis(time))));
-            let error = CommandError::new(Exit::NotFound, "no record has this signature", "");
+            let help = "if the key was imported, or copied to another group, it may have signed elsewhere";
+            let error = CommandError::new(Exit::NotFound, "no record has this signature", help);
             return (
                 Verdict::NotMade,
                 format!("not made: the group has not made this signature{key}{since}"),
@@ -224,7 +227,7 @@ impl AuditFind {
         };
         let error = CommandError::new(
             Exit::CheckFailed,
-            "the logs do not show whether the group has signed this",
+            "the logs neither confirm this signature nor rule it out",
             help,
         );
         (Verdict::Unknown, format!("unknown: {why}"), Some(error))
