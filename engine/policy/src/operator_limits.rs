@@ -18,7 +18,10 @@ pub(crate) fn permits(state: &State, operator: &Name, limit: &OperatorLimit, req
         }
         R::Lock(LockRequest::Status) | R::Backup(BackupRequest::Status) => true,
         R::Management(request) => matches!(**request, M::Settings),
-        R::Operator(call) => matches!(call.request, SlotRequest::Info | SlotRequest::Partitions),
+        R::Operator(call) => matches!(
+            (&call.request, limit),
+            (SlotRequest::Info, _) | (SlotRequest::Partitions, OperatorLimit::Partitions(_))
+        ),
         _ => false,
     };
     is_basic

@@ -109,9 +109,9 @@ fn check_limit(state: &State, caller: &Caller, request: &ClientRequest) -> ApiRe
         return Ok(limit.cloned());
     }
     let role = state.operator_role(name).map(|role| role.to_string()).unwrap_or_default();
-    let hint = match (limit, request) {
-        (Some(OperatorLimit::Partitions(_)), ClientRequest::Operator(_)) => {
-            "name one of them with --partition"
+    let hint = match limit {
+        Some(OperatorLimit::Partitions(_)) => {
+            "name one of them if the command has --partition, or else ask an operator of the whole group"
         }
         _ => "ask an operator of the whole group",
     };

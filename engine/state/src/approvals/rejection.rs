@@ -24,7 +24,10 @@ pub enum ApprovalRejection {
     )]
     NotAnApprover(ApprovalId),
     /// The signature is for something else.
-    #[error("the signature does not fit request {0}: run 'keyraft approval approve {0}' again")]
+    #[error(
+        "the signature does not fit request {0}: run 'keyraft approval approve {0}' again, with the folder of \
+         an approver or of an operator of the whole group"
+    )]
     WrongSignature(ApprovalId),
     /// The caller has neither made nor approved it.
     #[error(

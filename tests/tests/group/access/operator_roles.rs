@@ -34,7 +34,13 @@ async fn limited_operators_stay_within_their_limits() {
     for who in ["ann", "eve", "job"].map(|who| format!("--operator {who} ")) {
         run_all(&group, &who, "status\noperator refresh", Done).await;
         run_all(&group, &who, OF_THE_GROUP, Refused).await;
-        run_all(&group, &who, "key list --partition ca", NotFound).await;
+        run_all(
+            &group,
+            &who,
+            "key list --partition ca",
+            if who.contains("job") { Refused } else { NotFound },
+        )
+        .await;
     }
     assert_eq!(run_json(&group, "--operator job backup create keys.backup").await["recorded"], true);
     run_json(&group, "backup verify keys.backup --recovery-key recovery.key").await;
