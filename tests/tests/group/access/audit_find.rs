@@ -393,3 +393,16 @@ async fn restored_group_finds_earlier_signatures_only_in_a_copy_of_the_old_log()
         find(&group, &format!("{file} --key root --copy m1=old/audit"), "made").await;
     }
 }
+
+#[tokio::test]
+async fn deleted_key_can_be_named_while_it_is_kept() {
+    let group = form(1).await;
+    let script = "$K partition set default --keep-deleted 1d; $K key create ec:p256 --label old --protect
+        $K key csr old --subject /CN=old --out old.csr; $K key delete old --force";
+    shell(&group, script).await;
+    find(&group, "old.csr --key old", "made").await;
+    find(&group, "foreign.pem --key old", "not-made").await;
+    run_json(&group, "key purge old").await;
+    assert!(run(&group, 0, "audit find old.csr --key old", Exit::Usage).await.contains("omit both"));
+    find(&group, "old.csr", "made").await;
+}

@@ -112,19 +112,14 @@ impl AuditFind {
         let (signed, mut search) = self.read_files()?;
         let mut algorithm: Option<KeyAlgorithm> = None;
         if let Some(key) = &self.key {
-            let objects =
-                client.in_partition(&self.partition.clone().unwrap_or_else(default_partition)).await;
-            // The exit code for a missing object would mean "not made".
-            let unknown = |error: CommandError| {
-                if error.exit == Exit::NotFound { CommandError { exit: Exit::Usage, ..error } } else { error }
-            };
-            let objects = objects.map_err(unknown)?.objects()?;
-            let row = KeyLookup::new(&objects).find(key, KeyRole::Private).await.map_err(unknown)?;
-            let fingerprint = objects
-                .fingerprints(&[row.object])
-                .await?
-                .pop()
-                .and_then(|it| Some(it.value().ok()?.to_string()));
+            let (row, fingerprint) = self.find_key(client, key).await.map_err(|error| match error.exit {
+                // The exit code for a missing object would mean "not made".
+                Exit::NotFound => CommandError::usage(
+                    error.message,
+                    "check --key and --partition. For a purged key, omit both",
+                ),
+                _ => error,
+            })?;
             search.fingerprint = fingerprint.or(row.bytes(AttributeType::PUBLIC_KEY_INFO).map(sha256_hex));
             (search.key, algorithm) = (Some(row.object), row.algorithm);
         }
@@ -144,6 +139,26 @@ impl AuditFind {
         let lines = [sentence].into_iter().chain(records.iter().map(describe)).chain(logs.lines());
         let view = CommandOutput::new(Vec::from_iter(lines).join("\n"), Found { verdict, records });
         with_problem(view.with(FindingFields::new(&logs)), problem, global.json)
+    }
+
+    /// The key with its fingerprint from a token. Auditors also ask about keys that were retired.
+    async fn find_key(&self, client: Requests<'_>, name: &str) -> Result<(ObjectRow, Option<String>)> {
+        let partition = self.partition.clone().unwrap_or_else(default_partition);
+        let objects = client.in_partition(&partition).await?.objects()?;
+        let lookup = KeyLookup::new(&objects);
+        let row = match lookup.find(name, KeyRole::Private).await {
+            Err(error) if error.exit == Exit::NotFound => {
+                let deleted = objects.deleted().await?;
+                let found = lookup.among(&deleted).find(name, KeyRole::Private).await;
+                return Ok((
+                    found.map_err(|other| if other.exit == Exit::NotFound { error } else { other })?,
+                    None,
+                ));
+            }
+            found => found?,
+        };
+        let fingerprint = objects.fingerprints(&[row.object]).await?.pop();
+        Ok((row, fingerprint.and_then(|it| Some(it.value().ok()?.to_string()))))
     }
 
     fn read_files(&self) -> Result<(Signed, Search)> {
@@ -241,6 +256,7 @@ fn describe(record: &Record) -> String {
         ("login uid", record.login_uid.map(|uid| uid.to_string())),
         ("sudo user", record.sudo_user.clone()),
         ("approved by", record.details.get("approvers").cloned()),
+        ("approved with", record.details.get("by_recovery_key").map(|_| "the recovery key".into())),
         ("partition", record.partition.clone()),
         ("key", record.label.clone()),
         ("object", record.objects.first().map(ToString::to_string).or(record.detail.clone())),
