@@ -374,12 +374,14 @@ async fn approved_signature_is_found_with_its_approvers() {
 
 #[tokio::test]
 async fn restored_group_finds_earlier_signatures_only_in_a_copy_of_the_old_log() {
-    let mut group = Group::form_recoverable(&[Embedded]).await;
+    let mut group = Group::form_recoverable(&[Embedded; 2]).await;
     let script = "$K key create ec:p256 --label root --protect; $K backup create keys.backup
         $K key csr root --subject /CN=a --out old.csr";
     shell(&group, script).await;
     group.stop(0).await;
+    group.stop(1).await;
     fs::rename(group.members[0].data(), group.path("old")).expect("moves");
+    fs::rename(group.members.remove(1).data(), group.path("other")).expect("moves");
     run_json(
         &group,
         "backup restore keys.backup --recovery-key recovery.key --create-token --token-so-pin-file so-pin",
@@ -392,6 +394,9 @@ async fn restored_group_finds_earlier_signatures_only_in_a_copy_of_the_old_log()
     for file in ["old.csr", "new.csr"] {
         find(&group, &format!("{file} --key root --copy m1=old/audit"), "made").await;
     }
+    let report =
+        run(&group, 0, "audit verify --all --copy m1=old/audit --copy m2=other/audit", Exit::Done).await;
+    assert!(report.contains("m1 before the restore: records 1 to") && !report.contains("OK"), "{report}");
 }
 
 #[tokio::test]

@@ -161,7 +161,9 @@ impl Sources {
                 *text = text.replace(&*dir.to_string_lossy(), "audit");
             }
             let held_by = add_holders(&mut result, &holders, member);
-            if held_by.is_empty() && holders.iter().any(|(holder, _)| *holder != member) {
+            // No later attempt brings the heads of an earlier epoch back, and that epoch has a gap of its own.
+            let is_earlier = copy.is_some() && last_epoch(&dir)?.is_some_and(|last| last < epoch);
+            if held_by.is_empty() && !is_earlier && holders.iter().any(|(holder, _)| *holder != member) {
                 found.gaps.push(Gap::new(GapKind::Unconfirmed, Some(member), None));
             }
             found.logs.push(Log { member, dir, result, held_by, is_replaced: false });
@@ -289,9 +291,10 @@ impl Findings {
     /// The result of `--all`, and its error. Gaps that no later attempt can close are none, or a job would fail for ever.
     pub fn report(&self) -> (CommandOutput, Option<CommandError>) {
         let intact = self.logs.iter().filter(|log| log.result.problems.is_empty()).map(
-            |Log { member, result, .. }| {
+            |Log { member, result, is_replaced, .. }| {
+                let earlier = if *is_replaced { " before the restore" } else { "" };
                 format!(
-                    "{member}: records {} to {} form a chain, head {}",
+                    "{member}{earlier}: records {} to {} form a chain, head {}",
                     result.first.unwrap_or(0),
                     result.last,
                     hex(&result.hash)
