@@ -59,8 +59,11 @@ pub fn assess<'a>(
     let mut notes = [risks.lock.as_ref().map(lock::notes).unwrap_or_default(), notes(status, &rows)].concat();
     notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
     notes.extend(risks.approval_rules.suspended.iter().map(|(scope, rule)| {
-format!("the restore has suspended the approval rule of {scope} ({rule}), so one operator can do everything: run \
-             'keyraft approval set' or 'keyraft approval reset'") }));
+        format!(
+            "the restore has suspended the approval rule of {scope} ({rule}), so one operator can do \
+             everything: run 'keyraft approval set' or 'keyraft approval reset'"
+        )
+    }));
     notes.extend(dependents.iter().map(dependent_applications::warning));
     notes.extend([dependencies.notes(), certificate_notes, scrub_notes].concat());
 
