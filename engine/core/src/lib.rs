@@ -13,6 +13,7 @@ pub mod duration; // durations as text
 pub mod escape; // control characters in outputs
 pub mod events; // events in the log
 pub mod group_size; // the size of the group, for the advice after damage
+pub mod hash; // SHA-2
 pub mod key_encoding; // keys in DER
 pub mod limits; // limits of the whole system
 pub mod mutant; // deliberate defects, for tests only

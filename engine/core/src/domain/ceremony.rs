@@ -1,7 +1,7 @@
 //! Facts about the ceremonies of a locked group that requests and the replicated state share.
 
 use super::{Fingerprint, LockedSmkId, MemberId, WayOut};
-use aws_lc_rs::digest::{SHA256, digest};
+use crate::hash::sha256;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -63,7 +63,7 @@ impl Receiver {
 impl Fingerprint {
     /// The SHA-256 of these bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        Self(digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes"))
+        Self(sha256(bytes))
     }
 }
 
