@@ -190,3 +190,25 @@ fn invalid(name: &Name, error: HostConfigError) -> ManagementRejection {
 
 #[cfg(test)]
 pub(crate) mod tests;
+
+impl super::Access {
+    /// All host configurations, by name.
+    pub fn host_configs(&self) -> impl Iterator<Item = (&Name, &HostConfig)> {
+        self.host_configs.iter()
+    }
+
+    /// The applications that are bound, each with its host configuration.
+    pub fn bindings(&self) -> impl Iterator<Item = (&ApplicationName, &Name)> {
+        self.bindings.iter()
+    }
+
+    /// A host configuration.
+    pub fn host_config(&self, name: &Name) -> Option<&HostConfig> {
+        self.host_configs.get(name)
+    }
+
+    /// The name of an application's host configuration, if it is bound to one.
+    pub fn binding(&self, application: &ApplicationName) -> Option<&Name> {
+        self.bindings.get(application)
+    }
+}

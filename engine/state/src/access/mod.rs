@@ -42,16 +42,6 @@ impl Access {
         self.changed
     }
 
-    /// All host configurations, by name.
-    pub fn host_configs(&self) -> impl Iterator<Item = (&Name, &HostConfig)> {
-        self.host_configs.iter()
-    }
-
-    /// The applications that are bound, each with its host configuration.
-    pub fn bindings(&self) -> impl Iterator<Item = (&ApplicationName, &Name)> {
-        self.bindings.iter()
-    }
-
     /// How a client logs in as the user.
     pub fn login_method(&self, client: &Principal) -> LoginMethod {
         if self.certificate_logins.contains(client) { LoginMethod::Certificate } else { LoginMethod::Pin }
@@ -65,15 +55,5 @@ impl Access {
     /// True if the operator is listed with this TLS key.
     pub fn has_operator(&self, name: &Name, tls: Fingerprint) -> bool {
         self.operators.get(name) == Some(&tls)
-    }
-
-    /// A host configuration.
-    pub fn host_config(&self, name: &Name) -> Option<&HostConfig> {
-        self.host_configs.get(name)
-    }
-
-    /// The name of an application's host configuration, if it is bound to one.
-    pub fn binding(&self, application: &ApplicationName) -> Option<&Name> {
-        self.bindings.get(application)
     }
 }

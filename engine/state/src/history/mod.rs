@@ -14,21 +14,21 @@ use crate::{Command, State, shared};
 use imbl::OrdMap;
 use keyraft_core::codec::{self, CodecError};
 use keyraft_core::domain::{Feature, HistoryDigest, LogIndex, ObjectId, Position};
+use keyraft_core::hash::sha256;
 use keyraft_core::limits::{HISTORY_DIGESTS_MAX, HISTORY_MARKS_MAX};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 fn digest_of(value: &impl Serialize) -> Result<HistoryDigest, CodecError> {
-    Ok(hash(&[&codec::encode(value)?]))
+    Ok(hash(&codec::encode(value)?))
 }
 
-fn hash(parts: &[&[u8]]) -> HistoryDigest {
-    let hash = parts.iter().fold(Sha256::new(), |hash, part| hash.chain_update(part)).finalize();
+fn hash(bytes: &[u8]) -> HistoryDigest {
+    let hash = sha256(bytes);
     HistoryDigest(std::array::from_fn(|at| hash[at]))
 }
 
 fn chain(previous: HistoryDigest, entry: HistoryDigest) -> HistoryDigest {
-    hash(&[&previous.0, &entry.0])
+    hash([previous.0, entry.0].as_flattened())
 }
 
 /// The first entry of a term, or its random one.
