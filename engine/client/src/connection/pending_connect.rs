@@ -2,7 +2,7 @@
 //! how far it got. So no call has to wait for a member that is down.
 
 use super::connector::share;
-use super::remote::TlsStream;
+use super::remote::{Handshake, TlsStream};
 use super::socket::Socket;
 use super::wait::Deadlines;
 use super::{Connection, Credentials, Stream, handshake_deadlines};
@@ -11,7 +11,6 @@ use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, connect, recv};
-use rustls::ClientConnection;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -31,7 +30,7 @@ enum Stage {
     /// The machine has not answered yet.
     Connecting(Connecting),
     /// The machine has answered, and the TLS handshake has begun. The process has not answered yet.
-    Handshaking(Connecting, Box<ClientConnection>),
+    Handshaking(Connecting, Box<Handshake>),
     /// Finished.
     Finished,
 }
@@ -148,7 +147,7 @@ impl Connecting {
     }
 
     /// The member has answered.
-    fn finish(self, session: ClientConnection, deadlines: Deadlines) -> Result<Connection, CallError> {
+    fn finish(self, session: Handshake, deadlines: Deadlines) -> Result<Connection, CallError> {
         self.stream.set_blocking().map_err(CallError::Unreachable)?;
         let remote = TlsStream::finish_handshake(self.stream, session, &self.credentials, deadlines)
             .map_err(CallError::Unreachable)?;

@@ -4,6 +4,7 @@
 
 use super::Connector;
 use super::socket::Socket;
+use super::std_io::timeout_error;
 use super::wait::{DeadlineStream, Deadlines};
 use crate::tcp;
 use crate::tls::{self, OwnCertificate, Renewed};
@@ -18,9 +19,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ClientConnection};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::sync::Arc;
 
 /// An application's certificate and key. Clones share them. Never printed.
@@ -102,6 +102,10 @@ impl fmt::Debug for Credentials {
     }
 }
 
+/// A handshake that has begun. Only [`TlsStream::finish_handshake`], which checks the server, can use it.
+#[derive(Debug)]
+pub(super) struct Handshake(ClientConnection);
+
 /// A TLS connection to a member.
 pub(super) struct TlsStream {
     tls: TlsPipe<DeadlineStream<Socket>>,
@@ -151,18 +155,18 @@ impl TlsStream {
         stream: &Socket,
         credentials: &Credentials,
         deadlines: Deadlines,
-    ) -> io::Result<ClientConnection> {
+    ) -> io::Result<Handshake> {
         tcp::prepare(stream)?;
         let mut session = ClientConnection::new(credentials.config.clone(), tls::server_name())
             .map_err(io::Error::other)?;
         session.write_tls(&mut DeadlineStream::new(stream, deadlines))?;
-        Ok(session)
+        Ok(Handshake(session))
     }
 
     /// Performs the rest of the handshake.
     pub fn finish_handshake(
         stream: Socket,
-        mut session: ClientConnection,
+        Handshake(mut session): Handshake,
         credentials: &Credentials,
         deadlines: Deadlines,
     ) -> io::Result<Self> {
@@ -207,26 +211,5 @@ impl Pipe for TlsStream {
 
     fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         self.tls.receive(bytes).map_err(timeout_error)
-    }
-}
-
-/// The kernel reports a timeout as `WouldBlock`, which the TLS library takes for "no data yet".
-fn timeout_error(error: io::Error) -> io::Error {
-    if error.kind() == io::ErrorKind::WouldBlock { io::ErrorKind::TimedOut.into() } else { error }
-}
-
-impl Read for DeadlineStream<Socket> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.receive(bytes).map_err(timeout_error)
-    }
-}
-
-impl<S: AsFd> Write for DeadlineStream<S> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.send(bytes).map_err(timeout_error)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

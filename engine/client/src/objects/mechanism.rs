@@ -1,7 +1,6 @@
 //! Mechanisms by name, the default for each key type, and the processing outside of the token: hashes for
 //! ECDSA, nonces for AES.
 
-use aws_lc_rs::digest::{self, SHA256, SHA384, SHA512};
 use const_oid::db::rfc5912::{ID_SHA_256, ID_SHA_384, ID_SHA_512};
 use cryptoki_sys::{
     CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKG_MGF1_SHA384, CKG_MGF1_SHA512, CKH_HEDGE_PREFERRED, CKM_AES_CBC_PAD,
@@ -11,6 +10,7 @@ use cryptoki_sys::{
     CKM_SHA512_RSA_PKCS, CKM_SHA512_RSA_PKCS_PSS, CKM_SLH_DSA,
 };
 use keyraft_core::domain::{Curve, HmacHash, KeyAlgorithm, Mechanism, Parameters, digest_info};
+use keyraft_core::hash::{sha256, sha384, sha512};
 use keyraft_core::limits::SIGNATURE_CONTEXT_MAX_BYTES;
 use keyraft_protocol::{ApiError, FailureKind};
 use std::str::FromStr;
@@ -147,9 +147,9 @@ impl NamedMechanism {
     /// The data for the token: a hash for ECDSA, otherwise the data itself.
     pub fn token_input(self, data: Vec<u8>) -> Vec<u8> {
         match self {
-            Self::EcdsaSha256 => digest::digest(&SHA256, &data).as_ref().to_vec(),
-            Self::EcdsaSha384 => digest::digest(&SHA384, &data).as_ref().to_vec(),
-            Self::EcdsaSha512 => digest::digest(&SHA512, &data).as_ref().to_vec(),
+            Self::EcdsaSha256 => sha256(&data).to_vec(),
+            Self::EcdsaSha384 => sha384(&data).to_vec(),
+            Self::EcdsaSha512 => sha512(&data).to_vec(),
             _ => data,
         }
     }
