@@ -39,7 +39,7 @@ mod operations; // what applications do with keys
 mod probe; // tests the capabilities of a token
 pub mod rehearsal; // a member's life with throw-away keys
 mod settings; // what only some devices need configured
-mod task; // passes tasks to the threads
+mod task; // the handle of an open token
 #[cfg(test)]
 mod tests;
 mod token_state;
@@ -59,6 +59,7 @@ pub use device::dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use device::key_uri::KeyUri;
 pub use device::library::reconnect;
 pub use device::slot::{identify, try_operations};
+pub use device::source::{ModuleSource, SlotChoice};
 #[cfg(feature = "test-hooks")]
 pub use device::tag::Tag;
 pub use embedded::pin_stretching::is_pin_stretched;
@@ -86,7 +87,6 @@ use keyraft_core::domain::{
 };
 use std::collections::BTreeSet;
 use std::fmt;
-use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 /// A PIN. Wiped when dropped, never printed.
@@ -122,49 +122,6 @@ impl fmt::Debug for Pin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Pin(..)")
     }
-}
-
-/// The source of the PKCS#11 function list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ModuleSource {
-    /// The embedded token, with its database in this directory.
-    Embedded {
-        /// The directory, which contains one token.
-        dir: PathBuf,
-    },
-    /// A vendor's library.
-    Library {
-        /// The shared object.
-        path: PathBuf,
-    },
-    /// A simulated token, which needs no threads.
-    #[cfg(feature = "test-hooks")]
-    Model(std::sync::Arc<ModelToken>),
-}
-
-impl ModuleSource {
-    /// The token for the work of one command: an embedded one in this directory, or in a simulation a simulated one.
-    pub fn temporary(dir: PathBuf) -> Self {
-        #[cfg(feature = "test-hooks")]
-        if keyraft_core::simulation::is_on() {
-            return Self::Model(ModelToken::new(0));
-        }
-        Self::Embedded { dir }
-    }
-}
-
-/// Selects one of a library's tokens.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum SlotChoice {
-    /// The only initialised one.
-    #[default]
-    Only,
-    /// The one with this label.
-    Label(String),
-    /// The one with this serial number.
-    Serial(String),
-    /// The one in the slot with this number.
-    Number(u64),
 }
 
 /// The configuration of a token.

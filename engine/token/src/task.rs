@@ -1,4 +1,4 @@
-//! The handle of an open token: passes tasks to its threads and awaits the results.
+//! The handle of an open token.
 //!
 //! This is all that the engine can ask of a token. It names keys by object ids, generations and wrapped bytes, never by
 //! the handle of an SMK or of a member's key, so no operation of an application can use one of those. Nothing here
@@ -7,31 +7,26 @@
 use crate::device::session::Session;
 use crate::device::throwaway::Throwaway;
 use crate::token_state::TokenInner;
-use crate::workers::fair_share::{Pace, Share};
-use crate::workers::session_pool::{WorkerSession, keep_owner_alive};
+use crate::workers::fair_share::Share;
 use crate::workers::watchdog::Work;
-use crate::workers::worker_pool::{Task, WorkerPool};
+use crate::workers::worker_pool::WorkerPool;
 use crate::wrapping_keys::recovery_key::encrypt;
 use crate::wrapping_keys::smk::Purpose;
 use crate::{
     Inventory, MemberKeys, NewSmk, Result, SmkPresence, TokenConfig, TokenError, TokenErrorCause,
-    TokenTimeouts, TransferMode, UsedKey, WrappedNewKey,
+    TransferMode, UsedKey, WrappedNewKey,
 };
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ContentKey, EnvelopeContent, Generation, KeyAlgorithm, Mechanism, ObjectId,
     SessionObjectId, TokenCapabilities, UseKind, WrappedKey, is_slow_signature,
 };
-use keyraft_core::events::Event;
-use keyraft_core::limits;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
 /// A handle of an open token that is cheap to clone. The token is closed by [`Token::close`], or when the
-/// last handle is dropped, which waits up to [`limits::CLOSE_GRACE`] for its threads.
+/// last handle is dropped, which waits up to [`keyraft_core::limits::CLOSE_GRACE`] for its threads.
 #[derive(Clone)]
 pub struct Token {
     pub(super) workers: Arc<WorkerPool>,
@@ -62,55 +57,6 @@ impl Token {
         })
     }
 
-    /// A handle whose calls count against a client's share of the token. 0 is the member itself.
-    pub fn for_client(&self, client: u64) -> Self {
-        Self { workers: self.workers.clone(), share: Share { client, ..self.share } }
-    }
-
-    /// A handle for calls whose keys make them take at least this long.
-    pub fn at_pace(&self, pace: Pace) -> Self {
-        Self { workers: self.workers.clone(), share: Share { pace: pace.max(self.share.pace), ..self.share } }
-    }
-
-    /// Runs a task on the token's threads. While a call hangs, tasks are refused and waiting ones are
-    /// aborted, except for the health check.
-    pub(super) async fn run_task<T: Send + 'static>(
-        &self,
-        kind: Work,
-        work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        self.workers.calls.fetch_add(1, Ordering::Relaxed);
-        let (sender, receiver) = oneshot::channel();
-        let calls = &self.workers.state.calls;
-        let is_health_check = kind == Work::HealthCheck;
-        if !is_health_check {
-            calls.refuse_hanging()?;
-        }
-        let share = Share { pace: kind.pace().max(self.share.pace), ..self.share };
-        self.workers.submit(Box::new(Task { kind, share, sender, work }), is_health_check)?;
-        let mut hangs = calls.hangs();
-        let result = tokio::select! {
-            biased;
-            receiver = receiver => receiver.map_err(|_| TokenError::Closed)?,
-            Ok(time) = hangs.wait_for(Option::is_some), if !is_health_check => {
-                return Err(TokenError::Hangs(time.unwrap_or_default().as_secs()));
-            }
-        };
-        // The caller of a failed health check handles it. The next check runs as scheduled.
-        result.inspect_err(|error| {
-            if !is_health_check {
-                self.request_health_check(error)
-            }
-        })
-    }
-
-    /// Requests a health check if an error suggests that the token is broken.
-    fn request_health_check(&self, error: &TokenError) {
-        if error.cause() == TokenErrorCause::Failed {
-            self.workers.state.calls.failure_suspected.notify_one();
-        }
-    }
-
     pub(super) async fn with_session<T: Send + 'static>(
         &self,
         kind: Work,
@@ -138,11 +84,6 @@ impl Token {
             work(inner).map_err(|error| inner.diagnose(error))
         })
         .await
-    }
-
-    /// The number of tasks that wait for the token's threads, and of calls since it was opened.
-    pub fn load(&self) -> (usize, u64) {
-        (self.workers.queue.waiting(), self.workers.calls.load(Ordering::Relaxed))
     }
 
     /// The tested capabilities of the token.
@@ -411,13 +352,13 @@ impl Token {
     /// C_GenerateRandom.
     ///
     /// # Errors
-    /// More than [`limits::RANDOM_MAX_BYTES`], or the token fails.
+    /// More than [`keyraft_core::limits::RANDOM_MAX_BYTES`], or the token fails.
     pub async fn random(&self, bytes: usize) -> Result<Zeroizing<Vec<u8>>> {
         self.with_session(Work::Use, move |inner, session| inner.random(session, bytes)).await
     }
 
     /// [`Token::operate`] on the calling thread, which avoids a thread switch. Blocks during the operation,
-    /// and before that up to [`TokenTimeouts::use_key`] for a free session.
+    /// and before that up to [`crate::TokenTimeouts::use_key`] for a free session.
     ///
     /// # Errors
     /// Like [`Token::operate`], or all sessions are in use. With `concurrent_writes`, the workers always have all.
@@ -433,94 +374,5 @@ impl Token {
             worker.with(inner, |session| inner.operate(session, key, kind, mechanism, data, self.share.pace))
         });
         result.inspect_err(|error| self.request_health_check(error))
-    }
-
-    /// Checks whether a call hangs at the token, and returns how long it has been in progress. While one
-    /// hangs, other calls are refused, and those in progress are aborted with [`TokenError::Hangs`]. This has
-    /// to be called regularly, because nothing else detects it.
-    pub fn check_for_hung_call(&self) -> Option<Duration> {
-        self.workers
-            .state
-            .calls
-            .check_hanging(Clock.now())
-            .inspect(|_| self.workers.caller_sessions.wake_waiting())
-    }
-
-    /// How long its calls may take.
-    pub fn timeouts(&self) -> TokenTimeouts {
-        self.workers.state.calls.timeouts
-    }
-
-    /// The configured time between health checks.
-    pub fn health_interval(&self) -> Duration {
-        self.workers.health_interval
-    }
-
-    /// True if a call was hanging when [`Token::check_for_hung_call`] was last called.
-    pub fn is_hung(&self) -> bool {
-        self.workers.state.calls.is_hung()
-    }
-
-    /// Reports that the token may be broken: another one executed what it refused.
-    pub fn report_suspected_failure(&self) {
-        self.workers.state.calls.failure_suspected.notify_one();
-    }
-
-    /// Waits until an error suggests that the token is broken.
-    pub async fn failure_suspected(&self) {
-        self.workers.state.calls.failure_suspected.notified().await;
-    }
-
-    /// Checks the health of the token with a real operation, ahead of all waiting tasks. An open session
-    /// alone proves nothing.
-    ///
-    /// # Errors
-    /// The token fails, or does not respond in time. It has longer while it generates a key, which blocks some tokens.
-    pub async fn check_health(&self) -> Result<()> {
-        let busy = self.workers.generating.load(Ordering::Relaxed) > 0;
-        let (timeouts, kept_alive) = (self.timeouts(), self.workers.owner_kept_alive.clone());
-        let limit = timeouts.health_check().max(if busy { timeouts.generate } else { Duration::ZERO });
-        let limit = self.workers.state.calls.limit_of_running(Work::GenerateLarge).unwrap_or(limit);
-        let check = self.run_task(Work::HealthCheck, move |inner, worker| {
-            worker.with(inner, |session| {
-                let _shared = inner.object_lock.read();
-                keep_owner_alive(inner, &kept_alive);
-                inner.run_health_check(session)
-            })
-        });
-        match tokio::time::timeout(limit, check).await {
-            Ok(result) => result,
-            Err(_) => Err(TokenError::Hangs(limit.as_secs())),
-        }
-    }
-
-    /// Closes the token: running tasks complete, waiting ones fail with [`TokenError::Closed`], and the
-    /// sessions are closed. If a thread hangs in the token, it is abandoned after
-    /// [`limits::HEALTH_CHECK_TIMEOUT`].
-    pub async fn close(self) {
-        self.workers.close();
-        let mut alive = self.workers.alive.clone();
-        let closed = async { while alive.changed().await.is_ok() {} };
-        if tokio::time::timeout(limits::HEALTH_CHECK_TIMEOUT, closed).await.is_ok() {
-            self.workers.join();
-        } else {
-            tracing::error!(
-                code = Event::TokenNotClosed.code(),
-                "the token hangs: its threads are left running"
-            );
-        }
-    }
-
-    pub(super) async fn generating<T>(&self, work: impl Future<Output = T>) -> T {
-        /// Decremented even if the caller gives up.
-        struct Guard<'a>(&'a AtomicUsize);
-        impl Drop for Guard<'_> {
-            fn drop(&mut self) {
-                self.0.fetch_sub(1, Ordering::Relaxed);
-            }
-        }
-        self.workers.generating.fetch_add(1, Ordering::Relaxed);
-        let _guard = Guard(&self.workers.generating);
-        work.await
     }
 }

@@ -5,25 +5,23 @@
 //! under the exclusive lock, and an operation begins under the shared one: it cannot begin with another key than the
 //! one that it has looked up. A copy that was only found in the token is not used before an import has verified it.
 
-use crate::backend::{Handle, Module};
+use crate::backend::Handle;
 use crate::checks::finding::Finding;
+use crate::checks::health::HealthCheckKey;
 use crate::device::session::{Device, Role, Session};
+use crate::device::slot_lock::SlotLock;
 use crate::device::tag::Tag;
 use crate::error::{Fault, retry};
-use crate::objects::key_check;
 use crate::objects::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
 use crate::operations::stream_state::OpenStreams;
 use crate::workers::watchdog::RunningCalls;
 use crate::{Result, TokenError, TokenErrorCause};
-use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::{
-    AttributeType as A, CloningKey, ContentKey, Generation, GroupId, LockedSmkId, ObjectId,
-    TokenCapabilities, Version,
+    CloningKey, ContentKey, Generation, GroupId, LockedSmkId, ObjectId, TokenCapabilities, Version,
 };
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -158,47 +156,6 @@ pub(super) struct TokenState {
     pub calls: Arc<RunningCalls>,
 }
 
-/// The keys for health checks.
-pub(super) struct HealthCheckKey {
-    pub key: Handle,
-    pub expected: Vec<u8>,
-    /// A session key that signs, because some broken tokens can still encrypt.
-    pub signer: Option<(Handle, PublicKey)>,
-    /// The path, device and inode of the embedded token's database. The token continues to work when the file
-    /// is deleted.
-    pub file: Option<(PathBuf, u64, u64)>,
-    /// When that file had last changed before the stored key passed a check.
-    pub checked_change: Mutex<Option<(i64, i64)>>,
-}
-
-static USED_SLOTS: Mutex<BTreeSet<(usize, u64)>> = Mutex::new(BTreeSet::new());
-
-/// The exclusive use of a slot by one handle. A login, the lock and the search apply to the whole process.
-pub(super) struct SlotLock(usize, u64);
-
-impl SlotLock {
-    /// True if a handle of this process uses a slot of this library.
-    pub fn is_any_taken(module: &Module) -> bool {
-        USED_SLOTS.lock().iter().any(|(used, _)| *used == std::ptr::from_ref(module).addr())
-    }
-
-    /// Fails if another handle of this process uses the slot.
-    pub fn take(module: &'static Module, slot: u64) -> Result<Self> {
-        let slot_id = (std::ptr::from_ref(module).addr(), slot);
-        if USED_SLOTS.lock().insert(slot_id) {
-            Ok(Self(slot_id.0, slot_id.1))
-        } else {
-            Err(TokenError::InUse)
-        }
-    }
-}
-
-impl Drop for SlotLock {
-    fn drop(&mut self) {
-        USED_SLOTS.lock().remove(&(self.0, self.1));
-    }
-}
-
 /// An open token. Owned by its threads only: its sessions are closed when the last of them ends.
 pub(super) struct TokenInner {
     pub streams: OpenStreams,
@@ -253,64 +210,6 @@ impl TokenInner {
             .get(&generation)
             .map(|smk| if self.session_copies { smk.session_copy } else { smk.token });
         live.or_else(retired).ok_or(TokenError::NoSmk(generation))
-    }
-
-    /// Executes a health check. The caller holds the lock.
-    pub fn run_health_check(&self, session: &Session) -> Result<()> {
-        self.state.device.module.token_info(self.state.device.slot).map_err(broken)?;
-        let mut change = None;
-        if let Some((path, device, inode)) = &self.health_check.file {
-            use std::os::unix::fs::MetadataExt;
-            let Some(file) = std::fs::metadata(path).ok().filter(|m| (m.dev(), m.ino()) == (*device, *inode))
-            else {
-                let reason = "its database is gone or was replaced while the token was open".to_string();
-                return Err(TokenError::Folder { dir: path.clone(), reason });
-            };
-            change = Some((file.ctime(), file.ctime_nsec()));
-        }
-        // Without its cloning key, a token that works otherwise would refuse every new key.
-        let cloning_key = self.state.index.lock().cloning_key;
-        if let Some((private, _)) = cloning_key {
-            session.read(private, A::CLASS).map_err(broken)?;
-        }
-        // The embedded token takes long to read a stored key, and would read it from its cache while the file is the same.
-        if change.is_none() || change != *self.health_check.checked_change.lock() {
-            let result = key_check::encrypt_zeros(session, self.health_check.key)
-                .map_err(|e| e.with_cause(TokenErrorCause::Failed))?;
-            if result != self.health_check.expected {
-                return Err(broken(Fault { call: "C_Encrypt", code: CKR_DEVICE_ERROR }));
-            }
-            *self.health_check.checked_change.lock() = change;
-        }
-        match &self.health_check.signer {
-            Some((key, public)) => key_check::check_private(session, *key, public)
-                .map_err(|e| e.with_cause(TokenErrorCause::Failed)),
-            None => Ok(()),
-        }
-    }
-
-    /// Decides who caused an error: the token, if its health check fails as well. A broken token can return any
-    /// code, and its refusal would be final for the caller, or for the whole group.
-    pub fn classify(&self, error: TokenError) -> TokenError {
-        if !error.may_be_token_failure() {
-            return error;
-        }
-        let _shared = self.object_lock.read();
-        self.diagnose(error)
-    }
-
-    /// The same for a caller that holds the lock.
-    pub fn diagnose(&self, error: TokenError) -> TokenError {
-        if !error.may_be_token_failure() {
-            return error;
-        }
-        *self.health_check.checked_change.lock() = None;
-        let is_healthy = self.open_session().is_ok_and(|session| self.run_health_check(&session).is_ok());
-        match error {
-            _ if is_healthy => error.with_cause(TokenErrorCause::Refused),
-            TokenError::Call { .. } => error.with_cause(TokenErrorCause::Failed),
-            _ => TokenError::Unhealthy(Box::new(error)),
-        }
     }
 
     /// Destroys an object, and returns whether it is gone. The caller holds the exclusive lock.

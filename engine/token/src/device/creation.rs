@@ -2,11 +2,11 @@
 
 use super::library::{self, load};
 use super::slot::{embedded, find, list_slots, log_in};
+use super::slot_lock::SlotLock;
 use crate::backend::{Module, TokenInfo, User};
 use crate::embedded::embedded_dir;
 use crate::embedded::pin_stretching::Stretching;
 use crate::error::Fault;
-use crate::token_state::SlotLock;
 use crate::{ModuleSource, Pin, Result, SlotChoice, TokenConfig, TokenError, TokenSettings};
 use cryptoki_sys::{
     CKF_TOKEN_INITIALIZED, CKF_USER_PIN_INITIALIZED, CKR_FUNCTION_NOT_SUPPORTED, CKR_PIN_INCORRECT,

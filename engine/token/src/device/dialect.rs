@@ -4,22 +4,22 @@
 //! An adaptation can omit even CKA_SENSITIVE. That is safe only because `session` reads the protection of every key
 //! back.
 
+mod names; // the names of adaptations
+mod probing; // what is tried to find the dialect
+
 use super::tag::PUBLIC_SUFFIX;
 use super::template::Template;
 use cryptoki_sys::{
     CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKK_EC, CKK_EC_EDWARDS, CKK_EC_MONTGOMERY, CKM_AES_KEY_WRAP_KWP,
-    CKM_AES_KEY_WRAP_PAD, CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_MONTGOMERY_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP,
-    CKM_SHA_1, CKM_SHA256, CKO_PUBLIC_KEY,
+    CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_MONTGOMERY_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKM_SHA256,
+    CKO_PUBLIC_KEY,
 };
-use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, KeyAlgorithm, Mechanism, Parameters, pkcs11_names,
-};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyAlgorithm, Mechanism, Parameters};
 use keyraft_core::key_encoding::octet_string;
+pub(crate) use probing::{search, wrap_mechanisms};
 use spki::der::asn1::{OctetStringRef, PrintableStringRef};
 use spki::der::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::str::FromStr;
 
 /// The hash of RSA-OAEP for keyraft's own keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,23 +69,6 @@ pub enum Adaptation {
     MontgomeryAsEdwards,
 }
 
-const NAMES: [(Adaptation, &str); 14] = [
-    (Adaptation::ValueLen, "value-len"),
-    (Adaptation::PrivatePublicKeys, "private-public-keys"),
-    (Adaptation::OpenPublicKeys, "open-public-keys"),
-    (Adaptation::RawPoints, "raw-points"),
-    (Adaptation::DerPoints, "der-points"),
-    (Adaptation::Ed25519Name, "ed25519-name"),
-    (Adaptation::Ed25519LegacyOid, "ed25519-legacy-oid"),
-    (Adaptation::NssDb, "nss-db"),
-    (Adaptation::EcAsSecret, "ec-as-secret"),
-    (Adaptation::UniqueIds, "unique-ids"),
-    (Adaptation::SensitiveOnly, "sensitive-only"),
-    (Adaptation::ProtectAndCopy, "protect-and-copy"),
-    (Adaptation::ImportByUnwrapping, "import-by-unwrapping"),
-    (Adaptation::MontgomeryAsEdwards, "montgomery-as-edwards"),
-];
-
 /// The attributes that a template can do without, those that tokens refuse most often first.
 const OPTIONAL: [A; 14] = [
     A::SIGN_RECOVER,
@@ -103,33 +86,6 @@ const OPTIONAL: [A; 14] = [
     A::SENSITIVE,
     A::EXTRACTABLE,
 ];
-
-impl Adaptation {
-    /// All that exist.
-    pub fn all() -> impl Iterator<Item = Self> {
-        NAMES.into_iter().map(|(adaptation, _)| adaptation).chain(OPTIONAL.map(Self::Omit))
-    }
-}
-
-impl fmt::Display for Adaptation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Omit(attribute) => write!(f, "omit:{}", pkcs11_names::attribute(attribute.0)),
-            _ => NAMES.iter().filter(|(named, _)| named == self).try_for_each(|(_, name)| f.write_str(name)),
-        }
-    }
-}
-
-impl FromStr for Adaptation {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::all().find(|known| known.to_string() == text).ok_or_else(|| {
-            let known: Vec<_> = Self::all().map(|known| known.to_string()).collect();
-            format!("{text:?} is not one of {}", known.join(", "))
-        })
-    }
-}
 
 /// The parts of the dialect that the configuration decides instead of the probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -232,12 +188,6 @@ impl Dialect {
             self.forms.entry(scope).or_default().insert(adaptation);
         }
     }
-
-    /// The adaptations of all calls, in the words of the configuration.
-    pub fn names(&self) -> Vec<String> {
-        let all: Form = self.forms.values().flatten().copied().collect();
-        all.iter().map(ToString::to_string).collect()
-    }
 }
 
 impl OaepHash {
@@ -254,17 +204,6 @@ impl OaepHash {
         let other = if self == Self::Sha1 { Self::Sha256 } else { Self::Sha1 };
         attempt(self).or_else(|error| attempt(other).map_err(|_| error))
     }
-}
-
-/// The numbers that may mean RFC 5649 on a token. Those of vendors collide, so each is tried only on its own.
-pub(crate) fn wrap_mechanisms(manufacturer: &str) -> Vec<u64> {
-    const VENDORS: [(&[&str], u64); 2] = [
-        (&["safenet", "gemalto", "thales"], 0x8000_0171),
-        (&["amazon", "aws", "cavium", "marvell"], 0x8000_216F),
-    ];
-    let manufacturer = manufacturer.to_lowercase();
-    let own = VENDORS.into_iter().filter(|(names, _)| names.iter().any(|name| manufacturer.contains(name)));
-    [CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD].into_iter().chain(own.map(|(_, number)| number)).collect()
 }
 
 /// A template as a token with this form accepts it.
@@ -339,54 +278,9 @@ fn raw_point(point: &[u8]) -> &[u8] {
     <&OctetStringRef>::from_der(point).ok().map(OctetStringRef::as_bytes).filter(is_point).unwrap_or(point)
 }
 
-/// The fewest of `candidates` with which a call works. Likely omissions are tried first, because a refusal is fast
-/// while a success may generate an RSA key. Each one is then tested for being needed, so that a brief error of the
-/// device teaches nothing.
-pub(crate) fn search(candidates: &[Adaptation], works: impl Fn(&Form) -> bool) -> Option<Form> {
-    let (omissions, others): (Vec<_>, Vec<_>) =
-        candidates.iter().partition(|candidate| matches!(candidate, Adaptation::Omit(_)));
-    let combine = |(omitted, bits): (usize, usize)| -> Form {
-        let chosen = others.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1);
-        chosen.map(|(_, other)| other).chain(&omissions[..omitted]).copied().collect()
-    };
-    let all =
-        (0..=omissions.len()).flat_map(|omitted| (0..1 << others.len()).map(move |bits| (omitted, bits)));
-    let mut form = all.skip(1).map(combine).find(&works)?;
-    for adaptation in form.clone() {
-        form.remove(&adaptation);
-        if !works(&form) && !works(&form) {
-            form.insert(adaptation);
-        }
-    }
-    Some(form)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::Adaptation::{Omit, RawPoints, ValueLen};
     use super::*;
-    use std::cell::Cell;
-
-    #[test]
-    fn search_keeps_only_what_is_needed() {
-        let candidates = [ValueLen, RawPoints, Omit(A::COPYABLE), Omit(A::MODIFIABLE), Omit(A::WRAP)];
-        let needed = Form::from([RawPoints, Omit(A::COPYABLE), Omit(A::WRAP)]);
-        let found = search(&candidates, |form| form.is_superset(&needed) && !form.contains(&ValueLen));
-        assert_eq!(found, Some(needed));
-        assert_eq!(search(&candidates, |_| false), None);
-        for failures in 0..15 {
-            let calls = Cell::new(0);
-            let found = search(&candidates, |_| calls.replace(calls.get() + 1) >= failures);
-            assert_eq!(found, Some(Form::new()), "after an outage of {failures} calls");
-        }
-    }
-
-    #[test]
-    fn numbers_of_vendors_are_tried_only_on_their_tokens() {
-        assert_eq!(wrap_mechanisms("SoftHSM project"), [0x210B, 0x210A]);
-        assert_eq!(wrap_mechanisms("Safenet, Inc."), [0x210B, 0x210A, 0x8000_0171]);
-        assert_eq!(wrap_mechanisms("Marvell Semiconductors, Inc."), [0x210B, 0x210A, 0x8000_216F]);
-    }
 
     #[test]
     fn raw_point_that_looks_like_der_is_kept() {

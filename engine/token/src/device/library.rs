@@ -1,8 +1,8 @@
 //! The vendors' libraries in this process. Each is loaded once, and never unloaded.
 
+use super::slot_lock::SlotLock;
 use crate::backend::Module;
 use crate::error::Fault;
-use crate::token_state::SlotLock;
 use crate::{ModuleSource, Result, TokenError};
 use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};

@@ -9,15 +9,17 @@ use super::dialect::{Adaptation, Dialect};
 use super::fips;
 use super::library::{self, load};
 use super::session::{self, Device, Role};
+use super::slot_lock::SlotLock;
 use super::tag::Tag;
 use super::template::{self, Template};
 use super::throwaway::Throwaway;
 use crate::backend::{Handle, Module, Session, TokenInfo, User};
+use crate::checks::health::HealthCheckKey;
 use crate::embedded::embedded_dir::remove_unfinished_tokens;
 use crate::embedded::pin_stretching::Stretching;
 use crate::error::{Fault, retry};
 use crate::objects::{key_check, key_wrap};
-use crate::token_state::{HealthCheckKey, Index, SlotLock, TokenInner, TokenState};
+use crate::token_state::{Index, TokenInner, TokenState};
 use crate::workers::watchdog::RunningCalls;
 use crate::{ModuleSource, Pin, Result, SlotChoice, TokenConfig, TokenError, probe};
 use cryptoki_sys::{

@@ -6,7 +6,6 @@
 //! Foreign keys are kept apart, so that an eviction cannot destroy an original.
 
 use crate::backend::Handle;
-use aws_lc_rs::digest;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, EnvelopeContent, Fingerprint, Generation, ObjectId, SessionObjectId,
 };
@@ -52,11 +51,9 @@ pub(crate) enum CachedObjectName {
 
 impl CachedObjectName {
     pub fn of_public(record: &AttributeRecord) -> Self {
-        let hash = digest::digest(&digest::SHA256, record.bytes(A::PUBLIC_KEY_INFO));
-        let mut fingerprint = [0; 32];
-        fingerprint.copy_from_slice(hash.as_ref());
+        let fingerprint = Fingerprint::of(record.bytes(A::PUBLIC_KEY_INFO));
         let granted = PUBLIC_USAGES.iter().map(|usage| u8::from(record.flag(*usage)));
-        Self::Public(Fingerprint(fingerprint), granted.fold(0, |bits, bit| bits << 1 | bit))
+        Self::Public(fingerprint, granted.fold(0, |bits, bit| bits << 1 | bit))
     }
 }
 
