@@ -30,6 +30,7 @@ mod kmip_mark; // marks the calls of KMIP clients
 mod large_keys; // requests that may take minutes
 mod management; // host configurations and operators
 mod member; // requests between members
+mod member_request_table; // describes each request between members
 mod own_state; // lists without a quorum, and failed lookups
 mod partition; // how calls name their partition
 mod process; // which process runs a member, and where
@@ -86,10 +87,11 @@ pub use management::{
 pub use member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
+pub use member_request_table::MemberRequestInfo;
 pub use own_state::{FailedLookup, OwnList, OwnListRequest};
 pub use partition::{CallTarget, PartitionRow, SlotName};
 pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
-pub use request_table::{MemberRequestInfo, RequestInfo, Route, Senders};
+pub use request_table::{RequestInfo, Route, Senders};
 pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use scrub::{Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
 pub use secret_bytes::{SecretBytes, wipe};

@@ -13,8 +13,7 @@ use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::{Enrollment, EnrollmentPurpose, ManagementRequest};
 use super::{
-    ApprovalCall, CreateMethod, KeyManagement, KmipAuthorityRequest, MemberRequest, Persistence, SlotName,
-    SlotRequest,
+    ApprovalCall, CreateMethod, KeyManagement, KmipAuthorityRequest, Persistence, SlotName, SlotRequest,
 };
 use keyraft_core::domain::{
     Feature::{self, *},
@@ -45,15 +44,6 @@ pub struct RequestInfo {
     pub audit: Option<(&'static str, String)>,
     /// The partition of that record, if the request names it by its number.
     pub partition: PartitionId,
-}
-
-/// A row of the table for a request between members.
-#[derive(Debug)]
-pub struct MemberRequestInfo {
-    /// What a member needs to decode it.
-    pub feature: Feature,
-    /// True if it is answered between members with different histories, where the same ids name different objects.
-    pub works_in_conflict: bool,
 }
 
 /// To whom a request is open. What a client may do within a partition depends on its grant.
@@ -279,39 +269,6 @@ impl ClientRequest {
     /// What is unknown if an attempt has no answer.
     pub fn in_doubt(&self) -> InDoubt {
         self.info().in_doubt
-    }
-}
-
-impl MemberRequest {
-    /// The table.
-    pub fn info(&self) -> MemberRequestInfo {
-        use MemberRequest as R;
-        let (feature, works_in_conflict) = match self {
-            R::Forward(request) => {
-                let RequestInfo { feature, works_in_conflict, .. } = request.info();
-                return MemberRequestInfo { feature, works_in_conflict };
-            }
-            R::Raft { .. } | R::ServiceState | R::Roster | R::AuditHead(_) | R::HealthReport => (Base, true),
-            R::Activity | R::Operations { .. } | R::Callers => (Base, true),
-            R::Report(_) | R::ReadIndex | R::Announce(_) | R::RejoinWithNewToken(_) | R::Failures => {
-                (Base, false)
-            }
-            R::Compare(_) | R::SelectedAsPrimary(_) | R::Lease { .. } | R::ResolveLocalChanges => {
-                (Base, false)
-            }
-            R::Relay(_) | R::Delegate(_) | R::Sources(_) | R::AddressLeases(_) | R::Rotation(_) => {
-                (Base, false)
-            }
-            R::CommitJoin(_, None) => (Base, false),
-            R::CommitJoin(_, Some(_)) | R::Ceremony(_) => (LockedGroups, false),
-            R::DependentApplications => (Dependencies, true),
-            R::Certificates => (KmipAuthority, true),
-            R::FailedLookups => (MemberReports, true),
-            R::Conflict(_) => (Histories, true),
-            R::ScrubStatus => (Scrubs, true),
-            R::Envelope(_) => (Scrubs, false),
-        };
-        MemberRequestInfo { feature, works_in_conflict }
     }
 }
 
