@@ -14,6 +14,7 @@ mod create_ops; // creates objects
 mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
 mod dates; // the tags of the dates of the life cycle (pure)
 mod destroyed; // what remains of a destroyed object (pure)
+mod digest; // the Digest attribute
 mod edit; // changes of attributes (pure)
 mod failure; // result reasons
 mod fields; // reads the fields of a structure (pure)
@@ -43,8 +44,8 @@ mod usage_mask; // the permitted uses (pure)
 mod wrapping; // wrapped keys in Get and Register
 
 pub use destroyed::tombstone;
+pub use digest::{add_digest, add_token_digest};
 pub use object::is_unique_name;
-pub use object_attributes::{add_digest, add_token_digest};
 pub use operation::OPERATION_COUNT;
 pub use session::Session;
 pub use slot::{Settings, Slot};
