@@ -31,4 +31,5 @@ mod module;
 mod search; // searches for objects // slots, sessions and all functions, in safe Rust
 
 mod ffi; // the C interface, and the only module with `unsafe`
+mod hash_and_sign; // splits mechanisms that hash and sign
 mod info; // the structures of C_GetInfo and similar functions

@@ -1,6 +1,7 @@
 //! The mechanisms of the slot. The engine defines which ones a group supports, and their parameters.
 
-use crate::hash::{ECDSA_HASHED, Hash};
+use crate::hash::Hash;
+use crate::hash_and_sign::ECDSA_HASHED;
 use cryptoki_sys::{CK_MECHANISM_TYPE, CKF_DIGEST, CKF_SIGN, CKF_VERIFY, CKK_EC, CKM_ECDSA};
 use keyraft_client::domain::{MechanismInfo, Parameters, SupportedMechanism};
 

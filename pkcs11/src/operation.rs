@@ -8,7 +8,8 @@ mod multipart; // the Update and Final functions
 pub(crate) use kind::OperationKind;
 
 use crate::cipher_stream::{BLOCK, CipherStream, Direction};
-use crate::hash::{HashAndSign, Hasher, split_mechanism};
+use crate::hash::Hasher;
+use crate::hash_and_sign::{HashAndSign, split_mechanism};
 use crate::mechanism;
 use crate::member_stream::MemberStream;
 use crate::object::Object;

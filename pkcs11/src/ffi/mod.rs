@@ -8,6 +8,7 @@ mod host; // the caller's stack, and its cancellation
 #[macro_use]
 mod entry; // turns a table of functions into entry points
 mod input; // reads arguments
+mod interfaces; // the interfaces of PKCS#11 v3
 mod parameters; // reads mechanisms
 mod results; // writes results
 
