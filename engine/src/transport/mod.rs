@@ -17,6 +17,7 @@ mod join; // the connection of a joining member
 mod keepalive; // tells applications that a long call is still in progress
 mod listener; // sources of connections
 mod monitored_stream; // reads and writes frames
+mod peer_auth; // checks that a called server is the member
 mod peer_links; // connections to other members
 mod permissions; // who may use a member's socket
 pub mod pki; // certificates

@@ -1,37 +1,29 @@
 //! Connections to other members: one for each combination of member and channel. They are opened when they
 //! are first needed, and again after an error, with increasing pauses if that fails.
 
-use super::connection::{self, Connection, PeerMonitor};
+use super::connection::Connection;
 use super::dialer::{DialError, Dialer, LOOKUP_WAIT_MAX, no_connection_in_time};
-use super::pki::PkiError;
-use super::token_proof::{Side, TokenProofs};
-use super::{Directory, Identity, LinkError, NoContact, PeerCall, Peers, handshake, random, tls};
-use crate::envelope::EnvelopeKeys;
+use super::peer_auth::PeerAuth;
+use super::{Directory, Identity, LinkError, NoContact, PeerCall, Peers, random};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use keyraft_core::domain::{Fingerprint, GroupId, MemberId};
+use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Channel, Hello, Request, Response};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tracing::{debug, warn};
 
 /// A member's connections to the others. Share it with an [`Arc`]. [`Links::close`] closes all of them.
 pub struct Links(Arc<Inner>);
 
 struct Inner {
-    tls: Result<Arc<ClientConfig>, PkiError>,
-    envelope_keys: Option<Arc<EnvelopeKeys>>,
-    hello: Hello,
+    auth: PeerAuth,
     directory: Arc<dyn Directory>,
     table: Mutex<Table>,
     /// Incremented whenever a member becomes absent.
@@ -75,11 +67,8 @@ impl Links {
     /// Creates the connections for a member with this identity, without opening any. The channel of the hello
     /// is set by each call. If the identity is invalid ([`Identity::check`]), every call fails.
     pub fn new(identity: Identity, hello: Hello, directory: Arc<dyn Directory>) -> Self {
-        let tls = tls::mutual(&identity);
         Self(Arc::new(Inner {
-            tls,
-            envelope_keys: identity.envelope_keys,
-            hello,
+            auth: PeerAuth::new(identity, hello, directory.clone()),
             directory,
             table: Mutex::default(),
             absences: watch::Sender::new(0),
@@ -218,7 +207,7 @@ impl Inner {
             Some(Slot::Failed { failures, .. }) => *failures,
             Some(Slot::Open(_)) | None => 0,
         };
-        let Some((address, tls)) = self.directory.address(to) else {
+        let Some((address, _)) = self.directory.address(to) else {
             table.slots.remove(&(to, channel));
             return Err(not_listed(to));
         };
@@ -235,7 +224,7 @@ impl Inner {
         drop(table);
         let inner = self.clone();
         tokio::spawn(async move {
-            let connected = inner.connect(to, channel, &address, tls).await;
+            let connected = inner.connect(to, channel, &address).await;
             let connected = connected.map(Arc::new).map_err(|error| with_address(error, to, &address));
             let stored = inner.store_result(to, channel, number, connected);
             let ended = stored.as_ref().ok().map(|connection| connection.ended());
@@ -301,16 +290,10 @@ impl Inner {
         connected
     }
 
-    async fn connect(
-        &self,
-        to: MemberId,
-        channel: Channel,
-        address: &str,
-        key: Fingerprint,
-    ) -> Result<Connection, LinkError> {
-        self.tls.as_ref().map_err(|e| LinkError::Refused(e.to_string()))?;
+    async fn connect(&self, to: MemberId, channel: Channel, address: &str) -> Result<Connection, LinkError> {
+        self.auth.config()?;
         let dialer = Dialer::of(address);
-        let dialed = dialer.connect(LOOKUP_WAIT_MAX, |stream| self.open_tls(stream, to, key)).await;
+        let dialed = dialer.connect(LOOKUP_WAIT_MAX, |stream| self.auth.open_tls(stream, to)).await;
         let (stream, deadline) = dialed.map_err(|DialError { error, is_absent }| {
             if is_absent {
                 self.table.lock().absent.insert(to);
@@ -319,7 +302,7 @@ impl Inner {
             error
         })?;
         let on_refusal = || _ = self.table.lock().refusing.insert(to, Instant::now());
-        let opened = timeout_at(deadline, self.exchange_hellos(stream, to, channel, on_refusal)).await;
+        let opened = timeout_at(deadline, self.auth.exchange_hellos(stream, channel, on_refusal)).await;
         opened.unwrap_or_else(|_| Err(no_connection_in_time()))
     }
 
@@ -331,75 +314,22 @@ impl Inner {
         patience: Duration,
     ) -> Result<Connection, NoContact> {
         let listed = self.directory.address(to);
-        let (_, key) =
-            listed.ok_or_else(|| NoContact::Absent(format!("{to} is not a member of the group")))?;
+        listed.ok_or_else(|| NoContact::Absent(format!("{to} is not a member of the group")))?;
         let dialer = Dialer::of(address);
-        let dialed = dialer.connect(patience, |stream| self.open_tls(stream, to, key)).await;
+        let dialed = dialer.connect(patience, |stream| self.auth.open_tls(stream, to)).await;
         let (stream, deadline) = dialed.map_err(|DialError { error, is_absent }| match error {
             LinkError::Refused(why) => NoContact::Absent(why),
             LinkError::Unreachable(why) if is_absent => NoContact::Absent(why),
             other => NoContact::Silent(other.to_string()),
         })?;
-        let opened = timeout_at(deadline, self.exchange_hellos(stream, to, channel, || ())).await;
+        let opened = timeout_at(deadline, self.auth.exchange_hellos(stream, channel, || ())).await;
         let opened = opened.unwrap_or_else(|_| Err(no_connection_in_time()));
         opened.map_err(|error| NoContact::Silent(error.to_string()))
-    }
-
-    async fn open_tls(
-        &self,
-        stream: TcpStream,
-        to: MemberId,
-        key: Fingerprint,
-    ) -> Result<TlsStream<TcpStream>, LinkError> {
-        let config = self.tls.clone().map_err(|e| LinkError::Refused(e.to_string()))?;
-        let stream = TlsConnector::from(config)
-            .connect(tls::server_name(), stream)
-            .await
-            .map_err(|e| connection::handshake_error(&e.into()))?;
-        let peer = tls::peer(stream.get_ref().1.peer_certificates());
-        let peer = peer.map_err(|e| LinkError::Refused(e.to_string()))?;
-        let expected = peer
-            .is_some_and(|peer| Some(peer.group) == self.hello.group && peer.member == to && peer.tls == key);
-        if !expected {
-            return Err(LinkError::Refused(wrong_certificate(to, self.hello.group)));
-        }
-        Ok(stream)
-    }
-
-    async fn exchange_hellos(
-        &self,
-        stream: TlsStream<TcpStream>,
-        to: MemberId,
-        channel: Channel,
-        on_refusal: impl FnOnce(),
-    ) -> Result<Connection, LinkError> {
-        let proofs = self.envelope_keys.as_ref().filter(|_| channel != Channel::Comparison).map(|keys| {
-            TokenProofs::new(keys, stream.get_ref().1, Side::Caller)
-                .map_err(|e| LinkError::Refused(e.to_string()))
-        });
-        let oldest = self.hello.member.map(|me| self.directory.oldest_proof(me, to)).unwrap_or_default();
-        let proofs = proofs.transpose()?.map(|proofs| proofs.not_older_than(oldest));
-        let channel =
-            if proofs.is_some() || channel == Channel::Comparison { channel } else { Channel::Recovery };
-        let ours = Hello { channel, ..self.hello.clone() };
-        let opened = Connection::open(stream, &ours, PeerMonitor::Pings, proofs.as_ref()).await;
-        if matches!(opened, Err(LinkError::Refused(_))) {
-            on_refusal();
-        }
-        let (connection, theirs) = opened?;
-        handshake::check_member(&ours, &theirs, to).map_err(LinkError::Refused)?;
-        handshake::check_group_level(&theirs, self.directory.group_level()).map_err(LinkError::Refused)?;
-        Ok(connection)
     }
 }
 
 fn not_listed(member: MemberId) -> LinkError {
     LinkError::Unreachable(format!("{member} is not a member of the group"))
-}
-
-fn wrong_certificate(to: MemberId, group: Option<GroupId>) -> String {
-    let group = group.map(|group| format!(" of group {group}")).unwrap_or_default();
-    format!("its certificate is not the one that the group{group} has for {to}: check the member's address")
 }
 
 /// Adds the member and its address to an error.

@@ -2,7 +2,7 @@
 
 use super::connection_limits::Origin;
 use super::pki::CertSubject;
-use super::{Caller, Handler};
+use super::{Caller, Handler, tls};
 use crate::telemetry::LogThrottle;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
@@ -53,14 +53,9 @@ impl Refusals {
 
     /// Logs a failed TLS handshake, unless the caller has ended it or the connection was lost.
     pub(super) fn log_tls_error(&self, error: &io::Error, origin: &Origin) {
-        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            None | Some(rustls::Error::AlertReceived(_)) => {
-                debug!(%error, "a connection failed before its hello")
-            }
-            Some(rustls::Error::InvalidCertificate(_)) => {
-                self.log_closed(Event::CertificateRefused, error, origin)
-            }
-            Some(_) => self.log_closed(Event::InvalidDataReceived, error, origin),
+        match tls::refusal_event(error) {
+            Some(event) => self.log_closed(event, error, origin),
+            None => debug!(%error, "a connection failed before its hello"),
         }
     }
 

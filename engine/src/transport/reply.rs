@@ -1,5 +1,6 @@
 //! Encodes the answers of a member.
 
+use super::Caller;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
@@ -30,4 +31,10 @@ pub(super) fn send(frames: &mut FrameStream<impl Pipe>, id: u64, mut response: R
         Err(FrameError::Stream(error)) => Err(error),
         Err(_) => frames.write(&encode(id, ResponseFrame::Response(response))),
     }
+}
+
+/// Logs that a handler has panicked, and returns the answer for its caller.
+pub(super) fn after_panic(caller: &Caller) -> Response {
+    error!(code = Event::HandlerPanicked.code(), ?caller, "a request's handler panicked");
+    Response::Failed(ApiError::new(FailureKind::Internal, "an internal error of this member: see its log"))
 }

@@ -5,27 +5,28 @@
 //! envelope key. Until then, frames are small and connections are few, so strangers cannot exhaust the memory. A caller
 //! is looked up in the lists again while it is connected, so that a removal ends its connections.
 
+mod capacity; // accepts and counts connections
 pub(super) mod kmip; // the KMIP port
 mod new_clients; // callers that this member may not know yet
+mod progress; // keepalives during long requests
 mod slot_server; // serves applications on separate threads
 
 use super::caller_limits::{CallerLimits, in_flight_max};
-use super::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
+use super::connection_limits::{ConnectionSlot, Origin};
 use super::keepalive::ConnectionTable;
-use super::listener::Listener;
 use super::monitored_stream::{self, ActivityMonitor};
 use super::permissions::check_credentials;
 use super::pki::CertSubject;
 use super::refusals::{self, Refusals};
-use super::reply::encode;
+use super::reply::{after_panic, encode};
 use super::slot_socket::SlotSocket;
 use super::tcp_listeners::TcpListeners;
 use super::token_proof::{Side, TokenProofs};
 use super::{Caller, ConnectionId, Handler, Identity, handshake, tls};
 use crate::envelope::EnvelopeKeys;
 use crate::timer::ticks;
+use capacity::accept_all;
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use keyraft_client::tcp;
 use keyraft_client::tls_pipe::TlsSession;
 use keyraft_core::events::Event;
@@ -35,6 +36,7 @@ use keyraft_protocol::compat::Codec;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind, Hello, Request, Response};
+use progress::answer_with_keepalives;
 use rustls::ServerConfig;
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -48,7 +50,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, warn};
+use tracing::{debug, error};
 
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 
@@ -128,34 +130,6 @@ enum End {
     Stopping,
 }
 
-async fn accept_all<L: Listener>(
-    server: Arc<Server>,
-    listener: L,
-    serve: impl Fn(Arc<Server>, L::Stream, Origin, ConnectionSlot) -> BoxFuture<'static, ()>,
-) {
-    let mut connections = JoinSet::new();
-    let shutdown = server.shutdown.child_token();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.next() => accepted,
-            Some(_) = connections.join_next() => continue,
-            () = shutdown.cancelled() => break,
-        };
-        match accepted {
-            Ok((stream, origin)) => {
-                let slot = server.count_unauthenticated(&server.caller_limits.unidentified, &origin);
-                connections.spawn(serve(server.clone(), stream, origin, slot));
-            }
-            Err(error) => {
-                warn!(code = Event::AcceptFailed.code(), %error, "cannot accept connections");
-                sleep(limits::ACCEPT_PAUSE).await;
-            }
-        }
-    }
-    // Each connection also reacts to the shutdown. It ends within CLOSE_GRACE plus the timeout of one write.
-    while connections.join_next().await.is_some() {}
-}
-
 /// Reads a member's proof that it has the envelope key. Returns this member's own proof, or None if the proof
 /// is wrong. The proof arrives in the same write as the hello, so it has a shorter timeout than the complete
 /// greeting, which leaves time for sending the refusal.
@@ -173,22 +147,6 @@ async fn check_proof<R: AsyncRead + Unpin>(
 }
 
 impl Server {
-    async fn with_keepalives(&self, serving: impl Future<Output = ()>) {
-        tokio::select! {
-            () = serving => {}
-            () = self.connection_table.send_keepalives(|| self.handler.is_hung()) => {}
-        }
-    }
-
-    /// Counts a connection of an unauthenticated caller. If the limit is reached, the oldest one is closed.
-    fn count_unauthenticated(&self, limits: &ConnectionLimits, origin: &Origin) -> ConnectionSlot {
-        let (slot, evicted) = limits.take_from_oldest(origin.clone());
-        if let Some(busiest) = evicted {
-            self.refusals.log_too_many_callers(&busiest);
-        }
-        slot
-    }
-
     async fn serve_stream(
         self: Arc<Self>,
         config: Arc<ServerConfig>,
@@ -314,36 +272,6 @@ impl Server {
             Some(_) => Err(io::Error::other("it does not begin with a hello").into()),
             None => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
         }
-    }
-
-    /// Counts the connection among those of the caller's kind.
-    fn admit(
-        &self,
-        caller: Caller,
-        origin: &Origin,
-        channel: Channel,
-    ) -> ApiResult<(Caller, ConnectionSlot)> {
-        let quota = self.handler.connection_quota(&caller);
-        let CallerLimits { unauthenticated, members, applications, operators, .. } = &self.caller_limits;
-        let slot = match &caller {
-            Caller::Unproven | Caller::Recovering(_) => {
-                Ok(self.count_unauthenticated(unauthenticated, origin))
-            }
-            Caller::Member(member) => members.take(Origin::Member(*member)),
-            Caller::Application(name) | Caller::Kmip(name) => {
-                applications.take_within(Origin::Application(name.clone()), quota)
-            }
-            Caller::Operator(name, _) => Ok(operators.take_from_oldest(Origin::Operator(name.clone())).0),
-            // A program that an operator runs on the virtual slot counts as an application.
-            Caller::Local { uid, is_operator: true, .. } if channel != Channel::Slot => {
-                Ok(operators.take_from_oldest(Origin::User(*uid)).0)
-            }
-            Caller::Local { uid, .. } => applications.take_within(Origin::User(*uid), quota),
-            Caller::Program(_) | Caller::AnyOperator | Caller::SlotUser => {
-                Err("this caller has no connection".into())
-            }
-        };
-        slot.map(|slot| (caller, slot)).map_err(|why| ApiError::new(FailureKind::Busy, why))
     }
 
     /// Accepts or refuses the caller. A member also receives this member's proof that it has the envelope
@@ -473,13 +401,7 @@ impl Server {
                 });
                 let response = answer_with_keepalives(id, &caller, &queue, handled.catch_unwind())
                     .await
-                    .unwrap_or_else(|_| {
-                        error!(code = Event::HandlerPanicked.code(), ?caller, "a request's handler panicked");
-                        Response::Failed(ApiError::new(
-                            FailureKind::Internal,
-                            "an internal error of this member: see its log",
-                        ))
-                    });
+                    .unwrap_or_else(|_| after_panic(&caller));
                 // This fails if the caller has disconnected.
                 let _ = queue.send(encode(id, ResponseFrame::Response(response))).await;
             });
@@ -544,25 +466,6 @@ impl Server {
         tokio::select! {
             () = lifetime => "it has not joined in time".into(),
             why = checks => why,
-        }
-    }
-}
-
-/// Waits for an answer. Meanwhile, applications and operators receive keepalives. Members use pings for
-/// that.
-async fn answer_with_keepalives<T>(
-    id: u64,
-    caller: &Caller,
-    queue: &mpsc::Sender<Frame>,
-    answer: impl Future<Output = T>,
-) -> T {
-    let (Caller::Application(_) | Caller::Operator(..)) = caller else { return answer.await };
-    tokio::pin!(answer);
-    loop {
-        match timeout(limits::WORKING_INTERVAL, &mut answer).await {
-            Ok(answer) => return answer,
-            // If the queue is full, the application already has something to read.
-            Err(_) => drop(queue.try_send(encode(id, ResponseFrame::Working))),
         }
     }
 }

@@ -8,6 +8,7 @@ use super::Identity;
 use super::pki::{self, CertSubject, MemberSubject, PkiError};
 use keyraft_client::tls::OwnCertificate;
 pub(super) use keyraft_client::tls::server_name;
+use keyraft_core::events::Event;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, Error, ServerConfig};
 use std::sync::Arc;
@@ -63,4 +64,13 @@ pub(super) fn caller(presented: Option<&[CertificateDer<'_>]>) -> Result<Option<
 
 fn identity_error(error: Error) -> PkiError {
     PkiError::Identity(error.to_string())
+}
+
+/// Why this side has refused a handshake. None if the caller has ended it, or the connection was lost.
+pub(super) fn refusal_event(error: &std::io::Error) -> Option<Event> {
+    match error.get_ref()?.downcast_ref()? {
+        Error::AlertReceived(_) => None,
+        Error::InvalidCertificate(_) => Some(Event::CertificateRefused),
+        _ => Some(Event::InvalidDataReceived),
+    }
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, warn};
+use tracing::{debug, warn};
 
 /// Stack size of a connection's thread. Token libraries run on it.
 const STACK_BYTES: usize = 1024 * 1024;
@@ -180,12 +180,6 @@ impl ApplicationConnection {
                 }
             }
         }));
-        response.unwrap_or_else(|_| {
-            error!(code = Event::HandlerPanicked.code(), ?caller, "a request's handler panicked");
-            Some(Response::Failed(ApiError::new(
-                FailureKind::Internal,
-                "an internal error of this member: see its log",
-            )))
-        })
+        response.unwrap_or_else(|_| Some(reply::after_panic(caller)))
     }
 }

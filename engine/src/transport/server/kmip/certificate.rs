@@ -1,22 +1,21 @@
 //! What the KMIP port presents: certificates of the KMIP CA, or an operator's files. A new certificate applies to new
 //! connections.
 
+mod reload; // notices changed files
+
 use super::KmipConfig;
-use crate::blocking::spawn_blocking;
 use crate::transport::pki::{self, PkiError};
-use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
-use keyraft_core::{limits, text};
-use keyraft_protocol::{Expiry, ExpiryKind};
+use keyraft_core::text;
 use parking_lot::Mutex;
 use rcgen::KeyPair;
+use reload::{ChangeStamp, change_stamp};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::fmt::{self, Display};
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -74,61 +73,12 @@ impl KmipCertificate {
         Ok(())
     }
 
-    /// Reads the operator's files again whenever they change. Never returns.
-    pub(crate) async fn reload_loop(&self, files: &(PathBuf, PathBuf)) {
-        let (mut seen, mut loaded) = (None, self.first_stamps);
-        loop {
-            let (chain, key) = files.clone();
-            let poll = spawn_blocking(move || {
-                let stamps = Some([&chain, &key].map(|path| change_stamp(path)));
-                // A file that is still being written may end after any certificate of its chain.
-                (stamps, (stamps == seen && stamps != loaded).then(|| read_certificate(&chain, &key)))
-            });
-            let (stamps, read) = poll.await.unwrap_or_default();
-            seen = stamps;
-            match read {
-                Some(Ok(certificate)) => {
-                    self.present(vec![certificate.into()]);
-                    loaded = stamps;
-                }
-                Some(Err(error)) => {
-                    self.report(format!("{error}. Repair the files, or the member will not start again"));
-                    loaded = None;
-                }
-                None => {}
-            }
-            tokio::time::sleep(limits::KMIP_FILES_POLL).await;
-        }
-    }
-
     fn present(&self, new: Vec<Arc<CertifiedKey>>) {
         let old = self.presented.send_replace(new.clone());
         *self.problem.lock() = None;
         if old.first().map(|old| &old.cert) != new.first().map(|new| &new.cert) {
             info!(code = Event::KmipCertificateReplaced.code(), "the KMIP port has a new certificate");
         }
-    }
-
-    /// Records why the certificate could not be replaced, and logs each reason once.
-    pub(crate) fn report(&self, why: String) {
-        if self.problem.lock().replace(why.clone()).as_ref() != Some(&why) {
-            warn!(code = Event::KmipCertificateKept.code(), %why, "the KMIP port cannot replace its certificate");
-        }
-    }
-
-    pub(crate) fn problem(&self) -> Option<String> {
-        self.problem.lock().clone()
-    }
-
-    /// The ends of what the port presents, without the KMIP CA.
-    pub(crate) fn expiries(&self, me: MemberId) -> Vec<Expiry> {
-        let (kind, count) = match self.config.certificate {
-            Some(_) => (ExpiryKind::KmipOwn(me), usize::MAX),
-            None => (ExpiryKind::KmipPort(me), 1),
-        };
-        let presented = self.presented.borrow().first().cloned();
-        let chain = presented.iter().flat_map(|presented| &presented.cert).take(count);
-        chain.filter_map(|der| pki::kmip::expiry(kind, der).ok()).collect()
     }
 
     /// A member that has just joined or started must read the CA first.
@@ -150,13 +100,6 @@ impl fmt::Debug for KmipCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("KmipCertificate(..)")
     }
-}
-
-/// Changes when a file is written or replaced, also behind a link or with its old modification time.
-type ChangeStamp = Option<(u64, u64, i64, i64)>;
-
-fn change_stamp(path: &Path) -> ChangeStamp {
-    path.metadata().ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
 }
 
 fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedKey> {

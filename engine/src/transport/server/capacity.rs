@@ -1,0 +1,84 @@
+//! Accepts connections and counts them, so that no kind of caller can take those of the others.
+
+use super::Server;
+use crate::transport::Caller;
+use crate::transport::caller_limits::CallerLimits;
+use crate::transport::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
+use crate::transport::listener::Listener;
+use futures::future::BoxFuture;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::warn;
+
+pub(super) async fn accept_all<L: Listener>(
+    server: Arc<Server>,
+    listener: L,
+    serve: impl Fn(Arc<Server>, L::Stream, Origin, ConnectionSlot) -> BoxFuture<'static, ()>,
+) {
+    let mut connections = JoinSet::new();
+    let shutdown = server.shutdown.child_token();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.next() => accepted,
+            Some(_) = connections.join_next() => continue,
+            () = shutdown.cancelled() => break,
+        };
+        match accepted {
+            Ok((stream, origin)) => {
+                let slot = server.count_unauthenticated(&server.caller_limits.unidentified, &origin);
+                connections.spawn(serve(server.clone(), stream, origin, slot));
+            }
+            Err(error) => {
+                warn!(code = Event::AcceptFailed.code(), %error, "cannot accept connections");
+                sleep(limits::ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    // Each connection also reacts to the shutdown. It ends within CLOSE_GRACE plus the timeout of one write.
+    while connections.join_next().await.is_some() {}
+}
+
+impl Server {
+    /// Counts a connection of an unauthenticated caller. If the limit is reached, the oldest one is closed.
+    fn count_unauthenticated(&self, limits: &ConnectionLimits, origin: &Origin) -> ConnectionSlot {
+        let (slot, evicted) = limits.take_from_oldest(origin.clone());
+        if let Some(busiest) = evicted {
+            self.refusals.log_too_many_callers(&busiest);
+        }
+        slot
+    }
+
+    /// Counts the connection among those of the caller's kind.
+    pub(super) fn admit(
+        &self,
+        caller: Caller,
+        origin: &Origin,
+        channel: Channel,
+    ) -> ApiResult<(Caller, ConnectionSlot)> {
+        let quota = self.handler.connection_quota(&caller);
+        let CallerLimits { unauthenticated, members, applications, operators, .. } = &self.caller_limits;
+        let slot = match &caller {
+            Caller::Unproven | Caller::Recovering(_) => {
+                Ok(self.count_unauthenticated(unauthenticated, origin))
+            }
+            Caller::Member(member) => members.take(Origin::Member(*member)),
+            Caller::Application(name) | Caller::Kmip(name) => {
+                applications.take_within(Origin::Application(name.clone()), quota)
+            }
+            Caller::Operator(name, _) => Ok(operators.take_from_oldest(Origin::Operator(name.clone())).0),
+            // A program that an operator runs on the virtual slot counts as an application.
+            Caller::Local { uid, is_operator: true, .. } if channel != Channel::Slot => {
+                Ok(operators.take_from_oldest(Origin::User(*uid)).0)
+            }
+            Caller::Local { uid, .. } => applications.take_within(Origin::User(*uid), quota),
+            Caller::Program(_) | Caller::AnyOperator | Caller::SlotUser => {
+                Err("this caller has no connection".into())
+            }
+        };
+        slot.map(|slot| (caller, slot)).map_err(|why| ApiError::new(FailureKind::Busy, why))
+    }
+}
