@@ -5,6 +5,9 @@
 //! deleted after all other members hold a head that allows it.
 
 mod approved; // approvals in the records of their requests
+mod callers; // forbidden requests, logins by certificate, and messages
+mod details; // names and results in records
+mod enqueue; // hands records to the writer, and waits for it
 mod fetch; // sends the files to operators
 mod files; // names and reads the files
 mod fingerprints; // the fingerprints of the keys in records

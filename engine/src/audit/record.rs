@@ -1,10 +1,10 @@
 //! A record is one line of JSON. Its hash is the SHA-256 of that line with its line break.
 
 use keyraft_core::domain::{ObjectId, pkcs11_names};
+use keyraft_core::hash::sha256;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, AuditDetails, RetryAdvice};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -177,10 +177,10 @@ pub(super) fn bounded(text: &str) -> Option<String> {
 }
 
 pub(super) fn hash_line(line: &[u8]) -> [u8; 32] {
-    Sha256::digest(line).into()
+    sha256(line)
 }
 
 /// A hash as records have it.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    data_encoding::HEXLOWER.encode(&Sha256::digest(bytes))
+    data_encoding::HEXLOWER.encode(&sha256(bytes))
 }

@@ -2,25 +2,20 @@
 
 use super::fingerprints::UnknownKey;
 use super::requests::{
-    attempted_use, called_partition, first_disclosed_name, generates_key, partition_change, requested_name,
-    slot_request,
+    attempted_use, called_partition, first_disclosed_name, generates_key, requested_name, slot_request,
 };
 use super::uses::{Signing, share_of};
-use super::{AuditLog, Class, Outcome, Record, share};
+use super::{AuditLog, Class, Record, share};
 use crate::audit;
 use crate::telemetry::step_ended;
-use crate::transport::ConnectionId;
 use cryptoki_sys::CKR_TOKEN_NOT_PRESENT;
-use keyraft_core::domain::{AuditFull, GroupOption, MemberId, ObjectId, PartitionId, Principal};
-use keyraft_core::events::Event;
-use keyraft_core::limits;
+use keyraft_core::domain::{AuditFull, GroupOption, MemberId, ObjectId, PartitionId};
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, FailureKind, JoinAnswer, JoinRequest, KeyRef, SlotAnswer,
     SlotCall,
 };
 use std::sync::atomic::Ordering;
-use tracing::error;
 
 /// What is remembered of a request until its result is there.
 #[must_use]
@@ -224,54 +219,6 @@ impl AuditLog {
         result
     }
 
-    /// Records a change that a user of the socket may not request. `status` tries reads that it can do without.
-    pub fn record_forbidden_change(&self, caller: &Caller, request: &ClientRequest, failure: &ApiError) {
-        if let Some((_, mut record)) = self.describe(request, false) {
-            // Any local user can send these, so they have to be small.
-            record.objects = record.objects.iter().copied().take(limits::OBJECTS_PER_REQUEST_MAX).collect();
-            self.add_person(caller, &mut record);
-            self.record_refusal(caller.principal(), record, failure);
-        }
-    }
-
-    /// Records a request that a certificate does not permit. No quota limits these requests, so repetitions
-    /// are left out, or they could fill the log.
-    pub fn record_forbidden(&self, who: Principal, request: &ClientRequest, failure: &ApiError) {
-        let description = self.describe(request, true);
-        let record = description.map_or_else(|| Record::new("operator request"), |(_, record)| record);
-        if self.forbidden.should_log_for(&who, record.action.clone(), self.cx.clock.now()) {
-            self.record_refusal(who, record, failure);
-        }
-    }
-
-    /// Like a use, and in a share of its own, so that these records cannot displace those of real changes.
-    fn record_refusal(&self, who: Principal, mut record: Record, failure: &ApiError) {
-        (record.who, record.share) = (who.0, Some(share::OTHER.into()));
-        record.set_failure(failure);
-        self.add_label(&mut record);
-        self.enqueue_record(Class::Use, record);
-    }
-
-    /// Records the first call of a connection that is logged in by its certificate. Its ticket proves nothing, so
-    /// the client can make one itself and never send a login.
-    pub fn record_certificate_login(&self, connection: ConnectionId, request: &ClientRequest) {
-        if let ClientRequest::Slot(call) = request
-            && let Some(ticket) = call.ticket.as_ref().filter(|ticket| ticket.pin.is_none())
-            && self.cx.logs_in_by_certificate(&call.who, ticket.role)
-            && self.certificate_logins.lock().insert(connection)
-        {
-            let record =
-                Record::new("login").with_detail(ticket.role).with_detail("by the connection's certificate");
-            let record = record.with("role", ticket.role).with("login", "certificate");
-            let partition = self.shown_partition(call.partition());
-            let share = self.share_of_request(request);
-            self.enqueue_record(
-                Class::Change,
-                Record { who: call.who.0.clone(), partition, share, ..record },
-            );
-        }
-    }
-
     /// Executes a step of a handshake, and records whether it ended with the delivery of the group's keys. The first
     /// step is not recorded, because anybody can send it.
     pub async fn admit_audited<F: Future<Output = ApiResult<JoinAnswer>>>(
@@ -300,71 +247,6 @@ impl AuditLog {
         self.check_may_record().and(result)
     }
 
-    /// Records the message of KMIP's Log. The record is all that the client asks for, so it has to be on disk.
-    pub async fn record_message(&self, who: Principal, partition: PartitionId, text: &str) -> ApiResult<()> {
-        let record = Record::new("client message").with_detail(text).with("message", text);
-        let partition = self.shown_partition(partition);
-        let record = Record { who: who.0, share: Some(share_of(partition.as_deref())), partition, ..record };
-        let is_written = self.wait_until_synced(self.enqueue_record(Class::Change, record)).await;
-        if is_written { Ok(()) } else { Err(self.not_written()) }
-    }
-
-    /// Why the audit log is not written and what follows from that, for the operator.
-    pub fn audit_finding(&self) -> Option<String> {
-        let problem = self.status.read().problem.clone();
-        let too_slow = || self.queue.lock().is_congested().then(|| "its disk is too slow".into());
-        let problem = problem.or_else(too_slow)?;
-        let effect = match self.cx.state.read(|state| state.options().audit_full) {
-            AuditFull::Continue => "The member continues, and may lose records: free some space there",
-            AuditFull::Stop => {
-                "The member refuses what it would have to record: free some space there, or run 'keyraft option set \
-                 audit_full continue'"
-            }
-        };
-        Some(format!("the audit log of {} cannot be written: {problem}. {effect}", self.cx.named(self.cx.me)))
-    }
-
-    /// Why this member refuses uses of keys for the sake of its audit log.
-    pub fn audit_refusal(&self) -> Option<ApiError> {
-        self.check_may_record().err().filter(|_| self.cx.state.read(keyraft_state::State::may_record_uses))
-    }
-
-    pub(super) fn report_audit_problem(&self, problem: String) {
-        self.status.write().set_problem(problem);
-        if let Some(finding) = self.audit_finding()
-            && self.warnings.should_log(Event::AuditNotWritten, self.cx.clock.now())
-        {
-            error!(code = Event::AuditNotWritten.code(), dir = %self.dir.display(), "{finding}");
-        }
-    }
-
-    /// Describes a request with the names that this member knows.
-    pub(super) fn describe(&self, request: &ClientRequest, uses: bool) -> Option<(Class, Record)> {
-        let (class, mut record) = audit::describe_request(request, uses)?;
-        let partition = match (request, record.objects.first()) {
-            (ClientRequest::KeyCopy(_), Some(exported)) => {
-                self.cx.state.read(|state| state.placement(*exported).partition)
-            }
-            _ => called_partition(request),
-        };
-        record.partition = record.partition.or_else(|| self.shown_partition(partition));
-        record.share = self.share_of_request(request);
-        if partition_change(request).is_some() {
-            let entries = record.objects.iter().filter_map(|object| self.index.entry(*object));
-            let mut labels: Vec<_> = entries.map(|entry| format!("'{}'", entry.label)).collect();
-            labels.dedup();
-            if labels.len() > 1 {
-                record.add_detail(format!("labels {}", labels.join(" ")));
-                record.set("labels", labels.join(" "));
-            }
-        }
-        Some((class, record))
-    }
-
-    pub(super) fn shown_partition(&self, partition: PartitionId) -> Option<String> {
-        self.cx.state.read(|state| state.shown_partition(partition))
-    }
-
     fn stops_without_audit(&self) -> bool {
         self.cx.state.read(|state| state.options().audit_full == AuditFull::Stop)
     }
@@ -386,23 +268,6 @@ impl AuditLog {
         Ok(())
     }
 
-    /// A key is generated while the first record of its request is written. This waits for such records, and must be
-    /// called before the key is proposed, or the request is passed to the primary.
-    pub async fn wait_for_deferred_intents(&self) {
-        let position = self.deferred_intent.load(Ordering::Relaxed);
-        if position > self.status.read().synced {
-            self.wait_until_synced(Some(position)).await;
-        }
-    }
-
-    /// Queues the first record of a change. It is written before the change, so that a crash cannot leave one without it.
-    fn enqueue_intent(&self, record: &mut Record) -> Option<u64> {
-        record.request = Some(self.requests.fetch_add(1, Ordering::Relaxed));
-        self.add_label(record);
-        self.add_fingerprint(record);
-        self.enqueue_record(Class::Change, Record { outcome: Outcome::Requested, ..record.clone() })
-    }
-
     async fn wait_for_intent(
         &self,
         position: Option<u64>,
@@ -415,57 +280,6 @@ impl AuditLog {
         let failure = self.not_written();
         self.record_result(Class::Change, record.clone(), self.cx.me, &Err(failure.clone()));
         Err(failure)
-    }
-
-    /// The error for a request whose record is not on disk.
-    fn not_written(&self) -> ApiError {
-        let late =
-            || format!("the audit log of {} was not written in time: try again", self.cx.named(self.cx.me));
-        ApiError::new(FailureKind::NotInSync, self.audit_finding().unwrap_or_else(late))
-    }
-
-    fn record_result(&self, class: Class, mut record: Record, by: MemberId, result: &ApiResult<Answer>) {
-        self.add_result(&mut record, by, result);
-        self.enqueue_record(class, record);
-    }
-
-    fn add_result(&self, record: &mut Record, by: MemberId, result: &ApiResult<Answer>) {
-        match result {
-            Ok(answer) => audit::add_answer(record, answer),
-            Err(failure) => record.set_failure(failure),
-        }
-        record.executed_by = (by != self.cx.me).then(|| by.to_string());
-        self.add_label(record);
-        self.add_fingerprint(record);
-    }
-
-    pub(super) fn add_label(&self, record: &mut Record) {
-        if let Some(entry) = record.objects.first().and_then(|object| self.index.entry(*object)) {
-            record.set_label(&entry.label);
-        }
-    }
-
-    /// Returns the record's position for [`Self::wait_until_synced`], or None if it is lost.
-    pub(super) fn enqueue_record(&self, class: Class, record: Record) -> Option<u64> {
-        let record = self.stamped(record);
-        let mut queue = self.queue.lock();
-        if queue.is_empty() {
-            self.queued.notify_one();
-        }
-        queue.push(class, record)
-    }
-
-    /// False if the record is not on disk. Does not wait for a disk that is known to fail.
-    pub(super) async fn wait_until_synced(&self, position: Option<u64>) -> bool {
-        let Some(position) = position else { return false };
-        let synced = self.status.write().wait_for(position);
-        self.awaited.notify_one();
-        matches!(tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, synced).await, Ok(Ok(())))
-    }
-
-    pub fn forget_login(&self, connection: ConnectionId) {
-        self.certificate_logins.lock().remove(&connection);
-        self.sudo_users.lock().remove(&connection);
     }
 }
 
