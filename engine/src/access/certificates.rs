@@ -3,8 +3,6 @@
 
 use super::Access;
 use crate::context::internal;
-use crate::telemetry::LogThrottle;
-use crate::timer::next_tick;
 use crate::transport::pki;
 use crate::transport::pki::CertSubject;
 use keyraft_core::domain::{Generation, GroupId, MemberId};
@@ -13,8 +11,7 @@ use keyraft_core::limits;
 use keyraft_custody::envelope::open_bytes;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Authority, Command, State};
-use std::sync::Arc;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 use zeroize::Zeroizing;
 
 /// The context in which the CA's private key is encrypted.
@@ -46,12 +43,6 @@ impl Access {
         open_bytes(&key, &authority_context(self.cx.group), &authority.sealed_key).map_err(internal)
     }
 
-    /// The number of the current renewal period.
-    pub(super) fn renewal_period(&self) -> u32 {
-        let period = u128::from(self.cx.clock.unix().0) / limits::CERTIFICATE_RENEWAL_PERIOD.as_millis();
-        u32::try_from(period).unwrap_or(u32::MAX)
-    }
-
     /// A new certificate for a listed application or operator. It is useless without the listed key, so it does not
     /// matter who asks. None if this member cannot sign now, which must not withhold the list of members.
     pub(super) fn renew_caller_certificate(&self, old: &[u8]) -> ApiResult<Option<Vec<u8>>> {
@@ -77,7 +68,7 @@ impl Access {
     }
 
     /// Renews this member's certificate if the CA or the period is not that of `renewed_for`.
-    fn renew_own_certificate(&self, renewed_for: &mut Option<(Generation, u32)>) -> ApiResult<()> {
+    pub(super) fn renew_own_certificate(&self, renewed_for: &mut Option<(Generation, u32)>) -> ApiResult<()> {
         let (generation, period) = (self.authority()?.generation, self.renewal_period());
         if *renewed_for != Some((generation, period)) {
             self.certificate.renew(&self.renew_certificate(self.certificate.first())?).map_err(internal)?;
@@ -88,7 +79,7 @@ impl Access {
     }
 
     /// Replaces the CA if this member is the primary and the SMK was rotated.
-    async fn rotate_authority(&self) -> ApiResult<()> {
+    pub(super) async fn rotate_authority(&self) -> ApiResult<()> {
         let Some(generation) = self.cx.state.read(State::authority_rotation_due).filter(|_| self.cx.leads())
         else {
             return Ok(());
@@ -99,27 +90,6 @@ impl Access {
         info!(code = Event::AuthorityRotated.code(), %generation, "the group has a new CA");
         self.audit.audit_event("authority rotate", generation, &[("generation", &generation)]);
         Ok(())
-    }
-
-    /// Keeps this member's certificate up to date, and as primary also the CA.
-    pub async fn certificate_loop(self: Arc<Self>) {
-        let (mut renewed_for, failures) = (None, LogThrottle::default());
-        loop {
-            let results = [
-                self.rotate_authority().await,
-                self.reencrypt_kmip_authority().await,
-                self.renew_own_certificate(&mut renewed_for),
-            ];
-            for failure in results.into_iter().filter_map(Result::err) {
-                // The other kinds end by themselves: an election, or a generation that is still being imported.
-                if failure.kind == FailureKind::Internal && failures.should_log((), self.cx.clock.now()) {
-                    warn!(code = Event::RenewalFailed.code(), %failure, "a certificate could not be replaced");
-                } else {
-                    debug!(%failure, "a certificate could not be replaced yet");
-                }
-            }
-            next_tick(limits::MEMBER_HEARTBEAT).await;
-        }
     }
 
     /// Signs a new member's certificate with the group's CA.

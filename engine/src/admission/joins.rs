@@ -2,26 +2,26 @@
 //! lets the primary commit the new member, and sends it the SMK. That member is the primary itself if possible.
 //! [`keyraft_custody::admission`] has the handshake. Here its steps are combined with the log, the token and the CA.
 
+mod refusals; // logs refused joins
+
 use super::Admission;
 use super::domain_changes::derive;
-use crate::blocking::spawn_blocking;
-use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
-use crate::keyring::{check_joining_token, find_dependencies, passes_by_value_implicitly};
+use crate::context::{calls, internal, rejection_failure, token_failure, unexpected};
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
 use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::admission::{
-    DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, Invitation, JoinerIdentity,
-    MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
+    DomainKey, ExpectHello, ExpectProof, GenerationSecrets, Invitation, JoinerIdentity, MemberIdentity,
+    Nonce, Proven, Secrets, verify_invite_proof,
 };
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Delivery, Dependencies, FailureKind, JoinAnswer, JoinKind, JoinRequest,
-    ProvenJoin,
+    Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
 };
-use keyraft_state::{Command, CommandResult, LockChange, Phase, Rejection, State, SyncState};
+use keyraft_state::{Command, CommandResult, LockChange, Rejection, State, SyncState};
 use parking_lot::Mutex;
+use refusals::Refused;
 use std::collections::{BTreeSet, HashMap};
 use tracing::{info, warn};
 use zeroize::Zeroizing;
@@ -39,19 +39,6 @@ struct Pending {
 pub struct Joins {
     pending: Mutex<HashMap<ConnectionId, Pending>>,
     refused: LogThrottle<Refused>,
-}
-
-/// A refusal that is logged at most once in a while, because the caller tries again and again.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Refused {
-    /// An invitation. None for all that the group does not know, because anybody can invent them.
-    Invite(Option<InviteId>),
-    /// A failed handshake.
-    Handshake,
-    /// A wrong join secret.
-    JoinSecret,
-    /// A new token for a member that still runs with its old one.
-    Token(MemberId),
 }
 
 impl Joins {
@@ -142,41 +129,6 @@ impl Admission {
         Err(ApiError::new(FailureKind::Forbidden, text))
     }
 
-    /// Refers the joining member to those that have its domain, unless this member delivers the keys. If none has
-    /// it, the handshake fails at the primary.
-    fn check_delivers(&self, join: &ProvenJoin) -> ApiResult<()> {
-        let mut in_sync = self.cx.state.read(in_sync_domains);
-        if let JoinKind::NewToken(member) = join.kind {
-            in_sync.0.remove(&member);
-        }
-        let sharing: Vec<MemberId> = in_sync.sharing(&join.info.domains).collect();
-        let primary = self.cx.consensus.current_leadership().leader;
-        if sharing.is_empty() || primary.is_none_or(|primary| sharing.contains(&primary)) {
-            return self.check_is_primary();
-        }
-        if sharing.contains(&self.cx.me) {
-            return Ok(());
-        }
-        let others: Vec<String> = sharing.into_iter().map(|member| self.cx.named(member)).collect();
-        let text = format!("only {} can deliver the keys in this cloning domain", others.join(" or "));
-        Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
-    }
-
-    fn check_is_primary(&self) -> ApiResult<()> {
-        let leadership = self.cx.consensus.current_leadership();
-        if leadership.leader == Some(self.cx.me) && leadership.ready {
-            return Ok(());
-        }
-        let primary = leadership.leader.filter(|leader| *leader != self.cx.me);
-        let at =
-            primary.and_then(|p| self.cx.state.read(|s| s.member(p).map(|row| row.info.address.clone())));
-        let text = match at {
-            Some(address) => format!("{} is not the primary: ask {address}", self.cx.named(self.cx.me)),
-            None => "the group has no primary now: try again".to_string(),
-        };
-        Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
-    }
-
     /// The member that was admitted with this member record by an earlier attempt whose answer was lost. It
     /// is recognized by its keys: the certificate request is signed with the TLS key, and the SMK is only
     /// sent to the transport key. A member that was ever in sync has received the answer. It is not
@@ -234,22 +186,6 @@ impl Admission {
         Ok(JoinAnswer::Challenge { challenge, is_locked })
     }
 
-    pub fn log_wrong_join_secret(&self) {
-        if self.joins.refused.should_log(Refused::JoinSecret, self.cx.clock.now()) {
-            warn!(code = Event::JoinSecretRefused.code(), "a caller was refused: it has another join secret");
-        }
-    }
-
-    fn handshake_failure(&self, name: &str, error: &HandshakeError) -> ApiError {
-        if self.joins.refused.should_log(Refused::Handshake, self.cx.clock.now()) {
-            warn!(
-                code = Event::HandshakeRefused.code(), name, %error,
-                "a join was refused during the handshake; no SMK was sent"
-            );
-        }
-        ApiError::new(FailureKind::Forbidden, error)
-    }
-
     /// The key of the domain that the joining member names. Without such a domain, any other lets the handshake fail.
     async fn domain_key(&self, joiner: &MemberInfo) -> ApiResult<DomainKey> {
         let (own, group) = (self.domains.list(), self.cx.group);
@@ -291,32 +227,6 @@ impl Admission {
         let member = self.cx.call_primary(primary, call, limits::OVERALL).await?;
         self.quorum.wait_read_index_with_retry().await?;
         Ok(member)
-    }
-
-    /// See [`check_joining_token`].
-    async fn check_existing_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> ApiResult<()> {
-        // After a start, the index of objects is complete only later than the state.
-        self.quorum.wait_read_index().await?;
-        let (pinned, keyring) = (self.cx.consensus.pin_applied(), self.keyring.clone());
-        let (index, joiner) = (self.index.clone(), joiner.clone());
-        let check = spawn_blocking(move || {
-            let state = &pinned.state;
-            let mut kept = keyring.kept_keys(state.kept_after(None))?;
-            if let JoinKind::NewToken(member) = kind
-                && let Some(old) = state.member(member)
-            {
-                kept.retain(|(_, entry)| entry.unsupported_by(&old.info.profile).is_none());
-            }
-            let needed = state.objects().filter(|(_, row)| match kind {
-                JoinKind::NewMember(_) => row.class.is_resident() && !matches!(row.phase, Phase::Deleting(_)),
-                JoinKind::NewToken(member) => row.is_held_by(member),
-            });
-            let keys = needed.filter_map(|(object, _)| Some((object, index.entry(object)?))).chain(kept);
-            let (partial_keys, needs_option) =
-                (state.options().partial_keys, passes_by_value_implicitly(state));
-            check_joining_token(&joiner.name, &joiner.profile, keys, partial_keys, needs_option)
-        });
-        check.await.map_err(internal)?
     }
 
     /// Commits a join, at the primary. Repeating it returns the same member.
@@ -412,13 +322,6 @@ impl Admission {
         // A member with a new token has no signing request, and has its places already.
         let notice = self.cx.state.read(|state| state.places().join_notice(&state.member(member)?.info.name));
         Ok(JoinAnswer::Admitted { delivery, notice: notice.filter(|_| !request.is_empty()) })
-    }
-
-    /// What depends on some of the members after an admission. None for an older release, which would log it as a warning.
-    async fn dependencies_for(&self, member: MemberId) -> Option<Dependencies> {
-        let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
-        state.member(member).filter(|row| row.info.profile.has_tested_parameters())?;
-        spawn_blocking(move || find_dependencies(&state, &index, true, |_, _| false)).await.ok()
     }
 
     pub async fn invite(&self, life_seconds: u64, serving_role: ServingRole) -> ApiResult<Answer> {

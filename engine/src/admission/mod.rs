@@ -4,6 +4,9 @@ mod announcements; // keeps this member's entry in the member list up to date
 mod domain_changes; // adds and removes cloning domains
 mod domain_store; // stores this member's cloning domains
 mod joins; // combines the handshake with the log, the token and the CA
+mod key_support; // whether a new token supports the keys
+mod referrals; // which member answers a join
+mod shared_domains; // what a change of domains means for the others
 
 pub use domain_store::{DomainStore, DomainStoreError};
 

@@ -6,7 +6,7 @@ use crate::context::rejection_failure;
 use keyraft_core::domain::{CloneRecipients, Generation, LockedSmkId, MemberId, Replication};
 use keyraft_core::limits;
 use keyraft_custody::envelope::{EnvelopeKey, tags};
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, GenerationStatus, SmkStatus};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Rejection, Smk, State};
 use keyraft_token::TransferMode;
 use std::collections::BTreeSet;
@@ -124,44 +124,4 @@ impl Keyring {
             locked: self.locked_smk(generation)?,
         })
     }
-}
-
-/// The generations for `status`.
-pub(crate) fn smk_status(state: &State) -> SmkStatus {
-    let rotation = state.rotation();
-    let generations = count_contents(state).into_iter().map(|(generation, objects)| GenerationStatus {
-        generation,
-        objects: objects as u64,
-        members: rotation
-            .confirmed
-            .iter()
-            .filter(|(_, newest)| **newest == generation)
-            .map(|(member, _)| *member)
-            .collect(),
-    });
-    SmkStatus {
-        replication: state.replication(),
-        current: state.generation().unwrap_or_default(),
-        exposed: state.generation() != state.writable_generation(),
-        generations: generations.collect(),
-        last: rotation.last,
-        next: state.next_rotation(),
-    }
-}
-
-/// The number of envelopes under each live generation. Only a rotation needs a pass over the objects.
-fn count_contents(state: &State) -> Vec<(Generation, usize)> {
-    let mut counts: Vec<_> = state.smks().map(|smk| (smk.generation, 0)).collect();
-    if let [(only, _)] = counts[..] {
-        return vec![(only, state.content_count())];
-    }
-    // The same as `State::contents`, without the cost of its order.
-    let kept = state.kept_after(None).map(|row| row.content);
-    let kept = kept.filter(|kept| state.object(kept.object).is_none_or(|row| row.content != *kept));
-    state.objects().map(|(_, row)| row.content).chain(kept).for_each(|content| {
-        for (generation, count) in &mut counts {
-            *count += usize::from(*generation == content.generation);
-        }
-    });
-    counts
 }

@@ -4,12 +4,13 @@ mod dependencies; // what only some members have (pure)
 mod exclusions; // the members that do not get a new key (pure)
 mod generations; // the generations that requests use
 mod lock_status; // whether a locked group keeps its promise (pure)
+mod smk_status; // the generations in `status` (pure)
 
 pub(crate) use dependencies::find_dependencies;
 pub(crate) use exclusions::passes_by_value_implicitly;
 pub(crate) use exclusions::{check_joining_token, check_rewrappable, excluded_members, may_pass_by_value};
-pub(crate) use generations::smk_status;
 pub(crate) use lock_status::lock_status;
+pub(crate) use smk_status::smk_status;
 
 use crate::context::{Context, internal};
 use crate::envelope::EnvelopeKeys;

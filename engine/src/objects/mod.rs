@@ -15,6 +15,7 @@ mod erasure; // erases purged objects and earlier versions from this member's fi
 mod fallback; // the result of a request that is tried at several members (pure)
 mod find; // searches and reads objects
 mod forwarding; // calls that this member cannot execute
+mod key_comparison; // compares objects without a token (pure)
 mod key_identity; // fingerprints, and whether a key exists
 mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner

@@ -1,5 +1,7 @@
 use super::*;
+use keyraft_core::domain::KeyAlgorithm;
 use proptest::prelude::*;
+use std::collections::HashMap;
 
 fn record(number: u8, label: u8, flags: u8) -> AttributeRecord {
     let class = if number.is_multiple_of(2) { ObjectClass::SecretKey } else { ObjectClass::PublicKey };
