@@ -3,7 +3,7 @@
 use crate::command::key::lookup::with_label;
 use crate::command::key::operations::KeyOperation;
 use crate::command::prelude::*;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
+use crate::demo::signature_check::is_valid_signature;
 use keyraft_client::objects::{NamedMechanism, NewObject};
 use keyraft_core::domain::{AttributeType, KeyAlgorithm, ObjectClass, UseKind};
 use keyraft_core::key_encoding::PublicKey;
@@ -71,7 +71,7 @@ pub(super) struct Load<'a> {
     member: Requests<'a>,
     end: Instant,
     key: ObjectId,
-    public: Vec<u8>,
+    public: ObjectRow,
     stopped: AtomicBool,
     signed: AtomicU64,
     changed: AtomicU64,
@@ -80,8 +80,9 @@ pub(super) struct Load<'a> {
 impl<'a> Load<'a> {
     pub fn new(client: Requests<'a>, end: Instant, pair: &[ObjectRow]) -> Result<Self> {
         let object = |class| pair.iter().find(|row| row.class == class);
-        let spki = object(ObjectClass::PublicKey).and_then(|row| row.bytes(AttributeType::PUBLIC_KEY_INFO));
-        let public = spki.and_then(PublicKey::parse).map(|key| key.key().to_vec());
+        let has_key =
+            |row: &&ObjectRow| row.bytes(AttributeType::PUBLIC_KEY_INFO).and_then(PublicKey::parse).is_some();
+        let public = object(ObjectClass::PublicKey).filter(has_key).cloned();
         let (Some(private), Some(public)) = (object(ObjectClass::PrivateKey), public) else {
             return Err(CommandError::unexpected("the drill's key was returned without its two objects"));
         };
@@ -126,9 +127,9 @@ impl<'a> Load<'a> {
             at: None,
         };
         let (signature, by) = operation.run(self.member).await.map_err(|problem| problem.message)?;
-        UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &self.public)
-            .verify(DATA, &signature)
-            .map_err(|_| format!("a signature of {by} is wrong"))
+        is_valid_signature(&self.public, NamedMechanism::EcdsaSha256, DATA, &signature)
+            .then_some(())
+            .ok_or_else(|| format!("a signature of {by} is wrong"))
     }
 
     /// Creates and deletes keys repeatedly.
