@@ -5,6 +5,7 @@ mod exclusions; // the members that do not get a new key (pure)
 mod generations; // the generations that requests use
 mod lock_status; // whether a locked group keeps its promise (pure)
 mod smk_status; // the generations in `status` (pure)
+mod waiting; // waits until a generation is imported
 
 pub(crate) use dependencies::find_dependencies;
 pub(crate) use exclusions::passes_by_value_implicitly;
