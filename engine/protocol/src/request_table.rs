@@ -343,7 +343,11 @@ fn lock_row(request: &LockRequest) -> RequestInfo {
         // Without a ceremony, a key of its own and a backup would give an operator all keys.
         LockRequest::SetRecoveryKeys(new) => RequestInfo { feature: RecoveryKeys, ..change }
             .sent_by(if new.ceremony.is_some() { Senders::FullOperators } else { Senders::LocalOperators })
-            .audited("recovery-key set", keyraft_core::domain::list_recovery_keys(&new.after, "and"))
+            .audited(
+                // A ceremony can still be cancelled.
+                if new.ceremony.is_some() { "ceremony request" } else { "recovery-key set" },
+                keyraft_core::domain::list_recovery_keys(&new.after, "and"),
+            )
             .shown_as("recovery-key replace"),
         LockRequest::Cancel => change.audited("ceremony cancel", ""),
         LockRequest::AcceptToken(name) => change.audited("token accept", name),

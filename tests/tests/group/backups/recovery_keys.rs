@@ -194,6 +194,13 @@ async fn change_waits_for_approval_also_after_a_group_with_two_keys_is_locked() 
     approve(&group, &remove).await;
     ceremony(&mut group, &remove, "recovery.key", Some(&second)).await;
     assert_eq!(back_up(&group, "last").await, json!([second]));
+    let log = run(&group, 0, "audit export", Done).await;
+    let records = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let done = records.filter(|it| it["outcome"] == "ok" && it["details"]["recovery_keys"] == second);
+    assert_eq!(
+        Vec::from_iter(done.map(|mut it| it["action"].take())),
+        ["ceremony request", "recovery-key install"]
+    );
 }
 
 #[tokio::test]
