@@ -37,6 +37,7 @@ impl Action for KeyCsr {
     const EXAMPLES: &[&str] = &["key csr web --subject /CN=www.example.com --out web.csr"];
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        streams::check_writable(self.out.as_deref())?;
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Private).await?;
         let public =
             row.bytes(AttributeType::PUBLIC_KEY_INFO).and_then(PublicKey::parse).ok_or_else(|| {
