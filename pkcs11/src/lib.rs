@@ -27,8 +27,8 @@ mod generated_iv; // IVs of AES-GCM that the application leaves to the token
 mod group_slots; // the slots of a group's partitions
 mod initialization; // C_Initialize and forks
 mod message; // message-based operations
-mod module;
-mod search; // searches for objects // slots, sessions and all functions, in safe Rust
+mod module; // slots, sessions and all functions, in safe Rust
+mod search; // searches for objects
 
 mod ffi; // the C interface, and the only module with `unsafe`
 mod hash_and_sign; // splits mechanisms that hash and sign

@@ -212,7 +212,8 @@ impl Server {
                 (checked, event) = (Err(handshake::not_proved(member)), Some(Event::TokenNotProved));
             }
         }
-        let admitted = checked.and_then(|caller| self.admit(caller, origin, theirs.channel));
+        let admitted =
+            checked.and_then(|caller| self.count(&caller, origin, theirs.channel).map(|slot| (caller, slot)));
         if let Err(failure) = &admitted {
             let event =
                 event.unwrap_or_else(|| refusals::event(&self.hello, &theirs, subject.is_some(), failure));
@@ -239,7 +240,7 @@ impl Server {
             let theirs = self.read_hello(&mut reader).await.ok()?;
             let checked = handshake::check_local(&theirs)
                 .and_then(|()| check_credentials(credentials, &allowed))
-                .and_then(|caller| self.admit(caller, &origin, theirs.channel));
+                .and_then(|caller| self.count(&caller, &origin, theirs.channel).map(|slot| (caller, slot)));
             if let Err(failure) = &checked {
                 self.refusals.log_refusal(&*self.handler, Event::ConnectionRefused, None, failure, &origin);
             }

@@ -42,9 +42,9 @@ mod settings; // what only some devices need configured
 mod task; // the handle of an open token
 #[cfg(test)]
 mod tests;
-mod token_state;
+mod token_state; // the state of an open token
 mod workers; // the threads and sessions that call the token
-mod wrapping_keys; // the keys that protect other keys // the state of an open token
+mod wrapping_keys; // the keys that protect other keys
 
 #[cfg(not(feature = "test-hooks"))]
 use device::ffi as backend;

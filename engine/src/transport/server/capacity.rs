@@ -53,15 +53,15 @@ impl Server {
     }
 
     /// Counts the connection among those of the caller's kind.
-    pub(super) fn admit(
+    pub(super) fn count(
         &self,
-        caller: Caller,
+        caller: &Caller,
         origin: &Origin,
         channel: Channel,
-    ) -> ApiResult<(Caller, ConnectionSlot)> {
-        let quota = self.handler.connection_quota(&caller);
+    ) -> ApiResult<ConnectionSlot> {
+        let quota = self.handler.connection_quota(caller);
         let CallerLimits { unauthenticated, members, applications, operators, .. } = &self.caller_limits;
-        let slot = match &caller {
+        let slot = match caller {
             Caller::Unproven | Caller::Recovering(_) => {
                 Ok(self.count_unauthenticated(unauthenticated, origin))
             }
@@ -79,6 +79,6 @@ impl Server {
                 Err("this caller has no connection".into())
             }
         };
-        slot.map(|slot| (caller, slot)).map_err(|why| ApiError::new(FailureKind::Busy, why))
+        slot.map_err(|why| ApiError::new(FailureKind::Busy, why))
     }
 }

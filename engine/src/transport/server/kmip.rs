@@ -209,8 +209,8 @@ impl Server {
             log(Event::ConnectionRefused, ApiError::new(FailureKind::Refused, text));
             return None;
         }
-        let admitted = self.admit(caller, origin, Channel::Slot);
-        let (caller, slot) = admitted.map_err(|failure| log(Event::ConnectionRefused, failure)).ok()?;
+        let counted = self.count(&caller, origin, Channel::Slot);
+        let slot = counted.map_err(|failure| log(Event::ConnectionRefused, failure)).ok()?;
         let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
         Some((stream, Connection { id, caller, subject: subject?, handler: self.handler.clone() }, slot))
     }

@@ -224,6 +224,21 @@ impl State {
         }
     }
 
+    /// Counts a new envelope of an object against its owner and its partition.
+    pub(crate) fn count_envelope(
+        &mut self,
+        object: ObjectId,
+        owner: Option<Principal>,
+        at: Placement,
+        bytes: usize,
+    ) {
+        self.quotas.count_object(object, owner, bytes);
+        // Checkpoints of lower levels have no placements.
+        if self.supports(Feature::Partitions) {
+            self.place(object, Placement { bytes: u32::try_from(bytes).unwrap_or(u32::MAX), ..at });
+        }
+    }
+
     pub(crate) fn unplace(&mut self, object: ObjectId) {
         if let Some(at) = self.partitions.placements.remove(&object)
             && let Some(Partition { placed, .. }) = self.partitions.all.get_mut(&at.partition)

@@ -1,8 +1,7 @@
 //! How much a partition holds, and whether more fits into its quotas.
 
-use super::Placement;
 use crate::{Author, NewObject, PartitionRejection, Rejection, State};
-use keyraft_core::domain::{Feature, ObjectId, PartitionId, Principal, QuotaUsage, Resource};
+use keyraft_core::domain::{PartitionId, QuotaUsage, Resource};
 
 impl State {
     /// The objects of a partition in any phase, and their size.
@@ -49,20 +48,5 @@ impl State {
             }
         }
         self.check_partition_growth(author.partition, added)
-    }
-
-    /// Counts a new envelope of an object against its owner and its partition.
-    pub(crate) fn count_envelope(
-        &mut self,
-        object: ObjectId,
-        owner: Option<Principal>,
-        at: Placement,
-        bytes: usize,
-    ) {
-        self.quotas.count_object(object, owner, bytes);
-        // Checkpoints of lower levels have no placements.
-        if self.supports(Feature::Partitions) {
-            self.place(object, Placement { bytes: u32::try_from(bytes).unwrap_or(u32::MAX), ..at });
-        }
     }
 }
