@@ -175,7 +175,7 @@ async fn recovery_key_is_the_way_out_and_a_restore_suspends_the_rule() {
 
 #[tokio::test]
 async fn operator_gets_no_value_of_a_readable_key_under_a_rule() {
-    use keyraft_core::domain::{AttributeType as A, AttributeValue::Bool, KeyAlgorithm};
+    use keyraft_core::domain::{AttributeType as A, AttributeValue::Bool, KeyAlgorithm, Mechanism};
     let group = form(1).await;
     let objects = keyraft_tests::keys::objects(&group.members[0].socket, keyraft_tests::STEP_LIMIT);
     let readable = [(A::SENSITIVE, Bool(false)), (A::EXTRACTABLE, Bool(true))].into();
@@ -200,6 +200,13 @@ async fn operator_gets_no_value_of_a_readable_key_under_a_rule() {
     }
     objects.set_attributes(key, &[(A::ENCRYPT, Bool(false))].into()).await.expect_err("is another change");
     objects.set_attributes(key, &unusable).await.expect("is approved");
+    let wrap = || objects.wrap(key, key, Mechanism::plain(cryptoki_sys::CKM_AES_KEY_WRAP));
+    let request = json!({"request": wrap().await.expect_err("waits").approval.expect("has a request").0});
+    for who in ["ann", "bob"] {
+        assert!(approve(&group, who, &request).await["steps"].to_string().contains("export object"));
+    }
+    assert_eq!(wrap().await.expect("is approved").0.len(), 40);
+    assert!(wrap().await.expect_err("is used up").approval.is_some());
     assert!(run(&group, 0, "drill --force", Refused).await.contains("approval"));
 }
 

@@ -186,4 +186,21 @@ def same_name():
         assert web.get(key).value == VALUE
 
 
-{step.__name__: step for step in [by_kmip, by_release, module_of_other, module_of_owner, fetch, same_name]}[STEP]()
+def by_approval():
+    for line in ["recovery-key create --out vault", "recovery-key add vault/recovery.pem", "operator add ann --out ann",
+                 *(f"client add {name} --out {CLIENTS}/{name}" for name in ["web", "other", "third"]),
+                 "approval set --required 1 --approvers ann"]:
+        keyraft(*line.split())
+    with connect("web") as web, connect("other") as other:
+        register(web, "disk")
+        key = named(web, "disk")
+        assert "release its value to the client 'other'" in keyraft("key", "release", key, "--to", "other", code=1)
+        keyraft("--operator", "ann", "approval", "approve", "1")
+        assert "request 2" in keyraft("key", "release", key, "--to", "third", code=1)
+        assert refusal(other, key) == Why.PERMISSION_DENIED
+        keyraft("key", "release", key, "--to", "other")
+        assert other.get(key).value == VALUE
+
+
+STEPS = [by_kmip, by_release, by_approval, module_of_other, module_of_owner, fetch, same_name]
+{step.__name__: step for step in STEPS}[STEP]()

@@ -246,3 +246,11 @@ async fn openbao_unseals_itself_after_a_restart_of_everything() {
     .await;
     assert_eq!(run(token, "read -field=value cubbyhole/test").await.trim(), "kept");
 }
+
+#[tokio::test]
+async fn approved_release_is_for_one_client() {
+    let (mut group, port) = single_member();
+    group.create_group().await;
+    set_user_pin(&group).await;
+    run_steps(&group, port, &group.path(""), &["by_approval"]);
+}
