@@ -237,13 +237,14 @@ fn messages_of_peers() {
         PeerAnswer::AskPrimary("c".into()),
         PeerAnswer::Later("d".into()),
         PeerAnswer::Refused("e".into()),
+        PeerAnswer::NeedsApproval(keyraft_core::domain::ApprovalId(3)),
     ];
     let encoded = bytes(&(requests, answers));
     // They travel encrypted, so the recordings of releases do not have them.
     assert_eq!(
         data_encoding::HEXLOWER.encode(&encoded),
         "0103000161050505050505050505050505050505050505050505050505050505050505050501640304010101016c01010901\
-         010707070707070707020402036a6f6201060600016101016201016c01010901010108010201040163050164060165"
+         010707070707070707020402036a6f62010601020700016101016201016c010109010101080102010401630501640601650703"
     );
     fuzz(vec![encoded], |input| {
         codec::decode::<(Vec<PeerRequest>, Vec<PeerAnswer>)>(input, limits::FRAME_UNPROVEN_MAX_BYTES).is_ok()
