@@ -269,6 +269,11 @@ impl Network {
         lock(&self.0).endpoints.get(&machine).and_then(|endpoint| endpoint.member)
     }
 
+    /// True while a process on this machine accepts requests.
+    pub fn is_listening(&self, machine: MachineIndex) -> bool {
+        lock(&self.0).endpoints.get(&machine).is_some_and(|endpoint| endpoint.listener.is_some())
+    }
+
     /// The machine of a member.
     pub fn machine_of(&self, member: MemberId) -> Option<MachineIndex> {
         let inner = lock(&self.0);

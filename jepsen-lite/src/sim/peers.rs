@@ -127,7 +127,10 @@ impl Peers for Links {
                 _ => {}
             }
             let answer = answer?;
-            self.absences.mark_present(to);
+            // The last answer of a process can arrive after the notice of its exit, which TCP does not permit.
+            if self.network.is_listening(machine) {
+                self.absences.mark_present(to);
+            }
             decode_response(&answer)
         }
         .boxed()
