@@ -293,6 +293,10 @@ impl Objects {
         if !self.cx.has_primary_contact() {
             self.serving.check_lease()?;
         }
+        // After a start, heartbeats arrive well before entries do. Another member answers sooner.
+        if call.tries == 1 && call.is_use_by_application() && self.serving.awaiting_quorum() {
+            self.serving.check_may_use_keys()?;
+        }
         match self.cx.wait_applied(call.seen, limits::SEEN_WAIT).await {
             Err(_) if serves_isolated() => Ok(()),
             // Another member may have applied more.

@@ -74,6 +74,28 @@ fn encryption(key: ObjectId, ticket: &Ticket, seen: LogIndex) -> SlotCall {
 }
 
 #[test]
+fn restarted_member_refuses_a_use_instead_of_waiting_for_entries() {
+    scenario(3, |group| {
+        let key = group.create(0, "used");
+        let ticket = group.run(group.socket(0).login(Role::User, PIN, 1)).expect("logs in");
+        // The time between the primary's first heartbeat and its first entries depends on when the member starts.
+        for absence in 1..=4 {
+            group.kill(1);
+            group.create(0, "meanwhile");
+            group.advance(absence * RAFT_HEARTBEAT);
+            let call = SlotCall { tries: 1, ..encryption(key, &ticket, group.status(0).applied) };
+            group.start(1);
+            group.wait_until(|group| {
+                let (answer, time) = group.timed(|group| group.slot(1, call.clone()));
+                assert_within(time, ..=ROUND_TRIP + FIRST_CALL);
+                answer.is_ok()
+            });
+            group.wait_in_sync();
+        }
+    });
+}
+
+#[test]
 fn hedged_request_is_not_forwarded_to_the_silent_member() {
     scenario(3, |group| {
         let key = group.create(0, "used");
