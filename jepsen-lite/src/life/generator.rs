@@ -135,6 +135,13 @@ impl Generator {
         Some(line?.parse().expect("drawn arguments are valid"))
     }
 
+    /// Lets every watch catch up at the end, because a second step about the same watch is rarely drawn.
+    pub fn last_watches(life: &Life<'_>) -> Vec<Step> {
+        let Some(at) = life.confirmed.keys().next() else { return Vec::new() };
+        let lines = life.watches.keys().map(|partition| format!("watch m{at} {partition}"));
+        lines.map(|line| line.parse().expect("is a step")).collect()
+    }
+
     fn pick<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {
         let mut all = Vec::from_iter(all);
         (!all.is_empty()).then(|| all.swap_remove(self.rng.below(all.len() as u64) as usize))
