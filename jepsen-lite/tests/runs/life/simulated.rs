@@ -92,7 +92,7 @@ fn assert_found(mutant: &str, seeds: &str) {
 #[test]
 fn histories_that_are_not_compared_are_found_and_shrunk() {
     // Any range would do. This one begins with a seed that finds it, which saves time.
-    assert_found("trust-log-ids", "48..400");
+    assert_found("trust-log-ids", "79..400");
 }
 
 #[test]
