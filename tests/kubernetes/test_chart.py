@@ -228,7 +228,7 @@ def test_jobs_with_folders_of_their_own_work_under_an_approval_rule(release, bac
     peer = release.pod("keyraft-0").address + ":7400"
     admin = ("keyraft", "--operator=approver", f"--via={peer}")
     run("keyraft", "operator", "enroll", "admin", "--out=approver", f"--peers={peer}", "--join-secret-file=secrets/join-secret")
-    assert any("job-backup" in row and "backups" in row for row in run(*admin, "operator", "list").splitlines())
+    assert any("job-backup" in row and "backup-only" in row for row in run(*admin, "operator", "list").splitlines())
     for job, role in (("backup", ["--backup-only"]), ("jobs", [])):
         run(*admin, "operator", "add", job, f"--out={job}-folder", *role)
         run("kubectl", "create", "secret", "generic", job, f"--from-file={job}-folder")
