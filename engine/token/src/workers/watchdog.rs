@@ -53,6 +53,8 @@ struct Running {
     work: Work,
     limit: Option<Duration>,
     since: Instant,
+    /// How long it has waited for a longer call. This does not count against its timeout.
+    waited: Duration,
     /// The number of calls that started later and have returned.
     overtaken: u32,
     /// It was found to hang. This only ends when it returns.
@@ -118,6 +120,7 @@ impl RunningCalls {
             work,
             limit: work.limit(self.timeouts),
             since: now,
+            waited: Duration::ZERO,
             overtaken: 0,
             hangs: false,
         });
@@ -171,27 +174,34 @@ impl RunningCalls {
 /// last time one returned. Some tokens process one call at a time, so calls that wait for a long one are not
 /// counted as hanging.
 fn overdue(running: &mut [Running], last_return: Option<Instant>, now: Instant) -> Option<Duration> {
-    let is_overdue = |call: &Running| {
-        let Some(limit) = call.limit else { return false };
-        let end = call.since + limit;
-        let waits_for_longer_call = || {
-            running.iter().any(|other| {
-                // The health check is as fast as an operation, but may have to wait longer.
-                let longer = other.limit.filter(|longer| *longer > limit && other.work != Work::HealthCheck);
-                longer.is_some_and(|longer| other.since <= end && now < other.since + longer)
-            })
-        };
-        now >= end && !may_be_queued(call, limit, last_return, now) && !waits_for_longer_call()
-    };
-    let hangs: Vec<bool> = running.iter().map(is_overdue).collect();
     let mut longest = None;
-    for (call, hangs) in running.iter_mut().zip(hangs) {
-        call.hangs = hangs;
-        if hangs {
-            longest = longest.max(Some(now.saturating_duration_since(call.since)));
-        }
+    for index in 0..running.len() {
+        let call = running[index];
+        let Some(limit) = call.limit.filter(|limit| now >= call.since + *limit) else { continue };
+        let waiting = wait_for_longer_call(&call, limit, running, now);
+        let call = &mut running[index];
+        call.waited = call.waited.max(waiting.unwrap_or_default());
+        let time = now.saturating_duration_since(call.since + call.waited);
+        call.hangs = waiting.is_none() && time >= limit && !may_be_queued(call, limit, last_return, now);
+        longest = longest.max(call.hangs.then_some(time));
     }
     longest
+}
+
+/// How long a call has run beside a longer one that is still within its timeout. One that began after the call's
+/// own timeout does not count, or a series of them would hide a hang for ever.
+fn wait_for_longer_call(
+    call: &Running,
+    limit: Duration,
+    running: &[Running],
+    now: Instant,
+) -> Option<Duration> {
+    let longer = running.iter().filter(|other| {
+        // The health check is as fast as an operation, but may have to wait longer.
+        let longer = other.limit.filter(|longer| *longer > limit && other.work != Work::HealthCheck);
+        longer.is_some_and(|longer| other.since <= call.since + limit && now < other.since + longer)
+    });
+    longer.map(|other| now.saturating_duration_since(other.since.max(call.since))).max()
 }
 
 /// True if a call may be late because others are processed first by a slow token. This is limited, because a
@@ -199,7 +209,7 @@ fn overdue(running: &mut [Running], last_return: Option<Instant>, now: Instant) 
 fn may_be_queued(call: &Running, limit: Duration, last_return: Option<Instant>, now: Instant) -> bool {
     !call.hangs
         && last_return.is_some_and(|last_return| now < last_return + limit)
-        && now < call.since + limit * limits::TOKEN_TURNS_MAX
+        && now < call.since + call.waited + limit * limits::TOKEN_TURNS_MAX
         && call.overtaken < limits::TOKEN_OVERTAKEN_MAX
 }
 
@@ -248,6 +258,36 @@ mod tests {
         assert_eq!(calls.check_hanging(start + limits::ATTEMPT * 2), None);
         let late = start + limits::GENERATE_ATTEMPT;
         assert_eq!(calls.check_hanging(late), Some(limits::GENERATE_ATTEMPT));
+    }
+
+    #[test]
+    fn wait_for_a_key_generation_does_not_count_once_that_has_returned() {
+        for work in [Work::Use, Work::Write, Work::HealthCheck] {
+            let (calls, start) = (RunningCalls::default(), Clock.now());
+            let limit = work.limit(calls.timeouts).expect("has a timeout");
+            let generate = calls.begin(Work::GenerateLarge, start);
+            let _waits = calls.begin(work, start);
+            let returned = start + calls.timeouts.generate_large() - MOMENT;
+            assert_eq!(calls.check_hanging(returned), None, "{work:?}");
+            drop(generate);
+            assert_eq!(calls.check_hanging(returned), None, "{work:?}");
+            let _next = calls.begin(Work::GenerateLarge, returned);
+            assert_eq!(calls.check_hanging(returned + limit - MOMENT), None, "{work:?}");
+            assert_eq!(calls.check_hanging(returned + limit), Some(limit), "{work:?}");
+        }
+    }
+
+    #[test]
+    fn quick_key_generation_excuses_no_more_than_its_own_time() {
+        let (calls, start) = (RunningCalls::default(), Clock.now());
+        let (_hangs, end) = (calls.begin(Work::Use, start), start + limits::ATTEMPT);
+        for _ in 0..limits::TOKEN_OVERTAKEN_MAX {
+            drop(calls.begin(Work::Use, start));
+        }
+        let generate = calls.begin(Work::Generate, end - MOMENT);
+        assert_eq!(calls.check_hanging(end), None);
+        drop(generate);
+        assert_eq!(calls.check_hanging(end + MOMENT), Some(limits::ATTEMPT));
     }
 
     #[test]
