@@ -3,7 +3,12 @@
 
 pub mod numbered; // structs that can gain a field
 
-use bincode::enc::write::SizeWriter;
+use bincode::BorrowDecode;
+use bincode::de::read::{Reader, SliceReader};
+use bincode::de::{Decoder, DecoderImpl};
+use bincode::enc::write::Writer;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::serde::BorrowCompat;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::marker::PhantomData;
@@ -41,8 +46,39 @@ pub enum CodecError {
     },
 }
 
-fn config() -> impl bincode::config::Config {
-    bincode::config::standard()
+/// The first size of a buffer, which most messages and envelopes fit into, bytes.
+const USUAL_BYTES: usize = 512;
+
+/// Takes the bytes for which a buffer has no capacity.
+type Overflow<'a> = &'a mut dyn FnMut(&mut Vec<u8>, &[u8]) -> io::Result<()>;
+
+/// The only writer, because the serializers of all messages are compiled again for each one.
+struct Output<'a> {
+    buffer: &'a mut Vec<u8>,
+    overflow: Overflow<'a>,
+}
+
+impl Output<'_> {
+    fn encode<T: Serialize>(mut self, value: &T) -> Result<(), EncodeError> {
+        self.write(&[FORMAT_VERSION])?;
+        bincode::serde::encode_into_writer(value, self, bincode::config::standard())
+    }
+
+    #[cold]
+    fn write_overflow(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        (self.overflow)(self.buffer, bytes).map_err(|inner| EncodeError::Io { inner, index: 0 })
+    }
+}
+
+impl Writer for Output<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        if bytes.len() > self.buffer.capacity() - self.buffer.len() {
+            return self.write_overflow(bytes);
+        }
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
+    }
 }
 
 /// Encodes a value, preceded by the format version.
@@ -53,36 +89,86 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 }
 
 /// Like [`encode`], but appends to a buffer.
-pub fn encode_into<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
-    bytes.push(FORMAT_VERSION);
-    let encoded = bincode::serde::encode_into_std_write(value, bytes, config());
-    encoded.map(drop).map_err(|e| CodecError::Encode(e.to_string()))
+pub fn encode_into<T: Serialize>(value: &T, buffer: &mut Vec<u8>) -> Result<(), CodecError> {
+    let overflow = &mut |buffer: &mut Vec<u8>, bytes: &[u8]| {
+        buffer.reserve(bytes.len() + USUAL_BYTES / 4);
+        buffer.extend_from_slice(bytes);
+        Ok(())
+    };
+    Output { buffer, overflow }.encode(value).map_err(|e| CodecError::Encode(e.to_string()))
 }
 
-/// Like [`encode`], but to a writer, which gets each string of [`bytes`] in one call.
-pub fn write<T: Serialize>(value: &T, writer: &mut impl io::Write) -> io::Result<()> {
-    writer.write_all(&[FORMAT_VERSION])?;
-    match bincode::serde::encode_into_std_write(value, writer, config()) {
-        Err(bincode::error::EncodeError::Io { inner, .. }) => Err(inner),
-        result => result.map(drop).map_err(|error| io::Error::other(error.to_string())),
+/// Like [`encode_into`], but the buffer does not grow. Returns the length that it needs. If it is shorter than that
+/// afterwards, its content is useless.
+pub fn encode_within<T: Serialize>(value: &T, buffer: &mut Vec<u8>) -> Result<usize, CodecError> {
+    let mut left_out = 0;
+    let overflow = &mut |_: &mut Vec<u8>, bytes: &[u8]| {
+        left_out += bytes.len();
+        Ok(())
+    };
+    Output { buffer, overflow }.encode(value).map_err(|e| CodecError::Encode(e.to_string()))?;
+    Ok(buffer.len() + left_out)
+}
+
+/// Like [`encode_into`], but passes the buffer to `send` when it is full, and at the end. A string of [`bytes`] that is
+/// longer than the buffer is sent without a copy.
+pub fn write<T: Serialize>(
+    value: &T,
+    buffer: &mut Vec<u8>,
+    send: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let overflow = &mut |buffer: &mut Vec<u8>, bytes: &[u8]| {
+        send(buffer)?;
+        buffer.clear();
+        if bytes.len() > buffer.capacity() {
+            return send(bytes);
+        }
+        buffer.extend_from_slice(bytes);
+        Ok(())
+    };
+    match (Output { buffer, overflow }).encode(value) {
+        Ok(()) => overflow(buffer, &[]),
+        Err(EncodeError::Io { inner, .. }) => Err(inner),
+        Err(error) => Err(io::Error::other(error.to_string())),
     }
 }
 
-/// Encodes a secret. The buffer is allocated once with its final length, because growing it would leave
-/// copies in memory.
+/// Encodes a secret.
 pub fn encode_secret<T: Serialize>(value: &T) -> Result<Zeroizing<Vec<u8>>, CodecError> {
-    let mut bytes = Zeroizing::new(vec![FORMAT_VERSION; 1 + encoded_len(value)?]);
-    bincode::serde::encode_into_slice(value, &mut bytes[1..], config())
-        .map_err(|e| CodecError::Encode(e.to_string()))?;
-    Ok(bytes)
+    encode_secret_after(&[], value, usize::MAX)
+}
+
+/// The same after a header, in at most `limit` bytes together. A buffer that is too short is wiped and replaced, because
+/// growing it would leave copies in memory.
+pub fn encode_secret_after<T: Serialize>(
+    header: &[u8],
+    value: &T,
+    limit: usize,
+) -> Result<Zeroizing<Vec<u8>>, CodecError> {
+    let mut len = USUAL_BYTES;
+    loop {
+        let mut buffer = Zeroizing::new(Vec::with_capacity(len));
+        buffer.extend_from_slice(header);
+        len = encode_within(value, &mut buffer)?;
+        if len > limit {
+            return Err(CodecError::TooLong { len, limit });
+        }
+        if len == buffer.len() {
+            return Ok(buffer);
+        }
+        wipe(&mut buffer);
+    }
+}
+
+/// Wipes and frees a buffer faster than dropping it does. `Zeroizing` wipes a vector's elements one by one,
+/// but its spare capacity at once.
+pub fn wipe(bytes: &mut Zeroizing<Vec<u8>>) {
+    std::mem::take(bytes).clear();
 }
 
 /// The length of a value's encoding without the format version, bytes.
 pub fn encoded_len<T: Serialize>(value: &T) -> Result<usize, CodecError> {
-    let mut size = SizeWriter::default();
-    bincode::serde::encode_into_writer(value, &mut size, config())
-        .map_err(|e| CodecError::Encode(e.to_string()))?;
-    Ok(size.bytes_written)
+    Ok(encode_within(value, &mut Vec::new())? - size_of_val(&FORMAT_VERSION))
 }
 
 /// Decodes a value of at most `limit` bytes. Never allocates more than the input implies.
@@ -94,28 +180,24 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, Code
     if version != FORMAT_VERSION {
         return Err(CodecError::Version { found: version });
     }
-    let (value, used) = decode_bounded(body).map_err(|e| CodecError::Decode(e.to_string()))?;
-    if used != body.len() {
-        return Err(CodecError::Trailing(body.len() - used));
+    match decode_bounded(body).map_err(|e| CodecError::Decode(e.to_string()))? {
+        (value, 0) => Ok(value),
+        (_, trailing) => Err(CodecError::Trailing(trailing)),
     }
-    Ok(value)
 }
 
 /// Limits what a value claims to contain, so that a forged length cannot make us allocate much more than was
 /// sent. A valid value claims at most 16 times its encoded length (a u128 encoded in one byte).
-fn decode_bounded<T: DeserializeOwned>(body: &[u8]) -> Result<(T, usize), bincode::error::DecodeError> {
-    let config = bincode::config::standard();
-    if body.len() <= SMALL_BYTES {
-        bincode::serde::decode_from_slice(body, config.with_limit::<{ 16 * SMALL_BYTES }>())
-    } else if body.len() <= MIDDLE_BYTES {
-        bincode::serde::decode_from_slice(body, config.with_limit::<{ 16 * MIDDLE_BYTES }>())
-    } else {
-        bincode::serde::decode_from_slice(body, config.with_limit::<DECODE_CLAIM_MAX_BYTES>())
-    }
+/// Returns it with the number of bytes that follow.
+fn decode_bounded<T: DeserializeOwned>(body: &[u8]) -> Result<(T, usize), DecodeError> {
+    let config = bincode::config::standard().with_limit::<DECODE_CLAIM_MAX_BYTES>();
+    let mut decoder = DecoderImpl::new(SliceReader::new(body), config, ());
+    // bincode's limit is a constant, so the part that this input cannot need is used up first.
+    decoder.claim_bytes_read(DECODE_CLAIM_MAX_BYTES.saturating_sub(16 * body.len().max(USUAL_BYTES)))?;
+    let BorrowCompat(value) = BorrowCompat::borrow_decode(&mut decoder)?;
+    Ok((value, (1..).take_while(|count| decoder.reader().peek_read(*count).is_some()).count()))
 }
 
-const SMALL_BYTES: usize = crate::limits::FRAME_UNPROVEN_MAX_BYTES;
-const MIDDLE_BYTES: usize = crate::limits::FRAME_MAX_BYTES;
 /// Bytes that a decoded value may claim to contain.
 const DECODE_CLAIM_MAX_BYTES: usize = 1024 * 1024 * 1024;
 
@@ -161,7 +243,7 @@ pub mod bytes {
 
     /// Reads what [`serialize`] wrote.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        deserializer.deserialize_byte_buf(Bytes)
+        deserializer.deserialize_bytes(Bytes)
     }
 
     struct Bytes;
@@ -199,14 +281,35 @@ mod tests {
     fn values_round_trip_and_invalid_bytes_are_refused() {
         let bytes = encode(&(7u64, "label".to_string())).expect("encodes");
         assert_eq!(bytes, [1, 7, 5, b'l', b'a', b'b', b'e', b'l']);
-        let secret = encode_secret(&(7u64, "label".to_string())).expect("encodes");
-        assert_eq!((&*secret, secret.capacity()), (&bytes, 8));
         assert_eq!(decode::<(u64, String)>(&bytes, 64), Ok((7, "label".into())));
         assert_eq!(decode::<u64>(&bytes, 64), Err(CodecError::Trailing(6)));
         assert_eq!(decode::<u64>(&[2, 7], 64), Err(CodecError::Version { found: 2 }));
         assert_eq!(decode::<u64>(&bytes, 4), Err(CodecError::TooLong { len: 8, limit: 4 }));
         assert!(decode::<Vec<u8>>(&[1, 253, 255, 255, 255, 255, 255, 255, 255, 127], 64).is_err());
         assert!(decode::<u64>(&[], 64).is_err());
+    }
+
+    #[test]
+    fn all_ways_of_encoding_agree_and_the_buffer_of_a_secret_never_grows() {
+        for len in 0..2 * USUAL_BYTES {
+            let value = (u64::MAX, Fast(vec![7; len]), "end");
+            let plain = bincode::serde::encode_to_vec(&value, bincode::config::standard()).expect("encodes");
+            let expected = [&[FORMAT_VERSION], &plain[..]].concat();
+            assert_eq!((encode(&value).as_ref(), encoded_len(&value)), (Ok(&expected), Ok(plain.len())));
+            let secret = encode_secret(&value).expect("encodes");
+            assert_eq!((&*secret, secret.capacity()), (&expected, expected.len().max(USUAL_BYTES)));
+            let (mut buffer, mut sent) = (Vec::with_capacity(100), Vec::new());
+            write(&value, &mut buffer, &mut |bytes| io::Write::write_all(&mut sent, bytes)).expect("writes");
+            assert_eq!((sent, buffer.capacity()), (expected, 100));
+        }
+    }
+
+    #[test]
+    fn forged_length_is_refused_before_it_is_allocated_and_dense_numbers_are_not() {
+        let forged = encode(&100_000u64).expect("encodes");
+        assert_eq!(decode::<String>(&forged, 64), Err(CodecError::Decode("LimitExceeded".into())));
+        let dense = vec![1u128; 100_000];
+        assert_eq!(decode(&encode(&dense).expect("encodes"), usize::MAX), Ok(dense));
     }
 
     #[derive(serde::Serialize, serde::Deserialize, PartialEq, Debug)]

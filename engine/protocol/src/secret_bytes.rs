@@ -2,6 +2,7 @@
 
 use crate::{Answer, SlotAnswer, SlotRequest, StreamAction, StreamStep};
 use keyraft_core::codec;
+pub use keyraft_core::codec::wipe;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use zeroize::Zeroizing;
@@ -21,12 +22,6 @@ impl fmt::Debug for SecretBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "SecretBytes({})", self.0.len())
     }
-}
-
-/// Wipes and frees a buffer faster than dropping it does. `Zeroizing` wipes a vector's elements one by one,
-/// but its spare capacity at once.
-pub fn wipe(bytes: &mut Zeroizing<Vec<u8>>) {
-    std::mem::take(bytes).clear();
 }
 
 impl SlotRequest {

@@ -1,5 +1,6 @@
 //! Reads and writes frames on a stream, and records when the peer was last heard.
 
+use keyraft_core::codec::wipe;
 use keyraft_core::limits;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, HEADER_BYTES};
@@ -92,7 +93,9 @@ where
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
     }
-    frame::decode(&body)
+    let decoded = frame::decode(&body);
+    wipe(&mut body);
+    decoded
 }
 
 /// Writes queued frames, several in one write, until the queue ends. Then closes the writing half.
@@ -101,12 +104,14 @@ pub(super) async fn write<W: AsyncWrite + Unpin>(
     mut queue: mpsc::Receiver<Frame>,
 ) -> io::Result<()> {
     let mut batch = Zeroizing::new(Vec::with_capacity(2 * limits::WRITE_BATCH_BYTES));
-    while let Some(first) = queue.recv().await {
+    while let Some(mut first) = queue.recv().await {
         batch.clear();
         batch.extend_from_slice(&first);
+        wipe(&mut first);
         while batch.len() < limits::WRITE_BATCH_BYTES {
-            let Ok(next) = queue.try_recv() else { break };
+            let Ok(mut next) = queue.try_recv() else { break };
             batch.extend_from_slice(&next);
+            wipe(&mut next);
         }
         let written = async {
             writer.write_all(&batch).await?;

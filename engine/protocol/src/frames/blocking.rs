@@ -7,7 +7,7 @@ use keyraft_core::{codec, limits};
 use rustix::net::{SendFlags, send};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use zeroize::{Zeroize, Zeroizing};
 
@@ -51,6 +51,8 @@ impl Pipe for UnixStream {
 pub struct FrameStream<S> {
     stream: S,
     buffer: ReadBuffer,
+    /// Room for a short frame. It is wiped after each one.
+    short_frame: Vec<u8>,
 }
 
 /// Wiped on drop. `Zeroizing` would also write to its spare capacity, which would then occupy memory.
@@ -102,40 +104,10 @@ impl std::fmt::Debug for ReadBuffer {
     }
 }
 
-/// Like `BufWriter`, but its buffer is wiped.
-struct WriteBuffer<'a> {
-    stream: &'a mut dyn Pipe,
-    bytes: Zeroizing<Vec<u8>>,
-}
-
-impl Write for WriteBuffer<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.write_all(bytes).map(|()| bytes.len())
-    }
-
-    #[inline]
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if bytes.len() > self.bytes.capacity() - self.bytes.len() {
-            self.flush()?;
-            if bytes.len() > self.bytes.capacity() {
-                return self.stream.send_all(bytes);
-            }
-        }
-        self.bytes.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.stream.send_all(&self.bytes)?;
-        self.bytes.clear();
-        Ok(())
-    }
-}
-
 impl<S: Pipe> FrameStream<S> {
     /// Wraps a blocking stream.
     pub fn new(stream: S) -> Self {
-        Self { stream, buffer: ReadBuffer::default() }
+        Self { stream, buffer: ReadBuffer::default(), short_frame: Vec::with_capacity(READ_AHEAD_BYTES) }
     }
 
     /// The stream.
@@ -155,12 +127,22 @@ impl<S: Pipe> FrameStream<S> {
 
     /// Encodes and writes a frame of at most `limit` bytes. Only after [`FrameError::Stream`] may a part have been sent.
     pub fn send<B: Serialize>(&mut self, id: u64, body: &B, limit: usize) -> Result<(), FrameError> {
-        let (header, len) = frame::header(id, body, limit)?;
-        let bytes = Zeroizing::new(Vec::with_capacity(len.min(WRITE_BUFFER_BYTES)));
-        let mut writer = WriteBuffer { stream: &mut self.stream, bytes };
-        writer.write_all(&header)?;
-        codec::write(&(id, body), &mut writer)?;
-        Ok(writer.flush()?)
+        let sent = self.send_unwiped(&(id, body), limit);
+        self.short_frame.as_mut_slice().zeroize();
+        sent
+    }
+
+    fn send_unwiped(&mut self, value: &impl Serialize, limit: usize) -> Result<(), FrameError> {
+        self.short_frame.resize(HEADER_BYTES, 0);
+        let len = codec::encode_within(value, &mut self.short_frame)?;
+        let header = frame::header(len, limit)?;
+        if len == self.short_frame.len() {
+            self.short_frame[..HEADER_BYTES].copy_from_slice(&header);
+            return Ok(self.stream.send_all(&self.short_frame)?);
+        }
+        let mut buffer = Zeroizing::new(Vec::with_capacity(len.min(WRITE_BUFFER_BYTES)));
+        buffer.extend_from_slice(&header);
+        Ok(codec::write(value, &mut buffer, &mut |bytes| self.stream.send_all(bytes))?)
     }
 
     /// True if no part of the next frame was received.
@@ -255,11 +237,12 @@ mod tests {
 
     #[test]
     fn short_frame_is_one_write_and_long_data_is_another() {
-        for (length, writes) in [(1024, 1), (1 << 20, 3), (FRAME_MAX_BYTES, 0)] {
+        for (length, writes) in [(1024, 1), (20_000, 1), (1 << 20, 3), (FRAME_MAX_BYTES, 0)] {
             let body = (crate::SecretBytes(vec![7; length].into()), "end");
             let mut frames = FrameStream::new(Vec::<Vec<u8>>::new());
             assert_eq!(frames.send(1, &body, FRAME_MAX_BYTES).is_ok(), writes > 0);
             assert_eq!(frames.stream.len(), writes);
+            assert!(frames.short_frame.iter().all(|byte| *byte == 0));
             assert!(frames.stream.concat() == *frame::encode(1, &body, FRAME_MAX_BYTES).unwrap_or_default());
         }
     }

@@ -86,24 +86,19 @@ pub type Frame = Zeroizing<Vec<u8>>;
 
 /// Encodes a frame of at most `limit` bytes.
 pub fn encode<B: Serialize>(id: u64, body: &B, limit: usize) -> Result<Frame, FrameError> {
-    let (header, len) = header(id, body, limit)?;
-    // A buffer that grows leaves copies that are not wiped.
-    let mut frame = Zeroizing::new(Vec::with_capacity(len));
-    frame.extend_from_slice(&header);
-    codec::encode_into(&(id, body), &mut frame)?;
+    let mut frame = match codec::encode_secret_after(&[0; HEADER_BYTES], &(id, body), limit) {
+        Err(CodecError::TooLong { len, limit }) => return Err(FrameError::TooLong { len, limit }),
+        encoded => encoded?,
+    };
+    let header = header(frame.len(), limit)?;
+    frame[..HEADER_BYTES].copy_from_slice(&header);
     Ok(frame)
 }
 
-/// The header of a frame of at most `limit` bytes, and the frame's length.
-pub(super) fn header<B: Serialize>(
-    id: u64,
-    body: &B,
-    limit: usize,
-) -> Result<([u8; HEADER_BYTES], usize), FrameError> {
-    let body_bytes = size_of_val(&codec::FORMAT_VERSION) + codec::encoded_len(&(id, body))?;
-    let len = HEADER_BYTES + body_bytes;
-    match u32::try_from(body_bytes) {
-        Ok(length) if len <= limit => Ok((length.to_be_bytes(), len)),
+/// The header of a frame that has `len` bytes with it.
+pub(super) fn header(len: usize, limit: usize) -> Result<[u8; HEADER_BYTES], FrameError> {
+    match u32::try_from(len - HEADER_BYTES) {
+        Ok(length) if len <= limit => Ok(length.to_be_bytes()),
         _ => Err(FrameError::TooLong { len, limit }),
     }
 }
