@@ -168,6 +168,8 @@ pub const QUORUM_WAIT: Duration = Duration::from_secs(3);
 pub const CLEARING_DELETIONS_MAX: usize = 32;
 /// How often the login ticket of an active application is renewed.
 pub const TICKET_RENEWAL: Duration = Duration::from_secs(24 * 3600);
+/// The tickets whose proofs a member remembers having checked.
+pub const PROVED_TICKETS_MAX: usize = 1024;
 /// How long a renewal waits until its member knows the latest PIN: half of an attempt.
 pub const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 /// Minimum length of a PIN, bytes.

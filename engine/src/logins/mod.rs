@@ -180,6 +180,8 @@ pub(crate) struct Logins {
     serving: Arc<Serving>,
     #[new(default)]
     attempts: Attempts,
+    #[new(default)]
+    proved: ticket::ProvedTickets,
 }
 
 impl Logins {
@@ -259,7 +261,8 @@ impl Logins {
         accepts_old: bool,
     ) -> Result<(), TicketError> {
         let (exposed, id) = (state.rotation().exposed, (call.partition(), ticket.role));
-        let check = |pin| ticket::check(&self.keys, exposed, self.cx.epoch, (id.0, pin), ticket, &call.who);
+        let Self { proved, keys, cx, .. } = self;
+        let check = |pin| ticket::check(proved, keys, exposed, cx.epoch, (id.0, pin), ticket, &call.who);
         match check(state.pin(id)) {
             Err(TicketError::OldPin) if accepts_old => check(state.old_pin(id).ok_or(TicketError::OldPin)?),
             checked => checked,

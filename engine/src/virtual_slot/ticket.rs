@@ -8,10 +8,11 @@
 
 use super::pin::{PinError, PinKey, PinVerifier, with_partition};
 use crate::envelope::EnvelopeKeys;
-use keyraft_core::codec;
 use keyraft_core::domain::{ClusterEpoch, Generation, PartitionId, Principal};
+use keyraft_core::{codec, limits};
 use keyraft_protocol::{PinMark, PinProof, Ticket};
-use keyraft_state::Pin;
+use keyraft_state::{Pin, PinHash};
+use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
 const TICKET_INFO: &[u8] = b"keyraft ticket";
@@ -42,6 +43,16 @@ pub enum TicketError {
     NoKey,
 }
 
+/// Tickets that have proved a PIN, each with the stored hash of that PIN. Checking a proof takes longer than a use of a
+/// key. An entry counts only while that hash is the current one, so nothing has to remove it.
+pub struct ProvedTickets(Vec<Mutex<Option<(PartitionId, PinHash, Ticket)>>>);
+
+impl Default for ProvedTickets {
+    fn default() -> Self {
+        Self((0..limits::PROVED_TICKETS_MAX).map(|_| Mutex::default()).collect())
+    }
+}
+
 /// Adds the proof of a PIN to a ticket.
 pub fn with_proof(
     keys: &EnvelopeKeys,
@@ -61,6 +72,7 @@ pub fn with_proof(
 /// The versions of different epochs cannot be compared, so a ticket of another one needs the same PIN.
 /// `exposed` is the newest generation that a former member knows.
 pub fn check(
+    proved: &ProvedTickets,
     keys: &EnvelopeKeys,
     exposed: Option<Generation>,
     epoch: ClusterEpoch,
@@ -72,19 +84,28 @@ pub fn check(
         return Err(TicketError::OtherClient);
     }
     let proof = ticket.pin.as_ref().ok_or(TicketError::PinRequired)?;
-    let fields = encode_fields(partition, ticket, proof.mark)?;
+    let fields = || encode_fields(partition, ticket, proof.mark);
     if proof.mark.epoch == epoch && proof.mark.version > current.version {
-        let (generation, expected) = mac(keys, &fields, &proof.masked_key)?;
+        let (generation, expected) = mac(keys, &fields()?, &proof.masked_key)?;
         let is_issued = Some(generation) > exposed && bool::from(expected.ct_eq(&proof.mac));
         return is_issued.then_some(()).ok_or(TicketError::UnknownPin);
     }
-    let verifier =
-        PinVerifier::open(keys, (partition, ticket.role), current.hash.as_ref().ok_or(TicketError::OldPin)?)?;
-    match verifier.unmask(&proof.masked_key, &[TICKET_INFO, &fields]) {
-        Some(_) => Ok(()),
-        None if proof.mark == (PinMark { epoch, version: current.version }) => Err(TicketError::Forged),
-        None => Err(TicketError::OldPin),
+    let hash = current.hash.as_ref().ok_or(TicketError::OldPin)?;
+    let entry = &proved.0[ticket.client.nonce as usize % limits::PROVED_TICKETS_MAX];
+    // The secret is compared first, and in constant time.
+    if let Some((of, known_hash, known)) = &*entry.lock()
+        && known.pin.is_some_and(|known| known.masked_key.ct_eq(&proof.masked_key).into())
+        && (*of, known_hash, known) == (partition, hash, ticket)
+    {
+        return Ok(());
     }
+    let verifier = PinVerifier::open(keys, (partition, ticket.role), hash)?;
+    if verifier.unmask(&proof.masked_key, &[TICKET_INFO, &fields()?]).is_none() {
+        let is_current = proof.mark == PinMark { epoch, version: current.version };
+        return Err(if is_current { TicketError::Forged } else { TicketError::OldPin });
+    }
+    *entry.lock() = Some((partition, hash.clone(), ticket.clone()));
+    Ok(())
 }
 
 /// Moves an accepted ticket to the latest ticket key. One whose PIN this member could not check stays as it is,
@@ -123,6 +144,9 @@ mod tests {
     use zeroize::Zeroizing;
 
     const EPOCH: ClusterEpoch = ClusterEpoch(1);
+
+    /// All members of all tests share it, so a ticket that one must refuse was often accepted just before.
+    static PROVED: std::sync::LazyLock<ProvedTickets> = std::sync::LazyLock::new(Default::default);
 
     fn secret(text: &str) -> SecretBytes {
         SecretBytes(Zeroizing::new(text.into()))
@@ -168,7 +192,7 @@ mod tests {
         }
 
         fn check(&self, ticket: &Ticket) -> Result<(), TicketError> {
-            check(&self.keys, None, self.epoch, (self.partition, &self.pin), ticket, &ticket.who)
+            check(&PROVED, &self.keys, None, self.epoch, (self.partition, &self.pin), ticket, &ticket.who)
         }
     }
 
@@ -180,7 +204,7 @@ mod tests {
         assert_eq!(format!("{good:?}"), format!("Ticket {{ who: {:?}, role: User, .. }}", good.who));
         let other = Principal("uid:6".into());
         assert_eq!(
-            check(&member.keys, None, EPOCH, (member.partition, &member.pin), &good, &other),
+            check(&PROVED, &member.keys, None, EPOCH, (member.partition, &member.pin), &good, &other),
             Err(TicketError::OtherClient)
         );
         let changes: [fn(&mut Ticket); 7] = [
@@ -197,6 +221,21 @@ mod tests {
             change(&mut bad);
             assert!(member.check(&bad).is_err());
         }
+    }
+
+    #[test]
+    fn proof_is_checked_once_and_again_for_another_pin_or_partition() {
+        let (member, proved, no_keys) =
+            (Member::new(1, 1, "1234"), ProvedTickets::default(), EnvelopeKeys::default());
+        let (ticket, changed) = (member.issue(1, "1234"), Member::new(1, 2, "5678").pin);
+        let check = |keys, partition, pin| {
+            check(&proved, keys, None, EPOCH, (PartitionId(partition), pin), &ticket, &ticket.who)
+        };
+        assert_eq!(check(&no_keys, 0, &member.pin), Err(PinError::NoKey(Generation(1)).into()));
+        assert_eq!(check(&member.keys, 0, &member.pin), Ok(()));
+        assert_eq!(check(&no_keys, 0, &member.pin), Ok(()));
+        assert_eq!(check(&member.keys, 0, &changed), Err(TicketError::OldPin));
+        assert_eq!(check(&member.keys, 1, &member.pin), Err(PinError::Hash.into()));
     }
 
     #[test]
@@ -242,6 +281,7 @@ mod tests {
         let (current, future) = (member.issue(1, "a guess"), member.issue(2, "a guess"));
         assert_eq!(member.check(&current), Err(TicketError::Forged));
         let after_removal = check(
+            &PROVED,
             &member.keys,
             Some(Generation(1)),
             EPOCH,
