@@ -29,20 +29,18 @@ struct Initialised {
 /// child.
 static CURRENT: ArcSwapOption<Initialised> = ArcSwapOption::const_empty();
 
-/// The initialised module of this process.
-pub(crate) fn current() -> Result<Arc<Module>> {
-    find_current().map_err(|why| {
+/// The initialised module of this process, which has this id.
+pub(crate) fn current(own_id: u32) -> Result<Arc<Module>> {
+    find_current(own_id).map_err(|why| {
         enable_debug();
         debug_log(&why);
         Rv(CKR_CRYPTOKI_NOT_INITIALIZED)
     })
 }
 
-fn find_current() -> std::result::Result<Arc<Module>, &'static str> {
+fn find_current(own_id: u32) -> std::result::Result<Arc<Module>, &'static str> {
     match CURRENT.load().as_deref() {
-        Some(Initialised { module: Some(module), process, .. }) if *process == std::process::id() => {
-            Ok(module.clone())
-        }
+        Some(Initialised { module: Some(module), process, .. }) if *process == own_id => Ok(module.clone()),
         Some(Initialised { module: Some(_), .. }) => Err(
             "this process has not called C_Initialize since its fork. The sessions and the login of its parent do \
              not exist here: call C_Initialize, open a session, and log in",
@@ -55,13 +53,13 @@ fn find_current() -> std::result::Result<Arc<Module>, &'static str> {
 /// C_Initialize. Reads the configuration, unless it was inherited from a parent process. Does not connect to
 /// any member.
 pub(crate) fn initialize(arguments: Option<CK_C_INITIALIZE_ARGS>) -> Result<()> {
-    if find_current().is_ok() {
+    let process = std::process::id();
+    if find_current(process).is_ok() {
         return Err(Rv(CKR_CRYPTOKI_ALREADY_INITIALIZED));
     }
     arguments.map_or(Ok(()), check_arguments)?;
     enable_debug();
     note_standard_error();
-    let process = std::process::id();
     let before = CURRENT.load_full();
     let inherited = before.as_ref().filter(|before| before.inherited || before.process != process);
     let config = match inherited {
@@ -156,7 +154,7 @@ fn check_arguments(arguments: CK_C_INITIALIZE_ARGS) -> Result<()> {
 /// C_Finalize. Calls in progress are completed. The configuration is kept, because a child process that is
 /// forked now may be unable to read the file.
 pub(crate) fn finalize() -> Result<()> {
-    current()?;
+    current(std::process::id())?;
     let finalized = CURRENT.load_full().map(|initialised| {
         Arc::new(Initialised { config: initialised.config.clone(), module: None, ..*initialised })
     });

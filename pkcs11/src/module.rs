@@ -23,7 +23,7 @@ use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{CreatedObject, KeyRef, Role, SecretBytes, SlotRequest};
 use parking_lot::RwLock;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use zeroize::Zeroizing;
@@ -38,7 +38,7 @@ static LAST_SESSION: AtomicU64 = AtomicU64::new(0);
 /// The initialised module.
 pub(crate) struct Module {
     groups: Vec<GroupSlots>,
-    sessions: RwLock<HashMap<u64, Arc<Session>>>,
+    sessions: RwLock<BTreeMap<u64, Arc<Session>>>,
 }
 
 impl Module {
@@ -131,7 +131,7 @@ impl Module {
         let slot = self.slot(slot)?;
         // They are dropped without the lock, because that may call a member.
         let closed: Vec<_> =
-            self.sessions.write().extract_if(|_, session| session.slot.id == slot.id).collect();
+            self.sessions.write().extract_if(.., |_, session| session.slot.id == slot.id).collect();
         for (handle, session) in closed {
             session.close();
             slot.session_objects.remove_of_session(handle);

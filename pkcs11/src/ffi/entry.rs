@@ -20,13 +20,13 @@ pub(super) fn catch_panic(work: impl FnOnce() -> Result<()>) -> CK_RV {
 
 /// The same, for functions that need an initialised module.
 pub(super) fn with_module(work: impl FnOnce(&Module) -> Result<()>) -> CK_RV {
-    catch_panic(|| work(&*initialization::current()?))
+    catch_panic(|| work(&*initialization::current(super::host::process_id())?))
 }
 
 /// The same, for functions that need a session.
 pub(super) fn with_session(handle: CK_SESSION_HANDLE, work: impl FnOnce(&Session) -> Result<()>) -> CK_RV {
     catch_panic(|| {
-        let session: Arc<Session> = initialization::current()?.session(handle)?;
+        let session: Arc<Session> = initialization::current(super::host::process_id())?.session(handle)?;
         work(&session).map_err(Rv::in_session)
     })
 }

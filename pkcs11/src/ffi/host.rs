@@ -1,9 +1,12 @@
-//! Shields the calling thread from a call, and the call from the thread's cancellation.
+//! Shields the calling thread from a call, and the call from the thread's cancellation and from forks.
 
 use corosensei::stack::DefaultStack;
 use cryptoki_sys::{CK_RV, CKR_HOST_MEMORY};
+use rustix::mm::{Advice, MapFlags, ProtFlags, mmap_anonymous};
 use std::cell::Cell;
-use std::ffi::c_int;
+use std::ffi::{c_int, c_void};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 /// Only the pages that a call touches occupy memory. A TLS handshake of a debug build takes a quarter of it, and the rest
 /// is for the resolver and for signal handlers.
@@ -13,6 +16,7 @@ const PTHREAD_CANCEL_DISABLE: c_int = 1;
 
 unsafe extern "C" {
     fn pthread_setcancelstate(state: c_int, previous: *mut c_int) -> c_int;
+    fn madvise(address: *mut c_void, bytes: usize, advice: c_int) -> c_int;
 }
 
 thread_local! {
@@ -35,4 +39,29 @@ pub(super) fn run_shielded(call: &mut dyn FnMut() -> CK_RV) -> CK_RV {
     // SAFETY: as above.
     unsafe { pthread_setcancelstate(previous, &raw mut previous) };
     rv
+}
+
+/// The id of this process. It is kept in a page that the kernel clears in a child, however that was forked.
+pub(super) fn process_id() -> u32 {
+    static KEPT: OnceLock<Option<&AtomicU32>> = OnceLock::new();
+    // Nobody waits for the first caller, whose thread may not exist after a fork.
+    static IS_FIRST: AtomicBool = AtomicBool::new(true);
+    let kept =
+        KEPT.get().or_else(|| IS_FIRST.swap(false, Relaxed).then(|| KEPT.get_or_init(cleared_by_fork)));
+    let Some(Some(kept)) = kept else { return std::process::id() };
+    if kept.load(Relaxed) == 0 {
+        kept.store(std::process::id(), Relaxed);
+    }
+    kept.load(Relaxed)
+}
+
+/// None before Linux 4.14, and under an emulator that accepts any advice without following it.
+fn cleared_by_fork() -> Option<&'static AtomicU32> {
+    let (bytes, access) = (size_of::<u32>(), ProtFlags::READ | ProtFlags::WRITE);
+    // SAFETY: a new page is aligned and filled with zeros. Nothing else refers to it, and it is never unmapped.
+    unsafe {
+        let page = mmap_anonymous(std::ptr::null_mut(), bytes, access, MapFlags::PRIVATE).ok()?;
+        let accepts = |advice| madvise(page, bytes, advice) == 0;
+        (!accepts(-1) && accepts(Advice::LinuxWipeOnFork as c_int)).then(|| AtomicU32::from_ptr(page.cast()))
+    }
 }

@@ -4,7 +4,7 @@
 #![allow(unsafe_code, reason = "the C interface of the module")]
 
 mod active; // the operations that an error ends
-mod host; // the caller's stack, and its cancellation
+mod host; // the caller's stack, its cancellation, and its forks
 #[macro_use]
 mod entry; // turns a table of functions into entry points
 mod input; // reads arguments
