@@ -1,7 +1,9 @@
 use crate::error::StorageError;
 use crate::limits::{FREE_SPACE_MIN_BYTES, LOCK_POLL, LOCK_WAIT, RESERVE_BYTES, START_SPACE_MIN_BYTES};
 use keyraft_state::events::Event;
+use keyraft_state::free_space::FreeSpace;
 use keyraft_state::store::is_disk_full;
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, FlockOperation};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -15,6 +17,7 @@ pub struct DataDir {
     path: PathBuf,
     dir: File,
     disk_full: Arc<AtomicBool>,
+    space: Mutex<FreeSpace>,
     /// The first failure.
     poison: OnceLock<String>,
     _lock: File,
@@ -51,7 +54,14 @@ impl DataDir {
             directory"))?;
         let path = path.canonicalize().map_err(io("find the directory"))?;
         let dir = File::open(&path).map_err(io("open the directory"))?;
-        let dir = Self { _lock: lock(&path)?, path, dir, disk_full: Arc::default(), poison: OnceLock::new() };
+        let dir = Self {
+            _lock: lock(&path)?,
+            path,
+            dir,
+            disk_full: Arc::default(),
+            space: Mutex::default(),
+            poison: OnceLock::new(),
+        };
         dir.prepare_free_space()?;
         Ok(dir)
     }
@@ -98,7 +108,8 @@ impl DataDir {
     /// An error unless there is space for `bytes` in addition to [`FREE_SPACE_MIN_BYTES`]. A write that fails
     /// halfway stops the store, so writes are refused before that.
     pub fn check_free_space(&self, bytes: usize) -> Result<(), StorageError> {
-        let free = self.free_space().map_err(StorageError::io(&self.path, "read the free space"))?;
+        let free = self.space.lock().bytes(|| self.free_space());
+        let free = free.map_err(StorageError::io(&self.path, "read the free space"))?;
         let needed = FREE_SPACE_MIN_BYTES + bytes as u64;
         if free < needed {
             self.disk_full.store(true, Ordering::Relaxed);

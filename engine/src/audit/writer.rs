@@ -3,6 +3,7 @@
 use super::files::{AuditFile, FileContent, list_files};
 use super::record::{Record, hash_line, share};
 use data_encoding::HEXLOWER;
+use keyraft_core::free_space::FreeSpace;
 use keyraft_core::limits;
 use keyraft_protocol::AuditHead;
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub struct Writer {
     /// A file with the remains of a failed write, and its length before that.
     failed: Option<(File, u64)>,
     shares: ShareHeads,
+    space: FreeSpace,
 }
 
 impl Writer {
@@ -53,7 +55,15 @@ impl Writer {
             shares = share_heads_after(&content);
             break;
         }
-        Ok(Self { dir: dir.into(), head, current, open: None, failed: None, shares })
+        Ok(Self {
+            dir: dir.into(),
+            head,
+            current,
+            open: None,
+            failed: None,
+            shares,
+            space: FreeSpace::default(),
+        })
     }
 
     /// Numbers, chains, writes and syncs records. After an error, none of them counts, and the call can be repeated.
@@ -68,7 +78,7 @@ impl Writer {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
             head.kept_from = head.kept_from.max(self.oldest_to_keep(keep_bytes)?);
         }
-        check_free_space(&self.dir)?;
+        check_free_space(&mut self.space, &self.dir)?;
         let (mut file, id) = open.map_or_else(|| open_to_append(&name.path), Ok)?;
         if length == 0 {
             self.dir.ancestors().take(2).try_for_each(|dir| File::open(dir)?.sync_all())?;
@@ -176,9 +186,9 @@ fn open_to_append(path: &Path) -> io::Result<(File, FileId)> {
 }
 
 /// The audit log must not take the space that the store and the token need.
-fn check_free_space(dir: &Path) -> io::Result<()> {
-    let disk = rustix::fs::statvfs(dir)?;
-    if disk.f_bavail.saturating_mul(disk.f_frsize) >= limits::AUDIT_FREE_MIN_BYTES {
+fn check_free_space(space: &mut FreeSpace, dir: &Path) -> io::Result<()> {
+    let measure = || Ok(rustix::fs::statvfs(dir).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))?);
+    if space.bytes(measure)? >= limits::AUDIT_FREE_MIN_BYTES {
         return Ok(());
     }
     let text = format!("its disk has less than {} MiB free", limits::AUDIT_FREE_MIN_BYTES >> 20);
