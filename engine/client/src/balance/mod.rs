@@ -2,6 +2,7 @@
 //! load; times and random numbers are arguments. Each policy has its own file.
 
 mod budget; // limits retries
+mod burst; // keeps the calls of a single busy caller at one member
 mod clusters; // the cluster that serves
 mod fewest_calls; // the member with the fewest calls in progress
 mod least_busy; // the less busy of two random members
@@ -13,6 +14,7 @@ mod simulation; // tests policies with slow members and long calls
 mod source_affinity; // one member for each process
 
 pub use budget::RetryBudget;
+use burst::Burst;
 pub use clusters::{Clusters, required_members};
 use clusters::{Failback, Serving};
 pub use source_affinity::WeightedRoundRobin;
@@ -78,6 +80,7 @@ pub struct Balancer {
     clusters: Clusters,
     failback: Failback,
     loads: Vec<[Load; Class::COUNT]>,
+    burst: Burst,
 }
 
 /// Calls in progress and response time of one member, for one class.
@@ -138,7 +141,15 @@ impl Balancer {
             Ranking::SourceAffinity => Box::<source_affinity::Affinity>::default(),
         };
         let loads = vec![<[Load; Class::COUNT]>::default(); weights.len()];
-        Self { ranking, policy, weights, clusters, failback: Failback::default(), loads }
+        Self {
+            ranking,
+            policy,
+            weights,
+            clusters,
+            failback: Failback::default(),
+            loads,
+            burst: Burst::default(),
+        }
     }
 
     /// Continues with the response times of an earlier list, in which the members had `old_indexes`.
@@ -266,13 +277,18 @@ impl Balancer {
 
     fn ranked(
         &mut self,
-        members: Vec<usize>,
+        mut members: Vec<usize>,
         is_degraded: bool,
         class: Class,
         now: Instant,
         rng: &mut dyn FnMut() -> u64,
     ) -> Vec<usize> {
         if members.len() < 2 {
+            return members;
+        }
+        let continued = self.burst.member(now).filter(|_| self.ranking == Ranking::LeastBusy);
+        if let Some(position) = members.iter().position(|member| Some(*member) == continued) {
+            members.rotate_left(position);
             return members;
         }
         let load = |member: usize| self.loads[member][class.index()];
@@ -298,6 +314,7 @@ impl Balancer {
 
     /// A call is sent to a member.
     pub fn begin(&mut self, call: &Call) {
+        self.burst.begin(call);
         if let Some(load) = self.load(call) {
             load.pending += 1;
         }
@@ -305,6 +322,7 @@ impl Balancer {
 
     /// A call has ended. `answered` is true if its duration says something about the member.
     pub fn end(&mut self, call: &Call, answered: bool, now: Instant) {
+        self.burst.end(call, answered, now);
         let Some(load) = self.load(call) else { return };
         load.pending = load.pending.saturating_sub(1);
         if answered {

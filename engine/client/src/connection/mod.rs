@@ -91,6 +91,8 @@ pub struct Connection {
     /// The member that has answered the hello.
     member: Option<MemberId>,
     codec: Codec,
+    /// When the last successful answer has arrived.
+    answered: Option<Instant>,
 }
 
 impl Connection {
@@ -149,6 +151,7 @@ impl Connection {
             was_evicted: false,
             member: None,
             codec: Codec::default(),
+            answered: None,
         }
     }
 
@@ -172,7 +175,8 @@ impl Connection {
         self.socket().is_owned()
             && match self.frames.stream() {
                 Stream::Local(_) => true,
-                Stream::Remote(remote) => remote.is_open(),
+                Stream::Remote(remote) => remote
+                    .is_open(self.answered.take().is_some_and(|at| Clock.now() < at + limits::KNOWN_OPEN)),
             }
     }
 
@@ -267,6 +271,7 @@ impl Connection {
         loop {
             match self.read().map_err(CallError::Lost)? {
                 (id, ResponseFrame::Response(Response::Client(answer))) if id == pending.0 => {
+                    self.answered = Some(Clock.now());
                     return Ok(Received::Answer(answer));
                 }
                 (id, ResponseFrame::Response(Response::Failed(failure))) if id == pending.0 => {

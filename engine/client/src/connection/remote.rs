@@ -15,6 +15,7 @@ use keyraft_core::domain::{Fingerprint, Name};
 use keyraft_core::text::pem_content;
 use keyraft_protocol::TopologyVersion;
 use keyraft_protocol::frames::blocking::Pipe;
+use keyraft_protocol::frames::spin::Spinning;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ClientConnection};
 use std::collections::BTreeSet;
@@ -108,7 +109,7 @@ pub(super) struct Handshake(ClientConnection);
 
 /// A TLS connection to a member.
 pub(super) struct TlsStream {
-    tls: TlsPipe<DeadlineStream<Socket>>,
+    tls: TlsPipe<Spinning<DeadlineStream<Socket>>>,
     certificates: Vec<CertificateDer<'static>>,
     trust: Arc<Trust>,
     /// The version of the member list with which the server was checked.
@@ -179,28 +180,28 @@ impl TlsStream {
         let (trust, checked) = (credentials.trust.clone(), credentials.trust.known().version);
         let certificates = session.peer_certificates().unwrap_or_default().to_vec();
         check_member(&trust, &certificates)?;
-        let tls = TlsPipe::new(stream, TlsSession::new(session.into()));
+        let tls = TlsPipe::new(Spinning::new(stream), TlsSession::new(session.into()));
         Ok(Self { tls, certificates, trust, checked })
     }
 
     /// Sets the timeouts.
     pub fn set_deadlines(&mut self, deadlines: Deadlines) {
-        self.tls.socket.deadlines = deadlines;
+        self.tls.socket.socket.deadlines = deadlines;
     }
 
     /// False if the member was removed, or has closed the connection and this side has already received that.
-    /// Any received data is kept for the next read.
-    pub fn is_open(&mut self) -> bool {
+    /// Any received data is kept for the next read. The socket is not asked if it `has_just_answered`.
+    pub fn is_open(&mut self, has_just_answered: bool) -> bool {
         let version = self.trust.known().version;
         if version != self.checked && check_member(&self.trust, &self.certificates).is_err() {
             return false;
         }
         self.checked = version;
-        self.tls.is_open()
+        has_just_answered || self.tls.is_open()
     }
 
     pub fn socket(&self) -> &Socket {
-        &self.tls.socket.stream
+        &self.tls.socket.socket.stream
     }
 }
 

@@ -100,10 +100,15 @@ pub const HEARTBEATS_LOST: u32 = 3;
 pub const WORKING_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the calls in progress are checked for callers that must be told that the member is alive.
 pub const WORKING_CHECK_INTERVAL: Duration = Duration::from_millis(25);
-/// How long a thread polls a Unix socket before it sleeps. It is enough for the peer to wake up and answer.
+/// How long a thread polls a socket before it sleeps. It is enough for the peer to wake up and answer.
 pub const SPIN_MAX: Duration = Duration::from_micros(100);
 /// It polls only after a wait that was shorter than this, which may have included its own wake-up.
 pub const SPIN_AFTER_WAIT_MAX: Duration = Duration::from_micros(150);
+/// A connection that has just brought an answer is not tested before the next call. A member that ends within this time
+/// counts as lost during that call, as it would a moment later.
+pub const KNOWN_OPEN: Duration = Duration::from_micros(500);
+/// How long the calls of a single busy caller stay at one member, whose thread is then still awake.
+pub const BURST_MAX: Duration = Duration::from_millis(5);
 /// The most waits that do not poll after polling was in vain.
 pub const SPIN_BACKOFF_MAX: u32 = 256;
 /// The shortest silence after which a use of a key is also sent to another member.

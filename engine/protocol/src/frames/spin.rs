@@ -1,4 +1,4 @@
-//! Adaptive spinning: a thread polls a Unix socket for a moment before it sleeps. Waking a thread on another
+//! Adaptive spinning: a thread polls a socket for a moment before it sleeps. Waking a thread on another
 //! processor takes longer than a fast operation with a key, and each call would need two of these wake-ups.
 
 use super::blocking::Pipe;
@@ -7,7 +7,7 @@ use keyraft_core::limits;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -23,6 +23,12 @@ impl<S> Spinning<S> {
     /// Wraps a blocking socket.
     pub fn new(socket: S) -> Self {
         Self { socket, spin: Spin::default() }
+    }
+}
+
+impl<S: AsFd> AsFd for Spinning<S> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
     }
 }
 
