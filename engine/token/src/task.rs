@@ -323,20 +323,6 @@ impl Token {
         self.operate(UsedKey::Replicated(object), kind, mechanism, data).await
     }
 
-    /// [`Token::operate`] with the public key of a record.
-    ///
-    /// # Errors
-    /// Like [`Token::operate`].
-    pub async fn use_public(
-        &self,
-        record: &AttributeRecord,
-        kind: &UseKind,
-        mechanism: &Mechanism,
-        data: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>> {
-        self.operate(UsedKey::Public(Arc::new(record.clone())), kind, mechanism, data).await
-    }
-
     /// C_WrapKey with a key of the application. The token exports only keys with CKA_EXTRACTABLE=true.
     ///
     /// # Errors

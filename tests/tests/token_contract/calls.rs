@@ -1,7 +1,7 @@
 //! The calls that a token gets, and which of them overlap. With an HSM, these decide the speed.
 
 use crate::bench::{Bench, G1, case, group, key_attributes, name, record, sign};
-use cryptoki_sys::CKM_ECDSA;
+use cryptoki_sys::{CKM_AES_CMAC, CKM_ECDSA};
 use keyraft_core::domain::{Curve, EnvelopeContent, Generation, KeyAlgorithm, Mechanism, ObjectId, UseKind};
 use keyraft_token::{KeySource, Token, TokenError, UsedKey};
 use std::sync::Arc;
@@ -111,6 +111,33 @@ case!(deletion_waits_for_the_original_of_a_new_key, |bench: Bench| async move {
     device.token.generate_and_wrap(G1, P256, &key_attributes(P256)).await.expect("a key");
     assert!(timeout(WHILE, device.token.drop_object(ObjectId(1))).await.is_err());
     device.set_rules("");
+});
+
+case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: Bench| async move {
+    let (device, aes) = (Device::open(bench, "Emulated", false).await, KeyAlgorithm::Aes { bits: 256 });
+    let (token, cmac, key) =
+        (&device.token, Mechanism::plain(CKM_AES_CMAC), || UsedKey::Replicated(ObjectId(1)));
+    let mut attributes = key_attributes(aes);
+    attributes
+        .insert(keyraft_core::domain::AttributeType::SIGN, keyraft_core::domain::AttributeValue::Bool(true));
+    let new = token.generate_and_wrap(G1, aes, &attributes).await.expect("a key");
+    token.import(name(1), &record(aes, &attributes, &new), new.wrapped.as_ref()).await.expect("an import");
+    let mac = sign(token, 1, &cmac, &[7; 200]).await.expect("a MAC");
+    let send_two_parts = async |rule| {
+        let stream = token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
+        stream.update_blocking(&UseKind::Sign, 0, &[7; 100]).expect("is added");
+        device.set_rules(rule);
+        stream.update_blocking(&UseKind::Sign, 100, &[7; 100]).expect("is answered without the token");
+        stream
+    };
+    let stream = send_two_parts("C_SignUpdate hang").await;
+    assert!(timeout(WHILE, stream.finish(key(), UseKind::Sign, 200, 0)).await.is_err());
+    device.set_rules("");
+    assert_eq!(*stream.finish(key(), UseKind::Sign, 200, 0).await.expect("ends"), mac);
+    let stream = send_two_parts("C_SignUpdate fail 0x30 times 1").await;
+    for _ in 0..2 {
+        stream.finish(key(), UseKind::Sign, 200, 0).await.expect_err("a part is missing in the token");
+    }
 });
 
 /// True if seven keys are imported while the import of an eighth hangs.

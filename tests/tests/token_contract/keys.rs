@@ -12,7 +12,7 @@ use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ContentKey, Curve, EnvelopeContent, Generation, KeyAlgorithm,
     Mechanism, ObjectId, Parameters, Residency, UseKind, Version,
 };
-use keyraft_token::{KeySource, SmkPresence, Token, TokenErrorCause, WrappedNewKey};
+use keyraft_token::{KeySource, SmkPresence, Token, TokenErrorCause, UsedKey, WrappedNewKey};
 use std::sync::Arc;
 
 const DATA: &[u8; 32] = b"thirty-two bytes to be signed...";
@@ -40,8 +40,13 @@ async fn check_equal_on_all_tokens(
                 if algorithm.is_pair() {
                     let public = public_record(algorithm, new_key);
                     let verify = UseKind::Verify(signature.clone());
-                    second.use_public(&public, &verify, &mechanism, DATA).await.expect("it verifies");
-                    let wrong = second.use_public(&public, &verify, &mechanism, &[7; 32]).await;
+                    second
+                        .operate(UsedKey::Public(public.clone().into()), &verify, &mechanism, DATA)
+                        .await
+                        .expect("it verifies");
+                    let wrong = second
+                        .operate(UsedKey::Public(public.clone().into()), &verify, &mechanism, &[7; 32])
+                        .await;
                     assert_eq!(error_cause(wrong), TokenErrorCause::Caller(0xC0), "{algorithm}");
                 } else {
                     let verify = UseKind::Verify(signature);
@@ -60,8 +65,10 @@ async fn check_equal_on_all_tokens(
                 let parameters = Parameters::Oaep { hash: 0x220, mgf: 1, label: Vec::new() };
                 let oaep = Mechanism { number: 9, parameters };
                 let public = public_record(algorithm, new_key);
-                let ciphertext =
-                    first.use_public(&public, &UseKind::Encrypt, &oaep, DATA).await.expect("OAEP");
+                let ciphertext = first
+                    .operate(UsedKey::Public(public.clone().into()), &UseKind::Encrypt, &oaep, DATA)
+                    .await
+                    .expect("OAEP");
                 let plaintext =
                     second.use_key(id, &UseKind::Decrypt, &oaep, &ciphertext).await.expect("OAEP back");
                 assert_eq!(plaintext.as_slice(), DATA);
@@ -69,7 +76,10 @@ async fn check_equal_on_all_tokens(
                 let pss = Mechanism { number: 0x43, parameters: pss };
                 let signature = sign(first, object, &pss, b"any length").await.expect("PSS");
                 let verify = UseKind::Verify(signature);
-                second.use_public(&public, &verify, &pss, b"any length").await.expect("PSS verifies");
+                second
+                    .operate(UsedKey::Public(public.clone().into()), &verify, &pss, b"any length")
+                    .await
+                    .expect("PSS verifies");
             }
         }
     }
@@ -154,7 +164,10 @@ case!(softhsm_refuses_keys_that_it_would_change, |bench: Bench| async move {
     let signature = sign(&tokens[1], 2, &Mechanism::plain(0x1057), DATA).await.expect("a signature");
     let verify = UseKind::Verify(signature);
     let public = public_record(ed, &new_key);
-    tokens[0].use_public(&public, &verify, &Mechanism::plain(0x1057), DATA).await.expect("it verifies");
+    tokens[0]
+        .operate(UsedKey::Public(public.clone().into()), &verify, &Mechanism::plain(0x1057), DATA)
+        .await
+        .expect("it verifies");
     // The embedded token keeps all 21 bytes: its MAC matches the original value.
     let new_key = tokens[1]
         .create_and_wrap(G1, odd_length, &key_attributes(odd_length), b"twenty-one bytes long")
@@ -272,7 +285,10 @@ case!(readable_keys_are_exported_by_value, |bench: Bench| async move {
                 for token in supporting_tokens.iter().filter(|_| algorithm.is_pair()) {
                     let public = public_record(algorithm, &new_key);
                     let verify = UseKind::Verify(signature.clone());
-                    token.use_public(&public, &verify, &mechanism, DATA).await.expect("it verifies");
+                    token
+                        .operate(UsedKey::Public(public.clone().into()), &verify, &mechanism, DATA)
+                        .await
+                        .expect("it verifies");
                 }
             }
         }

@@ -2,7 +2,8 @@
 //!
 //! A repeated step returns its stored result, and any other order is refused, so a retry cannot encrypt other data with
 //! the same key stream. A decryption collects the ciphertext and runs as one call, so no plaintext leaves before its
-//! tag is verified.
+//! tag is verified. A part of a MAC has no output, so it is answered at once, and the token works while the next part
+//! arrives. Every later step first completes that work, and fails if it has failed.
 
 use super::stream_state::{LastStep, StreamState};
 use crate::backend::Operation;
@@ -10,7 +11,7 @@ use crate::device::raw::RawMechanism;
 use crate::device::session::Session;
 use crate::error::Fault;
 use crate::token_state::{TokenInner, broken};
-use crate::workers::session_pool::{TokenJob, WorkerSession};
+use crate::workers::session_pool::WorkerSession;
 use crate::workers::watchdog::Work;
 use crate::{Result, Token, TokenError, UsedKey};
 use cryptoki_sys::{
@@ -33,7 +34,13 @@ type Output = Result<Zeroizing<Vec<u8>>>;
 /// A MAC, an encryption or a decryption in progress. Dropping it frees its session and its data.
 pub struct TokenStream {
     token: Token,
+    handle: StreamHandle,
+}
+
+#[derive(Clone, Copy)]
+struct StreamHandle {
     number: u64,
+    is_mac: bool,
 }
 
 impl Token {
@@ -53,10 +60,8 @@ impl Token {
         self.run_task(Work::Use, move |inner, _| {
             inner.check_operation(&kind, &mechanism, &[])?;
             // Created here, so that it closes the stream if the caller has given up.
-            let stream = TokenStream {
-                token: Self { workers: workers.upgrade().ok_or(TokenError::Closed)?, share },
-                number,
-            };
+            let token = Self { workers: workers.upgrade().ok_or(TokenError::Closed)?, share };
+            let stream = TokenStream { token, handle: StreamHandle { number, is_mac: is_mac(&kind) } };
             let opened = {
                 let _exclusive = inner.object_lock.write();
                 inner.open_session()
@@ -74,7 +79,8 @@ impl Token {
                 _ => u64::MAX,
             };
             let (ciphertext, last) = (Vec::with_capacity(ciphertext_bytes), LastStep::Begun);
-            let state = StreamState { session, raw, mechanism, received: 0, max_bytes, ciphertext, last };
+            let (received, owed) = (0, None);
+            let state = StreamState { session, raw, mechanism, received, max_bytes, ciphertext, last, owed };
             inner.streams.lock().insert(number, Arc::new(Mutex::new(state)));
             begun.map(|()| stream)
         })
@@ -88,7 +94,8 @@ impl TokenStream {
     /// # Errors
     /// The offset is wrong, the data is too long, or the token fails.
     pub async fn update(&self, kind: UseKind, offset: u64, part: Zeroizing<Vec<u8>>) -> Output {
-        self.step(Work::Use, move |inner, _, state| state.update(inner, &kind, offset, &part)).await
+        let output = self.step(Work::Use, move |inner, _, state| state.update(inner, &kind, offset, &part));
+        output.await.inspect(|_| self.queue_owed_part())
     }
 
     /// The same on the calling thread, like [`Token::operate_blocking`].
@@ -97,9 +104,16 @@ impl TokenStream {
     /// Like [`TokenStream::update`], with which the caller repeats the part. Only that one requests a health check.
     pub fn update_blocking(&self, kind: &UseKind, offset: u64, part: &[u8]) -> Output {
         self.token.workers.begin_blocking_call()?;
-        self.token.workers.caller_sessions.with(self.token.share, |inner, _| {
-            with_state(inner, self.number, |state| state.update(inner, kind, offset, part))
-        })
+        let output = self.token.workers.caller_sessions.with(self.token.share, |inner, _| {
+            with_state(inner, self.handle, |state| state.update(inner, kind, offset, part))
+        });
+        output.inspect(|_| self.queue_owed_part())
+    }
+
+    fn queue_owed_part(&self) {
+        if let handle @ StreamHandle { is_mac: true, .. } = self.handle {
+            self.token.run_detached(Work::Use, move |inner| _ = with_state(inner, handle, |_| Ok(())));
+        }
     }
 
     /// Ends the data after `bytes`, unless that has happened. Returns the part of the result that begins at `from`.
@@ -132,19 +146,31 @@ impl TokenStream {
         work: Work,
         step: impl FnOnce(&TokenInner, &mut WorkerSession, &mut StreamState) -> Output + Send + 'static,
     ) -> Output {
-        let number = self.number;
+        let handle = self.handle;
         let task = self.token.run_task(work, move |inner, worker| {
-            with_state(inner, number, |state| step(inner, worker, state))
+            with_state(inner, handle, |state| step(inner, worker, state))
         });
         task.await
     }
 }
 
-fn with_state(inner: &TokenInner, number: u64, step: impl FnOnce(&mut StreamState) -> Output) -> Output {
-    let state = inner.streams.lock().get(&number).cloned().ok_or(OUT_OF_ORDER)?;
-    let mut state = state.try_lock().ok_or(TokenError::Busy(1))?;
+fn is_mac(kind: &UseKind) -> bool {
+    matches!(kind, UseKind::Sign | UseKind::Verify(_))
+}
+
+fn with_state<T, S>(inner: &TokenInner, stream: StreamHandle, step: S) -> Result<T>
+where
+    S: FnOnce(&mut StreamState) -> Result<T>,
+{
+    let state = inner.streams.lock().get(&stream.number).cloned().ok_or(OUT_OF_ORDER)?;
+    let wait = if stream.is_mac { inner.state.calls.timeouts.use_key } else { std::time::Duration::ZERO };
+    let mut state = state.try_lock_for(wait).ok_or(TokenError::Busy(1))?;
     if let LastStep::Failed(error) = &state.last {
         return Err(error.clone());
+    }
+    if let Some((kind, mut part)) = state.owed.take() {
+        state.call(inner, |session| session.add_part(&kind, &part))?;
+        keyraft_core::codec::wipe(&mut part);
     }
     step(&mut state)
 }
@@ -164,6 +190,10 @@ impl StreamState {
         }
         let output = if *kind == UseKind::Decrypt {
             self.ciphertext.extend_from_slice(part);
+            Zeroizing::default()
+        } else if is_mac(kind) && offset > 0 {
+            // The first part has shown that the token runs the mechanism in parts.
+            self.owed = Some((kind.clone(), part.to_vec().into()));
             Zeroizing::default()
         } else {
             self.call(inner, |session| session.add_part(kind, part))?
@@ -213,28 +243,19 @@ impl StreamState {
 
 impl Drop for TokenStream {
     fn drop(&mut self) {
+        let number = self.handle.number;
         // If the token was closed, so were its streams.
-        let _ = self.token.workers.submit(Box::new(CloseStream(self.number)), true);
-    }
-}
-
-struct CloseStream(u64);
-
-impl TokenJob for CloseStream {
-    fn kind(&self) -> Work {
-        Work::Batch
-    }
-
-    fn has_waiting_caller(&self) -> bool {
-        true
-    }
-
-    fn run(self: Box<Self>, inner: &TokenInner, _: &mut WorkerSession) {
-        let Some(state) = inner.streams.lock().remove(&self.0) else { return };
-        // Wiping a long plaintext must not hold up other operations, or count as a call that hangs.
-        state.lock().last = LastStep::Failed(OUT_OF_ORDER);
-        let _call = inner.state.calls.begin(Work::Write, Clock.now());
-        let _exclusive = inner.object_lock.write();
-        drop(state);
+        self.token.run_urgently(Work::Batch, move |inner| {
+            let Some(state) = inner.streams.lock().remove(&number) else { return };
+            // Wiping a long plaintext must not hold up other operations, or count as a call that hangs.
+            state.lock().last = LastStep::Failed(OUT_OF_ORDER);
+            // Steps that were waiting end now. None of them may be the one that closes the session.
+            while Arc::strong_count(&state) > 1 {
+                std::thread::yield_now();
+            }
+            let _call = inner.state.calls.begin(Work::Write, Clock.now());
+            let _exclusive = inner.object_lock.write();
+            drop(state);
+        });
     }
 }

@@ -3,7 +3,7 @@
 use crate::TokenError;
 use crate::device::raw::RawMechanism;
 use crate::device::session::Session;
-use keyraft_core::domain::Mechanism;
+use keyraft_core::domain::{Mechanism, UseKind};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +24,8 @@ pub(crate) struct StreamState {
     /// A decryption is one call at the end, because tokens differ in whether they return unauthenticated plaintext.
     pub ciphertext: Vec<u8>,
     pub last: LastStep,
+    /// The last part of a MAC, if it was answered before the token got it.
+    pub owed: Option<(UseKind, Zeroizing<Vec<u8>>)>,
 }
 
 /// The result of the last step, which is the answer if that step is repeated.

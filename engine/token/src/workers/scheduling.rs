@@ -5,7 +5,7 @@ use crate::token_state::TokenInner;
 use crate::workers::fair_share::{Pace, Share};
 use crate::workers::session_pool::WorkerSession;
 use crate::workers::watchdog::Work;
-use crate::workers::worker_pool::Task;
+use crate::workers::worker_pool::{Detached, Task};
 use crate::{Result, TokenError};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -53,6 +53,16 @@ impl Token {
                 self.request_health_check(error)
             }
         })
+    }
+
+    /// Queues a task that nobody waits for, unless the queue is full or closed.
+    pub(crate) fn run_detached(&self, kind: Work, work: impl FnOnce(&TokenInner) + Send + 'static) {
+        let _ = self.workers.submit(Box::new(Detached { kind, share: self.share, work }), false);
+    }
+
+    /// The same ahead of all other tasks, even if the queue is full.
+    pub(crate) fn run_urgently(&self, kind: Work, work: impl FnOnce(&TokenInner) + Send + 'static) {
+        let _ = self.workers.submit(Box::new(Detached { kind, share: Share::default(), work }), true);
     }
 
     /// The number of tasks that wait for the token's threads, and of calls since it was opened.

@@ -196,6 +196,31 @@ where
     }
 }
 
+/// A task without a result.
+pub(crate) struct Detached<W> {
+    pub kind: Work,
+    pub share: Share,
+    pub work: W,
+}
+
+impl<W: FnOnce(&TokenInner) + Send> TokenJob for Detached<W> {
+    fn kind(&self) -> Work {
+        self.kind
+    }
+
+    fn share(&self) -> Share {
+        self.share
+    }
+
+    fn has_waiting_caller(&self) -> bool {
+        true
+    }
+
+    fn run(self: Box<Self>, inner: &TokenInner, _: &mut WorkerSession) {
+        (self.work)(inner);
+    }
+}
+
 fn run(job: Box<dyn TokenJob>, inner: &TokenInner, worker: &mut WorkerSession) {
     if job.has_waiting_caller() {
         let _call = inner.state.calls.begin(job.kind(), Clock.now());

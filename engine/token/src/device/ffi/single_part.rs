@@ -5,11 +5,13 @@
 use super::{
     CallResult, Fault, Handle, OUTPUT_OVERHEAD_BYTES, Operation, RawMechanism, Session, length, to_usize,
 };
-use cryptoki_sys::{CKM_EDDSA, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SUPPORTED};
+use cryptoki_sys::{CKK_RSA, CKM_EDDSA, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SUPPORTED};
 use keyraft_core::domain::{Mechanism, SupportedMechanism};
 use zeroize::Zeroizing;
 
 const ED25519_SIGNATURE_BYTES: usize = 64;
+/// Without RSA, the most that an operation adds is a signature on P-521. All of a buffer has to be wiped.
+const SHORT_OVERHEAD_BYTES: usize = 512;
 
 impl Session {
     /// C_SignInit and C_Sign, or the equivalent functions. After an error the session must be closed.
@@ -68,6 +70,7 @@ impl Session {
         }
         let capacity = match SupportedMechanism::find(mechanism.number) {
             Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
+            Some(row) if row.key_type != CKK_RSA => data.len() + SHORT_OVERHEAD_BYTES,
             _ => data.len() + OUTPUT_OVERHEAD_BYTES,
         };
         self.output(operation, data, capacity)
