@@ -52,6 +52,7 @@ pub(super) struct Inner {
     erased: AtomicU64,
     /// For this long after a message from the leader, this member votes for no other.
     pub(super) lease: Duration,
+    heartbeat: Duration,
     pub(super) leadership: watch::Receiver<Leadership>,
     fatal: watch::Receiver<Option<String>>,
     /// The voters are changed by one caller at a time.
@@ -118,6 +119,7 @@ impl Consensus {
             history,
             leader_transfers,
             lease,
+            heartbeat: timings.heartbeat,
             leadership,
             fatal,
             changing,
@@ -338,6 +340,8 @@ impl Consensus {
     /// that has lost its quorum, or, if this member is the leader, with a majority of the voters.
     /// [`Leadership::leader`] alone may be outdated.
     pub fn has_leader_contact(&self, within: Duration) -> bool {
+        // An operator may have set long heartbeats, of which every second is left out.
+        let within = within.max(3 * self.inner.heartbeat);
         let leadership = *self.inner.leadership.borrow();
         let is_recent = |member| self.last_contact(member).is_some_and(|ago| ago < within);
         if leadership.is_me {

@@ -48,6 +48,19 @@ async fn member_without_quorum_refuses_proposals() {
     group.assert_equal().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn contact_lasts_from_one_long_heartbeat_to_the_next() {
+    let [heartbeat, election_min, election_max] = [1, 3, 6].map(Duration::from_secs);
+    let group = Group::of_three(crate::raft::Timings { heartbeat, election_min, election_max }).await;
+    tokio::time::sleep(election_max).await;
+    for _ in 0..100 {
+        tokio::time::sleep(heartbeat / 10).await;
+        assert!(
+            group.members.values().all(|member| member.has_leader_contact(keyraft_core::limits::MEMBER_DEAD))
+        );
+    }
+}
+
 /// An isolated member still reports the last known leader, and an isolated leader reports itself.
 #[tokio::test(start_paused = true)]
 async fn isolated_member_has_no_leader_contact() {
