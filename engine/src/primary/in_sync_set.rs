@@ -62,8 +62,7 @@ fn sync_state_change(
                 .map(|report| Command::ReachInSync { member: id, reached: report.reached.max(*entered) }),
         },
         SyncState::InSync => {
-            let is_last = state.in_sync().len() == 1;
-            let reason = leave_reason(state, reports, now, id).filter(|_| !is_last)?;
+            let reason = leave_reason(state, reports, now, id).filter(|_| state.in_sync().len() > 1)?;
             Some(Command::LeaveInSync { member: id, reason })
         }
     }

@@ -43,7 +43,7 @@ impl Consensus {
     /// True if a change of the voters has started and is not finished, as a new leader may find it. The next
     /// change finishes it first, as does [`Consensus::resume_change`].
     pub fn is_change_unfinished(&self) -> bool {
-        is_joint(&self.metrics().membership_config)
+        is_joint(&self.inner.raft.metrics().borrow_watched().membership_config)
     }
 
     /// Adds a member without a vote. Repeating this has no effect.

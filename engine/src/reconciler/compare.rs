@@ -112,15 +112,17 @@ impl Replica {
         let (batches, failures) = (Mutex::new(objects.chunks(limits::INDEX_BATCH)), Mutex::new(Vec::new()));
         let next_batch = || batches.lock().next();
         let work = || std::iter::from_fn(next_batch).for_each(|batch| self.index_batch(batch, &failures));
+        if objects.len() < limits::INDEX_PARALLEL_MIN {
+            work();
+            return failures.into_inner();
+        }
         std::thread::scope(|threads| {
-            if objects.len() >= limits::INDEX_PARALLEL_MIN {
-                let processors = std::thread::available_parallelism().map_or(1, usize::from);
-                // The threads insert one at a time, so it takes one more to keep all processors busy.
-                let count = if is_importing { processors - 1 } else { processors + 1 };
-                for _ in 1..count {
-                    // If a thread cannot be started, the others do its work.
-                    let _ = std::thread::Builder::new().name("index".into()).spawn_scoped(threads, work);
-                }
+            let processors = std::thread::available_parallelism().map_or(1, usize::from);
+            // The threads insert one at a time, so it takes one more to keep all processors busy.
+            let count = if is_importing { processors - 1 } else { processors + 1 };
+            for _ in 1..count {
+                // If a thread cannot be started, the others do its work.
+                let _ = std::thread::Builder::new().name("index".into()).spawn_scoped(threads, work);
             }
             work();
         });

@@ -103,7 +103,9 @@ impl Reconciler {
                 let _ = requester.send(self.describe(&differences, &backlog));
             }
             drop(differences);
-            self.import_listed(&mut backlog).await;
+            if !backlog.listed.is_empty() {
+                self.import_listed(&mut backlog).await;
+            }
             tokio::select! {
                 () = state.changed() => {}
                 Ok(()) = new_generations.changed() => {}
@@ -322,6 +324,9 @@ impl Reconciler {
     }
 
     async fn run_steps(&self, steps: &[Step], backlog: &mut Backlog) {
+        if steps.is_empty() {
+            return;
+        }
         let mut imports = Vec::new();
         for step in steps {
             match *step {

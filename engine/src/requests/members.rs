@@ -43,9 +43,8 @@ impl Dispatcher {
         self.cx.check_histories_permit(from, &request)?;
         Ok(match request {
             MemberRequest::Raft { call, body } => {
-                let body =
-                    self.cx.consensus.handle(from, call, body).await.map_err(|e| consensus_failure(&e))?;
-                MemberAnswer::Raft(body)
+                let body = self.cx.consensus.handle(from, call, body).boxed().await;
+                MemberAnswer::Raft(body.map_err(|e| consensus_failure(&e))?)
             }
             MemberRequest::Report(report) => {
                 self.primary.record_report(from, report);
@@ -62,23 +61,23 @@ impl Dispatcher {
             MemberRequest::Forward(request) => {
                 let execute =
                     |request| self.guard(Guard::of(&request), || self.execute_locally(request)).boxed();
-                let result = self.audit.execute_forwarded(from, *request, execute).await;
+                let result = self.audit.execute_forwarded(from, *request, execute).boxed().await;
                 let answer = self.quorum.wait_for_deletions(result).await?;
                 MemberAnswer::Forwarded(Box::new(answer))
             }
             MemberRequest::Announce(info) => {
-                self.admission.announce(from, *info).await.map(|()| MemberAnswer::Acknowledged)?
+                self.admission.announce(from, *info).boxed().await.map(|()| MemberAnswer::Acknowledged)?
             }
             MemberRequest::RejoinWithNewToken(request) => {
                 let step = |request| self.admission.rejoin_with_new_token(connection, from, request);
-                let answer = self.audit.admit_audited("member new-token", *request, step).await?;
+                let answer = self.audit.admit_audited("member new-token", *request, step).boxed().await?;
                 MemberAnswer::RejoinWithNewToken(Box::new(answer))
             }
             MemberRequest::CommitJoin(join, token) => MemberAnswer::JoinCommitted(
-                self.admission.commit_join(join, token.map(|token| *token)).await?,
+                self.admission.commit_join(join, token.map(|token| *token)).boxed().await?,
             ),
             MemberRequest::Ceremony(step) => {
-                MemberAnswer::Ceremony(self.ceremonies.answer_step(from, *step).await?)
+                MemberAnswer::Ceremony(self.ceremonies.answer_step(from, *step).boxed().await?)
             }
             MemberRequest::Lease { applied, fenced_since } => {
                 self.primary.grant(from, applied, fenced_since).await.map(|()| MemberAnswer::Acknowledged)?
@@ -87,7 +86,7 @@ impl Dispatcher {
                 MemberAnswer::AddressLeases(self.addresses.grant_addresses(from, request).await?)
             }
             MemberRequest::Rotation(request) => {
-                MemberAnswer::Rotation(self.rotation.answer_rotation_request(from, *request).await?)
+                MemberAnswer::Rotation(self.rotation.answer_rotation_request(from, *request).boxed().await?)
             }
             MemberRequest::Failures => {
                 let reconcile_failures = self.diagnostics.own_reconcile_failures().into_iter();
@@ -98,11 +97,11 @@ impl Dispatcher {
             MemberRequest::ServiceState => MemberAnswer::ServiceState(self.serving.service_state()),
             MemberRequest::Relay(call) => {
                 let answer = self.guard(Guard::of_call(&call), || self.distributor.execute_relayed(*call));
-                MemberAnswer::Forwarded(Box::new(answer.await?))
+                MemberAnswer::Forwarded(Box::new(answer.boxed().await?))
             }
             MemberRequest::Delegate(call) => {
                 let answer = self.guard(Guard::of_call(&call), || self.objects.execute_delegated(&call));
-                MemberAnswer::Forwarded(Box::new(answer.await?))
+                MemberAnswer::Forwarded(Box::new(answer.boxed().await?))
             }
             MemberRequest::Sources(batch) => self.distributor.store_sources(&batch)?,
             MemberRequest::AuditHead(request) => {
@@ -117,7 +116,7 @@ impl Dispatcher {
             MemberRequest::Certificates => MemberAnswer::Certificates(self.diagnostics.port_certificates()),
             MemberRequest::Compare(index) => MemberAnswer::Compared(self.own_slot.compare_here(index).await?),
             MemberRequest::ResolveLocalChanges => {
-                MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().await)
+                MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().boxed().await)
             }
             MemberRequest::Conflict(request) => {
                 MemberAnswer::Conflict(self.diagnostics.answer_conflict_request(request).await?)

@@ -36,7 +36,7 @@ use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId, PartitionId};
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, admit};
@@ -67,6 +67,7 @@ impl Service {
         self.0.cx.state.read(|state| admit(state, caller, request))
     }
 
+    /// The large futures are boxed, because each Raft message would otherwise copy the largest one.
     async fn respond(
         self,
         connection: ConnectionId,
@@ -100,49 +101,27 @@ impl Service {
             (caller @ (Caller::Application(_) | Caller::Kmip(_)), Request::Client(mut request)) => {
                 let client = self.admit(&caller, &mut request)?;
                 self.0.audit.record_certificate_login(connection, &request);
-                let answer = self.0.execute_and_record(client, request).await?;
+                let answer = self.0.execute_and_record(client, request).boxed().await?;
                 Ok(Response::Client(self.0.access.with_topology_hint(answer)))
             }
             (caller @ Caller::Local { .. }, Request::Client(mut request)) => {
                 let client = self.admit(&caller, &mut request).inspect_err(|refusal| {
                     self.0.audit.record_forbidden_change(&caller, &request, refusal);
                 })?;
-                self.0.execute_and_record(client, request).await.map(Response::Client)
+                self.0.execute_and_record(client, request).boxed().await.map(Response::Client)
             }
             (Caller::Operator(name, tls), Request::Client(request)) => {
-                self.0.execute_for_operator(name, tls, request).await.map(Response::Client)
+                self.0.execute_for_operator(name, tls, request).boxed().await.map(Response::Client)
             }
             (_, Request::Join(step @ (JoinRequest::Greet | JoinRequest::WithSecret(_)))) => {
                 Box::pin(self.answer_peer(connection, step)).await.map(Response::Join)
             }
             (_, Request::Join(request)) => {
                 let step = |request| self.0.admission.join(connection, request);
-                self.0.audit.admit_audited("member join", request, step).await.map(Response::Join)
+                self.0.audit.admit_audited("member join", request, step).boxed().await.map(Response::Join)
             }
             _ => Err(ApiError::new(FailureKind::Forbidden, "this connection may not send this request")),
         }
-    }
-
-    /// Answers a use of a key that waits for nothing but the token. It needs the same permit as on the other path.
-    fn respond_inline(
-        &self,
-        connection: Option<ConnectionId>,
-        caller: &Caller,
-        request: Request,
-    ) -> Result<Response, Box<Request>> {
-        let remote = match (caller, connection) {
-            (Caller::Local { .. }, _) => None,
-            (Caller::Application(_), Some(_)) => connection,
-            _ => return Err(Box::new(request)),
-        };
-        let Request::Client(mut request) = request else { return Err(Box::new(request)) };
-        let Some(result) = self.execute_inline(caller, remote, &mut request) else {
-            return Err(Box::new(Request::Client(request)));
-        };
-        Ok(match result {
-            Ok(answer) if remote.is_some() => Response::Client(self.0.access.with_topology_hint(answer)),
-            result => result.map_or_else(Response::Failed, Response::Client),
-        })
     }
 
     /// `remote` is the connection of an application with a certificate.
@@ -186,17 +165,26 @@ impl Handler for Service {
         })
     }
 
-    fn try_handle_inline(&self, caller: &Caller, request: Request) -> Result<Response, Box<Request>> {
-        self.respond_inline(None, caller, request)
-    }
-
-    fn try_handle_inline_on(
+    /// Answers a use of a key that waits for nothing but the token. It needs the same permit as on the other path.
+    fn try_handle_inline(
         &self,
         connection: ConnectionId,
         caller: &Caller,
         request: Request,
     ) -> Result<Response, Box<Request>> {
-        self.respond_inline(Some(connection), caller, request)
+        let remote = match caller {
+            Caller::Local { .. } => None,
+            Caller::Application(_) => Some(connection),
+            _ => return Err(Box::new(request)),
+        };
+        let Request::Client(mut request) = request else { return Err(Box::new(request)) };
+        let Some(result) = self.execute_inline(caller, remote, &mut request) else {
+            return Err(Box::new(Request::Client(request)));
+        };
+        Ok(match result {
+            Ok(answer) if remote.is_some() => Response::Client(self.0.access.with_topology_hint(answer)),
+            result => result.map_or_else(Response::Failed, Response::Client),
+        })
     }
 
     fn is_hung(&self) -> bool {

@@ -49,8 +49,6 @@ impl Router {
         let waits_until = started + request.time_left();
         let last_try = waits_until.min(started + patience);
 
-        let bytes = keyraft_core::codec::encode_secret(&request)
-            .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
         let mut losses = Losses::of_request(&request);
         let is_removal = matches!(
             request,
@@ -61,13 +59,11 @@ impl Router {
         let in_doubt = request.in_doubt();
         // This request replaces the primary itself.
         let replaces_primary = matches!(request, ClientRequest::StepDown { .. });
-        drop(request);
         let mut uncertain = false;
         let mut leadership = self.cx.consensus.leadership();
         loop {
             leadership.mark_unchanged();
-            let mut request: ClientRequest = keyraft_core::codec::decode(&bytes, limits::FRAME_MAX_BYTES)
-                .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?;
+            let mut request = request.clone();
             let remaining = deadline.saturating_duration_since(self.cx.clock.now());
             request.set_time_left(waits_until.saturating_duration_since(self.cx.clock.now()));
             let attempt = self.try_at_primary(request, remaining, losses.total() > 0, &here);

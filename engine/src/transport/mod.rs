@@ -104,18 +104,13 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Answers a request on the calling thread if this does not require waiting for others. Otherwise returns
     /// the request. May block for as long as a call to the token.
-    fn try_handle_inline(&self, _caller: &Caller, request: Request) -> Result<Response, Box<Request>> {
-        Err(Box::new(request))
-    }
-
-    /// The same with the connection, which the audit log needs for an application with a certificate.
-    fn try_handle_inline_on(
+    fn try_handle_inline(
         &self,
-        _connection: ConnectionId,
-        caller: &Caller,
+        _: ConnectionId,
+        _: &Caller,
         request: Request,
     ) -> Result<Response, Box<Request>> {
-        self.try_handle_inline(caller, request)
+        Err(Box::new(request))
     }
 
     /// True while calls of [`Handler::try_handle_inline`] may hang. Their callers receive an error instead.

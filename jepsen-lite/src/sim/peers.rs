@@ -299,7 +299,7 @@ async fn answer(network: Network, handler: Arc<dyn Handler>, caller: Caller, inc
         request => codec.write_request(request),
     };
     let response = match request
-        .map(|request| handler.try_handle_inline_on(connection, &caller, received(&request)))
+        .map(|request| handler.try_handle_inline(connection, &caller, received(&request)))
     {
         Err(refusal) => Ok(Response::Failed(refusal)),
         Ok(Ok(response)) => Ok(response),

@@ -51,7 +51,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
     let SlotSocket { raw, tls } = socket.clone();
     let serve_calls = move || {
         let why = match tls {
-            Some(session) => application.run(FrameStream::new(TlsPipe::new(raw, session))),
+            Some(session) => application.run(FrameStream::new(TlsPipe::new(Spinning::new(raw), session))),
             None => application.run(FrameStream::new(Spinning::new(raw))),
         };
         debug!(caller = ?application.peer.caller, %why, "an application's connection ended");
@@ -170,16 +170,15 @@ impl ApplicationConnection {
     /// None if the connection was closed first.
     fn answer(&self, request: Request) -> Option<Response> {
         let (connection, caller, handler) = (self.connection, &self.peer.caller, &self.server.handler);
-        let response = catch_unwind(AssertUnwindSafe(|| {
-            match handler.try_handle_inline_on(connection, caller, request) {
+        let response =
+            catch_unwind(AssertUnwindSafe(|| match handler.try_handle_inline(connection, caller, request) {
                 Ok(response) => Some(response),
                 Err(request) => {
                     self.keepalive.allow_waiting();
                     let handled = handler.handle(connection, caller.clone(), *request);
                     self.runtime.block_on(self.closed.run_until_cancelled(handled))
                 }
-            }
-        }));
+            }));
         response.unwrap_or_else(|_| Some(reply::after_panic(caller)))
     }
 }

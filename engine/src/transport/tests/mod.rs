@@ -132,7 +132,12 @@ impl Handler for Arc<Echo> {
     }
 
     /// Answers a use with its data.
-    fn try_handle_inline(&self, _: &Caller, request: Request) -> Result<Response, Box<Request>> {
+    fn try_handle_inline(
+        &self,
+        _: ConnectionId,
+        _: &Caller,
+        request: Request,
+    ) -> Result<Response, Box<Request>> {
         if let Request::Client(ClientRequest::Slot(call)) = &request
             && let SlotRequest::Use { data, .. } = &call.request
         {

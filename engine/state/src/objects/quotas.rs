@@ -116,6 +116,8 @@ impl Quotas {
 
     /// Stops counting an object. Returns its owner.
     pub(crate) fn release_object(&mut self, id: ObjectId) -> Option<Principal> {
+        // Even a removal that finds nothing copies the shared nodes on its way.
+        self.owned.get(&id)?;
         let (owner, bytes) = self.owned.remove(&id)?;
         if let Some(used) = self.usage.remove(&owner).filter(|used| used.objects > 1) {
             let rest = QuotaUsage { objects: used.objects - 1, bytes: used.bytes.saturating_sub(bytes) };

@@ -421,7 +421,7 @@ pub fn usages_of(class: ObjectClass, key_type: u64) -> impl Iterator<Item = Attr
 pub fn can_have_usage(class: ObjectClass, key_type: u64, usage: AttributeType) -> bool {
     let needed = function(usage);
     class.usages().contains(&usage)
-        && TABLE.iter().any(|row| row.takes(key_type) && row.functions & needed != 0)
+        && TABLE.iter().any(|row| row.functions & needed != 0 && row.takes(key_type))
 }
 
 /// True if keys of this class and CKK_ type have a usage by default: every one that they can have, except
