@@ -2,11 +2,11 @@
 //! that reads the file and prints its verdict. jepsen-lite is not a dependency of this crate, because it would
 //! enable the test hooks in the measured members.
 
-use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::median;
-use crate::members::{TempDirectory, built_file, write_private};
+use crate::members::{TempDirectory, write_private};
 use crate::table::{self, print_progress};
+use crate::{Options, programs};
 use keyraft_core::clock::Clock;
 use keyraft_node::exit::CommandError;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ struct Porcupine {
 
 /// Prints the table, and records the goal.
 pub async fn run(options: &Options) -> Result<(), CommandError> {
-    let jepsen_lite = built_file("jepsen-lite", "keyraft-jepsen-lite")?;
+    let jepsen_lite = programs::built_file("jepsen-lite", "keyraft-jepsen-lite")?;
     let dir = TempDirectory::new(&options.dir, "checker", options.log.is_some())?;
     print_progress("checker: building Porcupine");
     let porcupine = build_porcupine(dir.path()).await;

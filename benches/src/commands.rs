@@ -2,12 +2,12 @@
 //! process that loads the module, finds its key and logs in, which is what users of a terminal and scripts
 //! experience.
 
-use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::median;
 use crate::members::{Group, TempDirectory, write_private};
-use crate::slot::{PIN, own_module};
+use crate::slot::PIN;
 use crate::table::{self, print_progress};
+use crate::{Options, programs};
 use keyraft_core::clock::Clock;
 use keyraft_node::demo::softhsm_conf;
 use keyraft_node::exit::{CommandError, Exit};
@@ -54,7 +54,7 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     write_private(&dir.path().join("hash"), &"h".repeat(32))?;
     let conf = softhsm_conf(dir.path())?;
     create_token(&conf)?;
-    let own_module_path = own_module();
+    let own_module_path = programs::module();
     let setups = [
         ModuleSetup { module: &options.softhsm, variable: "SOFTHSM2_CONF", config: &conf },
         ModuleSetup { module: &own_module_path, variable: "KEYRAFT_CONFIG", config: &config },

@@ -166,7 +166,7 @@ impl Etcd {
     /// Starts them with mutual TLS on all connections, as keyraft has it.
     pub async fn form_with_tls(program: &Path, parent: &Path) -> Result<Self, CommandError> {
         let dir = TempDirectory::new(parent, "etcd-tls", false)?;
-        let (arguments, tls) = etcd_tls::prepare(dir.path())?;
+        let (arguments, tls) = etcd_tls::prepare(dir.path()).map_err(CommandError::unexpected)?;
         Self::form_in(program, dir, &Vec::from_iter(arguments.iter().map(String::as_str)), Some(tls)).await
     }
 
@@ -249,11 +249,6 @@ impl Etcd {
             None => endpoint.tcp_nodelay(true).connect().await,
         };
         channel.map(Client).map_err(etcd_error)
-    }
-
-    /// A client of the leader.
-    pub async fn client(&self) -> Result<Client, CommandError> {
-        self.connect(self.leader().await?).await
     }
 
     /// Connected clients of all members except one.

@@ -1,13 +1,10 @@
 //! Mutual TLS for etcd, between its members and for its clients. All of them use one self-signed certificate.
 
-use crate::members::write_private;
+use crate::Fallible;
+use crate::certificate::{CertificateFiles, LOOPBACK};
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use keyraft_node::exit::CommandError;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::{ClientConfig, RootCertStore};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,18 +14,14 @@ use tokio_rustls::client::TlsStream;
 use tonic::codegen::Service;
 use tonic::transport::Uri;
 
-const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-
 /// Opens the connections of a client.
 #[derive(Clone)]
 pub struct Connector(TlsConnector);
 
 /// Writes a new certificate and its key into a directory. Returns etcd's arguments for them, and the clients' connector.
-pub fn prepare(dir: &Path) -> Result<(Vec<String>, Connector), CommandError> {
-    let own = rcgen::generate_simple_self_signed([LOOPBACK.to_string()]).map_err(CommandError::unexpected)?;
-    let (certificate, key) = (dir.join("certificate.pem"), dir.join("key.pem"));
-    write_private(&certificate, &own.cert.pem())?;
-    write_private(&key, &own.signing_key.serialize_pem())?;
+pub fn prepare(dir: &Path) -> Fallible<(Vec<String>, Connector)> {
+    let files = CertificateFiles::create(dir)?;
+    let CertificateFiles { certificate, key } = &files;
     let arguments = ["--", "--peer-"].map(|prefix| {
         [
             format!("{prefix}cert-file={}", certificate.display()),
@@ -37,21 +30,9 @@ pub fn prepare(dir: &Path) -> Result<(Vec<String>, Connector), CommandError> {
             format!("{prefix}client-cert-auth"),
         ]
     });
-    let config = client_config(&own).map_err(CommandError::unexpected)?;
-    Ok((arguments.concat(), Connector(Arc::new(config).into())))
-}
-
-fn client_config(own: &rcgen::CertifiedKey<rcgen::KeyPair>) -> Result<ClientConfig, rustls::Error> {
-    let (certificate, mut roots) = (own.cert.der().clone(), RootCertStore::empty());
-    roots.add(certificate.clone())?;
-    let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-    let mut config =
-        ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![certificate], key)?;
+    let mut config = files.client_config()?;
     config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
+    Ok((arguments.concat(), Connector(Arc::new(config).into())))
 }
 
 impl Service<Uri> for Connector {

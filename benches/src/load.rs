@@ -20,6 +20,11 @@ impl Round {
         Self { latencies, took }
     }
 
+    /// The number of answers.
+    pub fn answers(&self) -> usize {
+        self.latencies.len()
+    }
+
     /// Answers per second.
     pub fn rate(&self) -> f64 {
         self.latencies.len() as f64 / self.took.as_secs_f64()

@@ -1,16 +1,14 @@
-//! Benchmarks: values and creating keys compared with etcd, many keys on embedded tokens, two thousand on
+//! Benchmarks: keys compared with OpenBao, values compared with etcd, many keys on embedded tokens, two thousand on
 //! SoftHSM, and others. All sides are measured in one run on the same machine. The result is Markdown on
 //! standard output, the progress is printed to standard error.
-//!
-//! The members are processes of this program, which acts as `keyraft` if an environment variable is set. So
-//! they are always of the same build as the benchmark.
 
-mod application; // creates keys through the module
+mod application; // a process whose threads repeat a call
 mod audit; // the cost of recorded uses
 mod bulk; // many keys
+mod certificate; // for the servers of etcd and OpenBao
 mod checker; // the linearizability checker, and Porcupine
 mod commands; // complete commands of pkcs11-tool
-mod creates; // creating keys, and etcd's puts
+mod counts; // instructions, allocations and system calls of one call
 mod embedded_token; // what keys cost in the embedded token alone
 mod etcd; // a group of etcd members
 mod etcd_tls; // mutual TLS for etcd
@@ -22,9 +20,11 @@ mod locked; // the cost of a locked group
 mod members; // a group of members
 mod neighbours; // signatures beside a busy client of another partition
 mod on_demand; // the cost of a hot key in a small token
+mod openbao; // the comparison with OpenBao's transit engine
 mod partitions; // the cost of many partitions
 mod pauses; // pauses when a member is lost
 mod pkcs11; // the limit of a token
+mod programs; // the paths of what is measured
 mod scale; // status, dashboard and login in a large group
 mod scrub; // the cost of a scrub in the background
 mod shares; // the benefit of more members
@@ -40,9 +40,14 @@ use keyraft_node::process;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
 /// The command line.
 #[derive(Debug, Parser)]
-#[command(name = "keyraft-bench", about = "Measures a keyraft group, compared with etcd, on this machine")]
+#[command(
+    name = "keyraft-bench",
+    about = "Measures a keyraft group, compared with OpenBao and etcd, on this machine"
+)]
 struct Options {
     /// A short run to test the benchmarks. Its results are not meaningful
     #[arg(long)]
@@ -50,19 +55,25 @@ struct Options {
     /// Run only this benchmark (repeatable)
     #[arg(long, value_name = "NAME")]
     only: Vec<Bench>,
+    /// Directory with the keyraft and libkeyraft_pkcs11.so to measure [default: that of this program]
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// Path of OpenBao's program [default: the one that 'make deps-bench' installs]
+    #[arg(long)]
+    bao: Option<PathBuf>,
     /// Path of etcd
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
     /// Path of SoftHSM's library
     #[arg(long, default_value = "/usr/lib/softhsm/libsofthsm2.so")]
     softhsm: PathBuf,
-    /// Number of keys in the benchmarks embedded and large, and of values at the start of values
+    /// Number of keys in the benchmarks openbao, embedded and large, and of values at the start of values
     #[arg(long)]
     keys: Option<usize>,
     /// Directory for the data of the run. Its file system determines the cost of a sync
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     dir: PathBuf,
-    /// Addition to the members' log.filter, such as debug. Keeps their logs
+    /// Addition to the members' log.filter, such as debug. Keeps their logs, and callgrind's profiles
     #[arg(long)]
     log: Option<String>,
     /// Internal: measure the unwraps of the token in SOFTHSM2_CONF
@@ -72,8 +83,10 @@ struct Options {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Bench {
-    /// EC P-256 creates compared with etcd's puts
-    Creates,
+    /// Uses, creates, pauses and memory, compared with OpenBao's transit engine
+    Openbao,
+    /// Instructions, allocations, system calls and syncs of one call, counted by valgrind
+    Counts,
     /// Puts and gets of values through the library, compared with etcd
     Values,
     /// 57,000 key pairs on embedded tokens
@@ -123,9 +136,6 @@ impl Options {
 }
 
 fn main() -> ExitCode {
-    if std::env::var_os(members::AS_MEMBER).is_some() {
-        return keyraft_node::run::main();
-    }
     match run(&Options::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -136,6 +146,7 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<(), CommandError> {
+    options.programs.as_deref().map_or(Ok(()), programs::select)?;
     if let Some(count) = options.token_limit {
         println!("{}", pkcs11::unwraps_per_second(&options.softhsm, count)?);
         return Ok(());
@@ -143,11 +154,8 @@ fn run(options: &Options) -> Result<(), CommandError> {
     if let Some(rates_file) = std::env::var_os(slot::MODULES) {
         return slot::measure(options, rates_file.as_ref());
     }
-    if std::env::var_os(application::CREATOR).is_some() {
-        return application::serve().map_err(CommandError::unexpected);
-    }
-    if let Ok(side) = std::env::var(uses::SIDE) {
-        return uses::measure(&side).map_err(CommandError::unexpected);
+    if let Ok(side) = std::env::var(application::SIDE) {
+        return application::serve(&side).map_err(CommandError::unexpected);
     }
     if let Ok(task) = std::env::var(shares::TASK) {
         return shares::measure(&task);
@@ -168,6 +176,7 @@ fn run(options: &Options) -> Result<(), CommandError> {
     if let Ok(task) = std::env::var(slow_tokens::TASK) {
         return runtime.block_on(slow_tokens::measure(&task));
     }
+    programs::check()?;
     let result = runtime.block_on(async {
         tokio::select! {
             result = benches(options) => result,
@@ -180,8 +189,11 @@ fn run(options: &Options) -> Result<(), CommandError> {
 }
 
 async fn benches(options: &Options) -> Result<(), CommandError> {
-    if options.is_selected(Bench::Creates) {
-        creates::run(options).await?;
+    if options.is_selected(Bench::Openbao) {
+        openbao::run(options).await.map_err(CommandError::unexpected)?;
+    }
+    if options.is_selected(Bench::Counts) {
+        counts::run(options).await.map_err(CommandError::unexpected)?;
     }
     if options.is_selected(Bench::Values) {
         values::run(options).await?;

@@ -1,7 +1,7 @@
-//! A group of members, which are processes of this program.
+//! A group of members, which are processes of the program `keyraft`.
 
-use crate::Options;
 use crate::table::print_progress;
+use crate::{Options, programs, slot};
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AttributeType, AttributeValue, Curve, KeyAlgorithm, ObjectClass, ObjectId};
@@ -18,8 +18,6 @@ use std::process::{Child, Command};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// If this variable is set, this program acts as a member.
-pub const AS_MEMBER: &str = "KEYRAFT_BENCH_MEMBER";
 /// The timeout of one step.
 pub const STEP_LIMIT: Duration = Duration::from_secs(600);
 /// Interval in which conditions are checked.
@@ -91,7 +89,12 @@ pub struct Group {
     shim: Option<PathBuf>,
     /// The members' `token.residency`, unless it is the default.
     residency: Option<&'static str>,
-    log: Option<String>,
+    /// Further sections of the members' configuration.
+    pub sections: String,
+    /// The members' program.
+    pub program: PathBuf,
+    /// The command under which the members run, such as valgrind with its arguments.
+    pub wrapper: Vec<String>,
     /// For each member, keys that replace or extend those of its `[token]` section.
     pub token_keys: Vec<toml::Table>,
 }
@@ -125,14 +128,16 @@ impl Group {
         keyraft_node::secret::fill_random(&mut secret)?;
         write_private(&dir.path().join("domain-secret"), &keyraft_node::encoding::hex(&secret))?;
         write_private(&dir.path().join("so-pin"), "12345678")?;
-        let log = options.log.clone();
+        let log = options.log.as_ref().map(|filter| format!("[log]\nfilter = {filter:?}\n"));
         Ok(Self {
             members: Vec::new(),
             dir,
             module: module.into(),
             shim: None,
             residency: None,
-            log,
+            sections: log.unwrap_or_default(),
+            program: programs::keyraft(),
+            wrapper: Vec::new(),
             token_keys: Vec::new(),
         })
     }
@@ -140,8 +145,8 @@ impl Group {
     /// Creates a recovery key for `init`, and returns the path of its public part.
     pub async fn create_recovery_key(&self) -> Result<String, CommandError> {
         let folder = self.dir.path().join("offline").display().to_string();
-        let mut command = tokio::process::Command::new(keyraft_node::process::own_path()?);
-        command.env(AS_MEMBER, "1").args(["recovery-key", "create", "--out", &folder]);
+        let mut command = tokio::process::Command::new(&self.program);
+        command.args(["recovery-key", "create", "--out", &folder]);
         let output = command.output().await.map_err(|e| CommandError::io("creating a recovery key", &e))?;
         let path = output.status.success().then(|| format!("{folder}/recovery.pem"));
         path.ok_or_else(|| CommandError::unexpected(String::from_utf8_lossy(&output.stderr)))
@@ -176,10 +181,7 @@ impl Group {
             pin: "1234",
             domain: "bench",
             domain_secret: &self.dir.path().join("domain-secret"),
-            sections: &self
-                .log
-                .as_ref()
-                .map_or_else(String::new, |filter| format!("[log]\nfilter = {filter:?}\n")),
+            sections: &self.sections,
         };
         let path = home.join("keyraft.toml");
         let text = files.write(&home).and_then(|()| fs::read_to_string(&path));
@@ -194,15 +196,15 @@ impl Group {
         Ok(index)
     }
 
-    fn command(&self, index: usize) -> Result<Command, CommandError> {
-        let mut command = Command::new(keyraft_node::process::own_path()?);
-        launcher::select_member(command.env(AS_MEMBER, "1").process_group(0), &self.members[index].home);
-        Ok(command)
+    fn command(&self, wrapper: &[String], index: usize) -> Command {
+        let mut command = programs::wrapped_command(wrapper, &self.program);
+        launcher::select_member(command.process_group(0), &self.members[index].home);
+        command
     }
 
     /// Executes a command of a member, and returns its JSON output.
     pub async fn run(&self, index: usize, arguments: &[&str]) -> Result<serde_json::Value, CommandError> {
-        let mut command = self.command(index)?;
+        let mut command = self.command(&[], index);
         command.arg("--json").args(arguments);
         if arguments.contains(&"--create-token") {
             command.arg("--so-pin-file").arg(self.dir.path().join("so-pin"));
@@ -235,7 +237,7 @@ impl Group {
     /// Starts a member's process. Returns the time until it answers.
     pub async fn start(&mut self, index: usize) -> Result<Duration, CommandError> {
         let begin = Clock.now();
-        let started = MemberProcess::start(self.command(index)?, &self.members[index].home);
+        let started = MemberProcess::start(self.command(&self.wrapper, index), &self.members[index].home);
         let member = &mut self.members[index];
         let process = member.process.insert(started.map_err(|e| CommandError::io("starting a member", &e))?);
         member.socket = SocketClient::new(member.socket.path().into());
@@ -343,6 +345,14 @@ impl Group {
         write_private(&path, &format!("[[group]]\nsockets = {sockets:?}\n")).map(|()| path)
     }
 
+    /// Sets the user's PIN, and adds a client that connects over TLS. Returns the path of its configuration.
+    pub async fn add_application(&self) -> Result<PathBuf, CommandError> {
+        self.set_pin(0, slot::PIN).await?;
+        let folder = self.home(0).join("application");
+        self.run(0, &["client", "add", "application", "--out", &folder.display().to_string()]).await?;
+        Ok(folder.join("client.toml"))
+    }
+
     /// Sets the PIN of the group's user.
     pub async fn set_pin(&self, index: usize, pin: &str) -> Result<(), CommandError> {
         let file = self.dir.path().join("user-pin");
@@ -372,14 +382,15 @@ impl Group {
         self.members.iter().filter_map(|member| member.process.as_ref()?.id())
     }
 
+    /// For each running member, the ids of its process and its supervisor.
+    pub fn processes(&self) -> Vec<Vec<u32>> {
+        let running = self.members.iter().filter_map(|member| member.process.as_ref());
+        running.map(|process| process.id().into_iter().chain([process.supervisor_id()]).collect()).collect()
+    }
+
     /// The processor time that each member has used.
     pub fn processor_times(&self) -> Result<Vec<Duration>, CommandError> {
-        let running = self.members.iter().filter_map(|member| member.process.as_ref());
-        running
-            .map(|process| {
-                process.id().into_iter().chain([process.supervisor_id()]).map(processor_time).sum()
-            })
-            .collect()
+        self.processes().into_iter().map(|ids| ids.into_iter().map(processor_time).sum()).collect()
     }
 
     /// The number of members.
@@ -458,14 +469,4 @@ pub const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 /// The number of keys among these objects. A pair counts once.
 pub fn count_keys(rows: &[ObjectRow]) -> usize {
     rows.iter().filter(|row| row.class != ObjectClass::PublicKey).count()
-}
-
-/// A file of this package, in the same directory as this program.
-pub fn built_file(name: &str, package: &str) -> Result<PathBuf, CommandError> {
-    let path = keyraft_node::process::own_path()?.with_file_name(name);
-    if path.is_file() {
-        return Ok(path);
-    }
-    let remedy = format!("build it: cargo build --release --package {package}");
-    Err(CommandError::usage(format!("{} is missing", path.display()), remedy))
 }

@@ -1,11 +1,11 @@
 //! Signatures of one partition while a client of another keeps the member's token as busy as it can.
 
-use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::Round;
 use crate::members::{Group, Process, write_private};
-use crate::slot::{PIN, log_in, own_module};
+use crate::slot::{PIN, log_in};
 use crate::table::{self, print_progress};
+use crate::{Options, programs};
 use cryptoki::mechanism::Mechanism;
 use cryptoki::mechanism::aead::GcmParams;
 use cryptoki::mechanism::dsa::{HedgeType, SignAdditionalContext};
@@ -131,7 +131,7 @@ fn measure(group: &Group, work: &str, seconds: u64) -> Result<(Round, u32), Comm
 
 /// A process that calls the module.
 pub fn work(kinds: &str) -> Result<(), Box<dyn Error>> {
-    let (module, slot, session) = log_in(&own_module())?;
+    let (module, slot, session) = log_in(&programs::module())?;
     if let Some(seconds) = kinds.strip_prefix(QUIET) {
         let (key, seconds) =
             (find(&session, QUIET)?.ok_or("the partition has no key")?, seconds.trim().parse()?);

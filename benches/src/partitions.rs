@@ -3,9 +3,9 @@
 
 use crate::goals::{Goal, Limit};
 use crate::members::{Group, P256, STEP_LIMIT, write_private};
-use crate::slot::{PIN, own_module};
+use crate::slot::PIN;
 use crate::table::{self, print_progress};
-use crate::{Options, load};
+use crate::{Options, load, programs};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::mechanism::Mechanism;
 use cryptoki::object::{Attribute, ObjectClass};
@@ -121,7 +121,7 @@ async fn run_signer(folder: &Path) -> Result<[f64; 2], CommandError> {
 /// The measuring process. Prints its signatures per second, and the seconds from loading the module to the first one.
 pub fn measure() -> Result<(), Box<dyn std::error::Error>> {
     let begin = Clock.now();
-    let module = Pkcs11::new(own_module())?;
+    let module = Pkcs11::new(programs::module())?;
     module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
     let mut slots = module.get_slots_with_token()?.into_iter();
     let slot = slots.find(|slot| module.get_token_info(*slot).is_ok_and(|token| token.label() == MEASURED));

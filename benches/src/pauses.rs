@@ -126,7 +126,8 @@ impl Drop for BusyThreads {
     }
 }
 
-fn row(name: &str, pauses: &[f64]) -> Vec<String> {
+/// The name, the median and the worst of pauses in milliseconds.
+pub fn row(name: &str, pauses: &[f64]) -> Vec<String> {
     let worst = pauses.iter().copied().fold(0.0, f64::max);
     vec![name.into(), format!("{:.0} ms", median(pauses.to_vec())), format!("{worst:.0} ms")]
 }

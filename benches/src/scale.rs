@@ -1,12 +1,12 @@
 //! `status`, the dashboard and a login in a group of ten times the usual size, at rest and during a rotation. Both
 //! groups run side by side, and are measured in turn.
 
-use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::{self, Round};
 use crate::members::{Group, P256, STEP_LIMIT, write_private};
-use crate::slot::{PIN, own_module};
+use crate::slot::PIN;
 use crate::table::{self, print_progress};
+use crate::{Options, programs};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::mechanism::Mechanism;
 use cryptoki::object::{Attribute, ObjectClass};
@@ -248,7 +248,7 @@ async fn log_in_again(process: &mut Child) -> Result<Duration, CommandError> {
 
 /// An application's process. It signs now and then. For each line of its input, it logs in again and prints the nanoseconds.
 pub fn run_application() -> Result<(), Box<dyn std::error::Error>> {
-    let module = Pkcs11::new(own_module())?;
+    let module = Pkcs11::new(programs::module())?;
     module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
     let session =
         module.open_rw_session(*module.get_slots_with_token()?.first().ok_or("there is no slot")?)?;

@@ -1,10 +1,10 @@
 //! The throughput of a group compared with that of a single member, with tokens that take a fixed time per
 //! operation and execute one at a time. Also the cost of one slow member in a group of three.
 
-use crate::members::{Group, built_file};
-use crate::slot::{PIN, log_in, own_module};
+use crate::members::Group;
+use crate::slot::{PIN, log_in};
 use crate::table::{self, print_progress};
-use crate::{Options, load};
+use crate::{Options, load, programs};
 use cryptoki::error::Error;
 use cryptoki::mechanism::Mechanism;
 use cryptoki::object::Attribute;
@@ -141,7 +141,7 @@ async fn measure_slow_member(options: &Options) -> Result<(), CommandError> {
 /// A group with slow tokens.
 async fn group_with_slow_tokens(options: &Options, count: usize) -> Result<Group, CommandError> {
     let library = options.softhsm.display().to_string();
-    let shim = built_file("libkeyraft_shim.so", "keyraft-shim")?;
+    let shim = programs::built_file("libkeyraft_shim.so", "keyraft-shim")?;
     let group = Group::form_with(options, &library, count, Some(shim), None).await?;
     group.set_pin(0, PIN).await?;
     for index in 0..count {
@@ -182,7 +182,7 @@ pub fn measure(task: &str) -> Result<(), CommandError> {
 }
 
 fn sign(task: &Task) -> Result<Measurement, Error> {
-    let (module, slot, session) = log_in(&own_module())?;
+    let (module, slot, session) = log_in(&programs::module())?;
     let curve = Attribute::EcParams(vec![0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07]);
     let public = [Attribute::Token(true), curve];
     let private = [Attribute::Token(true), Attribute::Private(true), Attribute::Sign(true)];

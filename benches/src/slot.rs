@@ -4,7 +4,7 @@
 use crate::goals::{Goal, Limit};
 use crate::members::{Group, Process, TempDirectory, check_time_limit, write_private};
 use crate::table::{self, print_progress};
-use crate::{Options, load};
+use crate::{Options, load, programs};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::Error;
 use cryptoki::mechanism::Mechanism;
@@ -141,7 +141,7 @@ pub fn measure(options: &Options, rates_file: &Path) -> Result<(), CommandError>
 
 /// Prints the tables. Returns the rate of each module for HMAC with one thread.
 fn compare_modules(options: &Options) -> Result<Vec<f64>, Error> {
-    let own_module_path = own_module();
+    let own_module_path = programs::module();
     let client = PathBuf::from("/usr/lib/x86_64-linux-gnu/pkcs11/p11-kit-client.so");
     print_progress(format!("the module: creating {KEY_COUNT} keys and more"));
     let direct = open("SoftHSM in process", &options.softhsm, None)?;
@@ -199,12 +199,6 @@ fn row(name: &str, results: &mut [Vec<load::Round>]) -> Vec<String> {
         cells.push(if rate.is_nan() { "-".into() } else { format!("{:.2}", rates[2] / rate) });
     }
     cells
-}
-
-/// The path of the module, in the same directory as this program.
-pub fn own_module() -> PathBuf {
-    let program = std::env::current_exe().unwrap_or_default();
-    program.parent().unwrap_or(Path::new(".")).join("libkeyraft_pkcs11.so")
 }
 
 /// Loads a module, and logs in to its first token.

@@ -1,12 +1,12 @@
 //! A group whose tokens take 5 ms for every call, like HSMs behind a network, compared with such a token alone.
 
-use crate::application::Application;
+use crate::application::{Application, Call, Length, Side};
 use crate::embedded_token::{GENERATION, key_name, open_with_key};
 use crate::goals::{Goal, Limit};
-use crate::members::{Group, P256, STEP_LIMIT, TempDirectory, built_file, count_keys, write_private};
+use crate::members::{Group, P256, STEP_LIMIT, TempDirectory, count_keys, write_private};
 use crate::slot::PIN;
 use crate::table::{self, print_progress};
-use crate::{Options, bulk, load};
+use crate::{Options, bulk, load, programs};
 use cryptoki::mechanism::MechanismType;
 use futures::future::try_join_all;
 use keyraft_core::clock::Clock;
@@ -69,7 +69,7 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
     let (rules, profile) = (tokens.path().join("rules"), tokens.path().join("profile"));
     // SoftHSM keeps the keys in memory. Its files would take longer than the emulated device, and one at a time.
     write_private(&profile, "manufacturer Emulated\nC_UnwrapKey CKO_PRIVATE_KEY set CKA_TOKEN=false\n")?;
-    let shim = built_file("libkeyraft_shim.so", "keyraft-shim")?;
+    let shim = programs::built_file("libkeyraft_shim.so", "keyraft-shim")?;
     let environment = |name: &str| -> Result<_, CommandError> {
         let home = tokens.path().join(name);
         std::fs::create_dir(&home).map_err(|e| CommandError::io("creating a token's directory", &e))?;
@@ -97,7 +97,9 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
     try_join_all((0..3).map(|index| group.wait_in_sync(index))).await?;
     group.set_pin(0, PIN).await?;
     set_rules(&rules, &slow_rule(is_concurrent))?;
-    let creates = Application::start(&group.client_config()?)?.create(CALLERS, time)?.rate();
+    let side = Side::Module(group.client_config()?);
+    let round = async { Application::start(side)?.run(Call::Create, CALLERS, Length::Time(time)).await };
+    let creates = round.await.map_err(CommandError::unexpected)?.rate;
 
     set_rules(&rules, "* serve 0")?;
     bulk::create_keys(&group, keys).await?;

@@ -49,10 +49,7 @@ impl Store {
     /// keyraft for an application that has a certificate and the PIN.
     pub async fn keyraft(options: &Options) -> Result<Self, CommandError> {
         let group = Group::form(options, "embedded", 3).await?;
-        group.set_pin(0, PIN).await?;
-        let folder = group.home(0).join("application");
-        group.run(0, &["client", "add", "application", "--out", &folder.display().to_string()]).await?;
-        let connect = ConnectOptions::from_file(folder.join("client.toml")).map_err(keyraft_error)?;
+        let connect = ConnectOptions::from_file(group.add_application().await?).map_err(keyraft_error)?;
         let values = keyraft::Group::connect_with(connect.pin(PIN)).map_err(keyraft_error)?.values();
         let members = Members::Keyraft { group, values };
         Ok(Self { name: "keyraft".into(), members, model: RefCell::default() })

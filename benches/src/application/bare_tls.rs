@@ -1,7 +1,7 @@
 //! Round trips over TLS without keyraft: rustls with the members' configuration, blocking sockets, and a thread for
 //! each connection.
 
-use super::Fallible;
+use crate::Fallible;
 use keyraft_client::tls::{self, OwnCertificate};
 use keyraft_core::domain::GroupId;
 use keyraft_engine::transport::pki;

@@ -1,0 +1,150 @@
+//! Calls per second, in alternating rounds. Ratios are taken within a round, so that a busy machine slows all sides
+//! alike. The goals count OpenBao's better routing.
+
+use super::transit::Routing;
+use super::{CALLERS, Systems};
+use crate::application::{Application, Call, Length, Side, Summary};
+use crate::goals::{Goal, Limit};
+use crate::load::median;
+use crate::members::processor_time;
+use crate::table::{self, print_progress};
+use crate::{Fallible, Options};
+use std::time::Duration;
+
+const GOALS: [(Call, f64, &str); 4] = [
+    (Call::ECDSA, 3.5, "at least 3.5 times OpenBao"),
+    (Call::HMAC, 6.0, "at least 6 times OpenBao"),
+    (Call::GCM, 6.0, "at least 6 times OpenBao"),
+    (Call::Create, 3.5, "at least 3.5 times OpenBao"),
+];
+/// After a round, followers and garbage collectors finish their work before the other system is measured.
+const SETTLING_TIME: Duration = Duration::from_millis(100);
+
+/// Prints the table.
+pub async fn run(options: &Options, systems: &Systems) -> Fallible<()> {
+    let (rounds, millis) = if options.quick { (3, 300) } else { (9, 1_000) };
+    let length = Length::Time(Duration::from_millis(millis));
+    let mut rows = Vec::new();
+    for (call, limit, goal) in GOALS {
+        for callers in [1, CALLERS] {
+            let what = format!("{}, callers: {callers}", call.name());
+            print_progress(&what);
+            let all = compare(systems, call, callers, length, rounds).await?;
+            let [keyraft, active, spread] = &all;
+            let better = if keyraft.ratio_to(active) <= keyraft.ratio_to(spread) { active } else { spread };
+            let ratio = keyraft.ratio_to(better);
+            Goal {
+                what,
+                measured: format!("{}/s: {ratio:.2}", keyraft.rate()),
+                other_side: format!("{}: {}/s", better.name, better.rate()),
+                goal,
+                checks: vec![(ratio, Limit::AtLeast(limit))],
+            }
+            .record();
+            rows.extend(
+                all.iter()
+                    .map(|series| [vec![call.name(), callers.to_string()], series.cells(keyraft)].concat()),
+            );
+        }
+    }
+    let version = systems.cluster.version()?;
+    table::print(
+        &format!("Beside OpenBao {version}: medians of {rounds} alternating rounds of {millis} ms"),
+        &[
+            "operation",
+            "callers",
+            "system",
+            "calls/s",
+            "p50",
+            "p99",
+            "processor time of a call: servers, caller",
+            "keyraft's ratio",
+        ],
+        &rows,
+    );
+    Ok(())
+}
+
+async fn compare(
+    systems: &Systems,
+    call: Call,
+    callers: usize,
+    length: Length,
+    rounds: usize,
+) -> Fallible<[Series; 3]> {
+    let Systems { group, config, cluster } = systems;
+    let mut all = [
+        Series::start("keyraft", Side::Module(config.clone()), &group.processes())?,
+        Series::start("OpenBao, active server", cluster.side(Routing::Active)?, &cluster.processes())?,
+        Series::start("OpenBao, spread", cluster.side(Routing::Spread)?, &cluster.processes())?,
+    ];
+    for series in &mut all {
+        // Warms up the caches and the connections.
+        series.application.run(call, callers, length).await?;
+    }
+    tokio::time::sleep(SETTLING_TIME).await;
+    for _ in 0..rounds {
+        for series in &mut all {
+            series.add_round(call, callers, length).await?;
+        }
+    }
+    Ok(all)
+}
+
+/// The rounds of one application.
+struct Series {
+    name: &'static str,
+    application: Application,
+    servers: Vec<u32>,
+    rounds: Vec<Summary>,
+    /// The processor time of all rounds: in the servers, and in the application.
+    used: [Duration; 2],
+}
+
+impl Series {
+    fn start(name: &'static str, side: Side, servers: &[Vec<u32>]) -> Fallible<Self> {
+        let application = Application::start(side)?;
+        Ok(Self {
+            name,
+            application,
+            servers: servers.concat(),
+            rounds: Vec::new(),
+            used: Default::default(),
+        })
+    }
+
+    async fn add_round(&mut self, call: Call, callers: usize, length: Length) -> Fallible<()> {
+        let before = self.processor_times()?;
+        self.rounds.push(self.application.run(call, callers, length).await?);
+        tokio::time::sleep(SETTLING_TIME).await;
+        let after = self.processor_times()?;
+        self.used = [0, 1].map(|part| self.used[part] + after[part] - before[part]);
+        Ok(())
+    }
+
+    fn processor_times(&self) -> Fallible<[Duration; 2]> {
+        let servers: Result<Duration, _> = self.servers.iter().copied().map(processor_time).sum();
+        Ok([servers?, processor_time(self.application.id())?])
+    }
+
+    fn ratio_to(&self, other: &Self) -> f64 {
+        median(self.rounds.iter().zip(&other.rounds).map(|(own, other)| own.rate / other.rate).collect())
+    }
+
+    fn rate(&self) -> String {
+        table::rate(median(self.rounds.iter().map(|round| round.rate).collect()))
+    }
+
+    fn cells(&self, keyraft: &Self) -> Vec<String> {
+        let latency = |of: fn(&Summary) -> Duration| {
+            format!(
+                "{:.2} ms",
+                median(self.rounds.iter().map(|round| of(round).as_secs_f64() * 1e3).collect())
+            )
+        };
+        let calls: usize = self.rounds.iter().map(|round| round.calls).sum();
+        let used = self.used.map(|time| format!("{:.0} us", time.as_secs_f64() * 1e6 / calls as f64));
+        let ratio = format!("{:.2}", keyraft.ratio_to(self));
+        vec![self.name.into(), self.rate(), latency(|r| r.p50), latency(|r| r.p99), used.join(", "), ratio]
+    }
+}
