@@ -203,12 +203,22 @@ fn login_tickets() {
         [1; 12],
     );
     let current = Pin { hash: Some(hash.expect("encrypts")), version: mark.version, by: None };
+    let proved = tickets::ProvedTickets::default();
     let without_mac =
         |t: &Ticket| (t.client, t.who.clone(), t.role, t.pin.map(|pin| (pin.mark, pin.masked_key)));
     fuzz(vec![bytes(&valid)], |bytes| {
         let Ok(ticket) = codec::decode::<Ticket>(bytes, FRAME_MAX_BYTES) else { return false };
         let accepts = |pin: &Pin| {
-            tickets::check(&keys, None, mark.epoch, (PartitionId::DEFAULT, pin), &ticket, &ticket.who).is_ok()
+            tickets::check(
+                &proved,
+                &keys,
+                None,
+                mark.epoch,
+                (PartitionId::DEFAULT, pin),
+                &ticket,
+                &ticket.who,
+            )
+            .is_ok()
         };
         assert_eq!(accepts(&current), without_mac(&ticket) == without_mac(&valid), "by its proof");
         assert_eq!(accepts(&Pin::default()), ticket == valid, "by its MAC");
