@@ -165,7 +165,8 @@ test-crates:
 lint: deps-test
 	cargo fmt --all --check
 	shellcheck $(CHECKED_SHELL)
-	$(TARGET)/tools/python/bin/ruff check --no-cache $(CHECKED_PYTHON)
+	$(TARGET)/tools/python/bin/ruff check --no-cache $(CHECKED_PYTHON) packaging/train.py
+	$(TARGET)/tools/python/bin/mypy --strict --ignore-missing-imports --cache-dir /dev/null packaging/train.py
 	cargo clippy --workspace --all-targets -- -D warnings
 
 doc: deps-build

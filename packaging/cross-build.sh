@@ -5,11 +5,16 @@
 #
 # A platform is amd64-glibc, arm64-glibc, amd64-musl or arm64-musl. OUT/PLATFORM gets the module, and for glibc also the
 # program, unless MODULE_ONLY is set. BUILD_DIR replaces target/cross.
+#
+# A release for this machine's platform is optimized with the counts from a run of train.py, which OUT/PLATFORM gets as
+# keyraft.profdata. PGO=FILE uses such a file instead of a new run, and PGO=no uses none.
 set -euo pipefail
 [[ $# -ge 3 ]] || { echo "usage: $0 PROFILE OUT PLATFORM..." >&2; exit 2; }
 profile=$1
 out=$(realpath --canonicalize-missing "$2")
 shift 2
+pgo=${PGO:-train}
+[[ $pgo == train || $pgo == no ]] || pgo=$(realpath --canonicalize-existing "$pgo")
 cd -P "$(dirname "$0")/.."
 # shellcheck source=packaging/platforms.sh
 source packaging/platforms.sh
@@ -43,6 +48,7 @@ choose_toolchain
 
 # No path of this machine may get into the binaries. Cargo would hash the wrapper's path into the names of symbols.
 export RUSTC_WORKSPACE_WRAPPER='' CARGO_INCREMENTAL=0 CFLAGS=''
+export CARGO_PROFILE_RELEASE_LTO=fat
 # A module must use the musl of the program that loads it.
 export RUSTFLAGS='-C target-feature=-crt-static'
 # glibc 2.17 has no getrandom(). The crate would keep /dev/urandom open instead, and after the application has closed that
@@ -82,8 +88,40 @@ compile() {
     set_build_id "$platform" "$out/$platform/$file"
 }
 
+compile_both() {
+    # Built alone, the module lacks the features that only the program needs, such as TLS 1.2. Cargo would leave out
+    # link-time optimization if it also had to build the crate as a Rust library.
+    compile "$1" libkeyraft_pkcs11.so --package keyraft-pkcs11 --lib --crate-type cdylib
+    [[ $1 == *-musl || -n ${MODULE_ONLY:-} ]] || compile "$1" keyraft --package keyraft-node --bin keyraft
+}
+
+# train PLATFORM COUNTS: runs a build that counts its branches, unless the counts are from the same binaries and workload.
+train() {
+    local build=$build/counting
+    local out=$build/out llvm merge inputs
+    llvm=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+    merge=$(command -v "$(rustc --print target-libdir)/../bin/llvm-profdata" || command -v "llvm-profdata-$llvm") ||
+        fail "llvm-profdata is missing: install llvm-$llvm, or run 'rustup component add llvm-tools'." \
+            "PGO=no builds slower binaries without it."
+    RUSTFLAGS="$RUSTFLAGS -C profile-generate" MODULE_ONLY='' compile_both "$1"
+    inputs=$(cat train.py "$out/$1"/* | sha256sum)
+    [[ -f $2 && -f $2.inputs && $(<"$2.inputs") == "$inputs" ]] && return
+    rm -rf "$build/raw"
+    LLVM_PROFILE_FILE=$build/raw/%m.profraw "$tools/packaging/bin/python" train.py "$out/$1"
+    "$merge" merge --output "$2" "$build"/raw/*.profraw
+    echo "$inputs" >"$2.inputs"
+}
+
 for platform; do
-    # Built alone, the module lacks the features that only the program needs, such as TLS 1.2.
-    compile "$platform" libkeyraft_pkcs11.so --package keyraft-pkcs11 --lib
-    [[ $platform == *-musl || -n ${MODULE_ONLY:-} ]] || compile "$platform" keyraft --package keyraft-node --bin keyraft
+    if [[ $profile != release || $pgo == no || $(triple_of "$platform") != "$(rustc --print host-tuple)" ]]; then
+        compile_both "$platform"
+        continue
+    fi
+    counts=$pgo
+    if [[ $pgo == train ]]; then
+        counts=$build/keyraft.profdata
+        train "$platform" "$counts"
+    fi
+    RUSTFLAGS="$RUSTFLAGS -C profile-use=$counts" compile_both "$platform"
+    cp "$counts" "$out/$platform/keyraft.profdata"
 done

@@ -15,6 +15,9 @@ trap 'rm -rf "$work"' EXIT
 
 mkdir "$work/source"
 tar --create --exclude ./.git --exclude ./target --exclude-caches-all . | tar --extract --touch --directory "$work/source"
+# The counts for profile-guided optimization are an input, like the source.
+PGO=$(compgen -G "$binaries/*/keyraft.profdata" || echo no)
+export PGO
 CARGO_TARGET_DIR=$target BUILD_DIR=$work/build MODULE_ONLY=1 "$work/source/packaging/cross-build.sh" "$profile" "$work/out" "$@"
 for platform; do
     strip_binary "$platform" "$binaries/$platform/libkeyraft_pkcs11.so" "$work/first"
