@@ -131,7 +131,8 @@ mod tests {
         let request = RequestFrame::Request(Request::Client(ClientRequest::Status));
         let frame = encode(7, &request, FRAME_MAX_BYTES).expect("encodes");
         assert_eq!(**frame, [0, 0, 0, 5, 1, 7, 2, 1, 0]);
-        assert_eq!(frame.capacity(), frame.len());
+        let long = encode(1, &vec![7u8; 1000], usize::MAX).expect("encodes");
+        assert_eq!(long.capacity(), long.len(), "a buffer that grows leaves copies");
         let ping = encode(NO_REQUEST, &RequestFrame::<Request>::Ping, FRAME_MAX_BYTES).expect("encodes");
         assert_eq!(**ping, [0, 0, 0, 3, 1, 0, 1]);
         let working = encode(7, &ResponseFrame::<Response>::Working, FRAME_MAX_BYTES).expect("encodes");
