@@ -114,15 +114,17 @@ case!(deletion_waits_for_the_original_of_a_new_key, |bench: Bench| async move {
 });
 
 case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: Bench| async move {
-    let (device, aes) = (Device::open(bench, "Emulated", false).await, KeyAlgorithm::Aes { bits: 256 });
-    let (token, cmac, key) =
-        (&device.token, Mechanism::plain(CKM_AES_CMAC), || UsedKey::Replicated(ObjectId(1)));
+    let device = Device::open(bench, "Emulated", false).await;
+    let aes = KeyAlgorithm::Aes { bits: 256 };
+    let (token, cmac) = (&device.token, Mechanism::plain(CKM_AES_CMAC));
     let mut attributes = key_attributes(aes);
     attributes
         .insert(keyraft_core::domain::AttributeType::SIGN, keyraft_core::domain::AttributeValue::Bool(true));
     let new = token.generate_and_wrap(G1, aes, &attributes).await.expect("a key");
-    token.import(name(1), &record(aes, &attributes, &new), new.wrapped.as_ref()).await.expect("an import");
-    let mac = sign(token, 1, &cmac, &[7; 200]).await.expect("a MAC");
+    let content = Arc::new(EnvelopeContent { record: record(aes, &attributes, &new), wrapped: new.wrapped });
+    let name = keyraft_core::domain::SessionObjectId([1; _]);
+    let key = || UsedKey::Session { name, content: Some((G1, content.clone())) };
+    let mac = token.operate(key(), &UseKind::Sign, &cmac, &[7; 200]).await.expect("a MAC");
     let send_two_parts = async |rule| {
         let stream = token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
         stream.update_blocking(&UseKind::Sign, 0, &[7; 100]).expect("is added");
@@ -133,7 +135,7 @@ case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: B
     let stream = send_two_parts("C_SignUpdate hang").await;
     assert!(timeout(WHILE, stream.finish(key(), UseKind::Sign, 200, 0)).await.is_err());
     device.set_rules("");
-    assert_eq!(*stream.finish(key(), UseKind::Sign, 200, 0).await.expect("ends"), mac);
+    assert_eq!(stream.finish(key(), UseKind::Sign, 200, 0).await.expect("ends"), mac);
     let stream = send_two_parts("C_SignUpdate fail 0x30 times 1").await;
     for _ in 0..2 {
         stream.finish(key(), UseKind::Sign, 200, 0).await.expect_err("a part is missing in the token");
