@@ -166,7 +166,8 @@ lint: deps-test
 	cargo fmt --all --check
 	shellcheck $(CHECKED_SHELL)
 	$(TARGET)/tools/python/bin/ruff check --no-cache $(CHECKED_PYTHON) packaging/train.py
-	$(TARGET)/tools/python/bin/mypy --strict --ignore-missing-imports --cache-dir /dev/null packaging/train.py
+# The directory pkcs11 is not the Python package of that name.
+	$(TARGET)/tools/python/bin/mypy --strict --no-namespace-packages --ignore-missing-imports --cache-dir /dev/null packaging/train.py
 	cargo clippy --workspace --all-targets -- -D warnings
 
 doc: deps-build
