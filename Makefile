@@ -210,21 +210,28 @@ soak: deps-rest soak-upgrade
 	KEYRAFT_PIN_STORM_GUESSES=30 cargo test --package keyraft-tests --test group pin_storm -- --nocapture
 	KEYRAFT_MEMBERS=32 cargo test --workspace --test scenarios of_nine_members
 	KEYRAFT_SCENARIO_SEEDS=20 cargo test --workspace --test scenarios
-	cargo run --release --package keyraft-benches -- --only large
+	$(MAKE) bench-programs
+	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED)) --only large
 
+# The program and the module are measured as the packages contain them.
+MEASURED_PLATFORM = $(shell dpkg --print-architecture)-glibc
+MEASURED = $(TARGET)/measured/$(MEASURED_PLATFORM)
 # One build, because each selection of packages compiles its own set of dependencies.
-MEASURED := --package keyraft-node --package keyraft-pkcs11 --package keyraft-shim --package keyraft-benches
-bench-programs: deps-build
-	cargo build --release $(MEASURED)
+MEASURING := --package keyraft-node --package keyraft-pkcs11 --package keyraft-shim --package keyraft-benches
+bench-programs:
+	@dev/deps.sh build packages cross
+	packaging/cross-build.sh release $(TARGET)/measured $(MEASURED_PLATFORM)
+	cargo build --release $(MEASURING)
+	cp $(TARGET)/release/libkeyraft_shim.so $(MEASURED)
 
 bench: deps-bench bench-addresses
-# Only this program is built, so that its test hooks do not get into the measured ones.
-	cargo build --release $(MEASURED) --package keyraft-jepsen-lite --bin jepsen-lite
-	$(TARGET)/release/keyraft-bench
+# Only this program is built, so that its test hooks do not get into the others.
+	cargo build --release $(MEASURING) --package keyraft-jepsen-lite --bin jepsen-lite
+	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED))
 
 # Only the code that forms the groups and calls the module is a test build.
 bench-addresses: deps-rest bench-programs
-	KEYRAFT_TEST_BINARIES=$(abspath $(TARGET)/release) cargo test --workspace --bench addresses
+	KEYRAFT_TEST_BINARIES=$(abspath $(MEASURED)) cargo test --workspace --bench addresses
 
 fix:
 	cargo fmt --all

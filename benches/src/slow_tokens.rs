@@ -10,11 +10,11 @@ use crate::{Options, bulk, load, programs};
 use cryptoki::mechanism::MechanismType;
 use futures::future::try_join_all;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{Mechanism, UseKind};
+use keyraft_core::domain::{EnvelopeContent, Mechanism, UseKind};
 use keyraft_node::demo::softhsm_conf;
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::objects;
-use keyraft_token::{ModuleSource, TokenSettings};
+use keyraft_token::{ModuleSource, Token, TokenSettings};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +23,7 @@ use std::time::Duration;
 pub const TASK: &str = "KEYRAFT_BENCH_SLOW_TOKENS";
 const CALL_MS: u32 = 5;
 const CALLERS: usize = 8;
+const COUNTED_ROUNDS: usize = 100;
 /// Without any check: C_GenerateKeyPair, reading the point, C_WrapKey, and destroying both halves.
 const UNCHECKED_CREATE_CALLS: f64 = 5.0;
 /// C_UnwrapKey, and reading the key's protection back.
@@ -36,6 +37,16 @@ struct Task {
     shim: PathBuf,
     rules: PathBuf,
     is_concurrent: bool,
+    imported_keys: usize,
+}
+
+/// What the token achieves without a group.
+#[derive(Serialize, Deserialize)]
+struct Alone {
+    creates_per_second: f64,
+    imports_per_second: f64,
+    /// The calls of the [`OPERATIONS`].
+    calls: Vec<f64>,
 }
 
 /// Prints the tables.
@@ -44,7 +55,10 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let source = ModuleSource::Embedded { dir: dir.path().join("token") };
     let start = Clock.now();
     let micros = || (Clock.now() - start).as_secs_f64() * 1e6;
-    let times = measure_operations(source, TokenSettings::default(), 2000, micros).await?.0;
+    let (token, key) =
+        open_with_key(source, TokenSettings::default()).await.map_err(CommandError::unexpected)?;
+    let times = measure_operations(&token, &key, 2000, micros).await?;
+    drop(token);
     let calls = measure_group(options, false).await?;
     measure_group(options, true).await?;
     let row =
@@ -80,8 +94,8 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
             ("KEYRAFT_SHIM_RULES", rules.clone()),
         ])
     };
-    let task = Task { time, shim: shim.clone(), rules: rules.clone(), is_concurrent };
-    let (alone, calls) = run_task(&task, &environment("alone")?).await?;
+    let task = Task { time, shim: shim.clone(), rules: rules.clone(), is_concurrent, imported_keys: keys };
+    let alone = run_task(&task, &environment("alone")?).await?;
 
     let mut group = Group::empty(options, &shim.display().to_string())?;
     for name in ["a", "b", "c", "d"] {
@@ -114,12 +128,13 @@ async fn measure_group(options: &Options, is_concurrent: bool) -> Result<Vec<f64
 
     let limit = |sessions: usize, calls: f64| sessions as f64 * 1000.0 / f64::from(CALL_MS) / calls;
     let what = format!("creates, {CALLERS} callers, {device}");
-    record(&what, creates, "the token alone generates, wraps and tests", alone);
+    record(&what, creates, "the token alone generates, wraps and tests", alone.creates_per_second);
     let unchecked = limit(sessions.min(CALLERS), UNCHECKED_CREATE_CALLS);
     record(&what, creates, "computed, without tests and imports", unchecked);
     let what = format!("catching up on {keys} keys after a start of {}, {device}", table::seconds(opened));
+    record(&what, imports, "the token alone imports", alone.imports_per_second);
     record(&what, imports, "computed, unwrapping and reading back", limit(sessions, IMPORT_CALLS));
-    Ok(calls)
+    Ok(alone.calls)
 }
 
 fn record(what: &str, rate: f64, other: &str, other_rate: f64) {
@@ -139,8 +154,7 @@ fn set_rules(path: &Path, rules: &str) -> Result<(), CommandError> {
     std::fs::rename(new, path).map_err(|e| CommandError::io("writing the shim's rules", &e))
 }
 
-/// Returns the keys per second, and the calls of the [`OPERATIONS`].
-async fn run_task(task: &Task, environment: &[(&str, PathBuf)]) -> Result<(f64, Vec<f64>), CommandError> {
+async fn run_task(task: &Task, environment: &[(&str, PathBuf)]) -> Result<Alone, CommandError> {
     let mut command = tokio::process::Command::new(keyraft_node::process::own_path()?);
     command.env(TASK, serde_json::to_string(task).map_err(CommandError::unexpected)?);
     let output = command.envs(environment.iter().cloned()).kill_on_drop(true).output().await;
@@ -151,32 +165,40 @@ async fn run_task(task: &Task, environment: &[(&str, PathBuf)]) -> Result<(f64, 
 
 /// The measuring process.
 pub async fn measure(task: &str) -> Result<(), CommandError> {
-    let Task { time, shim, rules, is_concurrent } =
+    let Task { time, shim, rules, is_concurrent, imported_keys } =
         serde_json::from_str(task).map_err(CommandError::unexpected)?;
     let mut settings = TokenSettings::default();
     settings.concurrent_writes = is_concurrent;
     set_rules(&rules, "* record")?;
     let record = || std::fs::read_to_string(rules.with_extension("calls")).unwrap_or_default();
     let (source, count) = (ModuleSource::Library { path: shim }, || record().lines().count() as f64);
-    let (calls, token) = measure_operations(source, settings, 100, count).await?;
+    let (token, key) = open_with_key(source, settings).await.map_err(CommandError::unexpected)?;
+    let calls = measure_operations(&token, &key, COUNTED_ROUNDS, count).await?;
     set_rules(&rules, &slow_rule(is_concurrent))?;
     let create = async || {
         let key = token.generate_and_wrap(GENERATION, P256, &[].into()).await;
         key.map(drop).map_err(CommandError::unexpected)
     };
-    let result = (load::for_time(time, vec![create; CALLERS]).await?.rate(), calls);
-    println!("{}", serde_json::json!(result));
+    let creates_per_second = load::for_time(time, vec![create; CALLERS]).await?.rate();
+    let keys = (1..=imported_keys).map(|id| (key_name(COUNTED_ROUNDS + id), key.clone())).collect();
+    let start = Clock.now();
+    token
+        .import_many(keys)
+        .await
+        .into_iter()
+        .try_for_each(|result| result.map_err(CommandError::unexpected))?;
+    let imports_per_second = imported_keys as f64 / (Clock.now() - start).as_secs_f64();
+    println!("{}", serde_json::json!(Alone { creates_per_second, imports_per_second, calls }));
     Ok(())
 }
 
-/// Creates a token, and returns by how much each of the [`OPERATIONS`] increases a counter on average.
+/// Returns by how much each of the [`OPERATIONS`] increases a counter on average.
 async fn measure_operations(
-    source: ModuleSource,
-    settings: TokenSettings,
+    token: &Token,
+    key: &EnvelopeContent,
     rounds: usize,
     counter: impl Fn() -> f64,
-) -> Result<(Vec<f64>, keyraft_token::Token), CommandError> {
-    let (token, key) = open_with_key(source, settings).await.map_err(CommandError::unexpected)?;
+) -> Result<Vec<f64>, CommandError> {
     let import = async |id| token.import(key_name(id), &key.record, key.wrapped.as_ref()).await;
     import(0).await.map_err(CommandError::unexpected)?;
     let (ecdsa, mut costs) = (Mechanism::plain(*MechanismType::ECDSA), Vec::new());
@@ -193,5 +215,5 @@ async fn measure_operations(
         }
         costs.push((counter() - before) / rounds as f64);
     }
-    Ok((costs, token))
+    Ok(costs)
 }
