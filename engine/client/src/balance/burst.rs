@@ -1,7 +1,7 @@
 //! A burst: calls that follow each other without a pause, while the process makes no others. They stay at one member for
 //! a moment, because its thread still polls the connection, and that of any other member has to be woken.
 
-use crate::health::Call;
+use crate::health::{Call, Class};
 use keyraft_core::limits::{BURST_MAX, SPIN_MAX};
 use std::time::Instant;
 
@@ -20,9 +20,9 @@ pub(super) struct Burst {
 
 impl Burst {
     /// The member at which a call would continue it.
-    pub fn member(&self, now: Instant) -> Option<usize> {
+    pub fn member(&self, class: Class, now: Instant) -> Option<usize> {
         let is_due = self.series >= BURST_AFTER_CALLS && now < self.began? + BURST_MAX;
-        self.just_answered_by(now).filter(|_| is_due)
+        self.just_answered_by(now).filter(|_| is_due && is_short_use(class))
     }
 
     fn just_answered_by(&self, now: Instant) -> Option<usize> {
@@ -31,7 +31,7 @@ impl Burst {
     }
 
     pub fn begin(&mut self, call: &Call) {
-        if self.member(call.started) != Some(call.member) {
+        if self.member(call.class, call.started) != Some(call.member) {
             self.began = Some(call.started);
         }
         self.series = self.just_answered_by(call.started).map_or(0, |_| self.series.saturating_add(1));
@@ -40,8 +40,13 @@ impl Burst {
 
     pub fn end(&mut self, call: &Call, is_answered: bool, now: Instant) {
         self.calls_in_progress = self.calls_in_progress.saturating_sub(1);
-        self.answered = is_answered.then_some((call.member, now));
+        self.answered = (is_answered && is_short_use(call.class)).then_some((call.member, now));
     }
+}
+
+/// Searches, changes and the parts of a stream go to a certain member, and must not draw other calls there.
+fn is_short_use(class: Class) -> bool {
+    matches!(class, Class::Quick | Class::Signing)
 }
 
 #[cfg(test)]
@@ -52,24 +57,37 @@ mod tests {
 
     #[test]
     fn begins_after_many_calls_and_ends_with_its_time_a_pause_a_second_caller_or_an_error() {
-        let (mut burst, start) = (Burst::default(), Clock.now());
+        let (mut burst, start, quick) = (Burst::default(), Clock.now(), CallClass::Quick.class());
         let at = |step: u32| start + BURST_MAX / 4 * step;
-        let call = |step| HealthTracker::new(&[0; 3]).begin(2, CallClass::Quick.class(), at(step));
+        let call = |step| HealthTracker::new(&[0; 3]).begin(2, quick, at(step));
         for _ in 0..BURST_AFTER_CALLS {
             burst.begin(&call(0));
             burst.end(&call(0), true, start);
-            assert_eq!(burst.member(start), None);
+            assert_eq!(burst.member(quick, start), None);
         }
         let members = [0, 1, 2, 3, 4].map(|step| {
             burst.begin(&call(step));
-            assert_eq!(burst.member(at(step)), None);
+            assert_eq!(burst.member(quick, at(step)), None);
             burst.end(&call(step), true, at(step + 1));
-            assert_eq!(burst.member(at(step + 1) + SPIN_MAX), None);
-            burst.member(at(step + 1))
+            assert_eq!(burst.member(quick, at(step + 1) + SPIN_MAX), None);
+            burst.member(quick, at(step + 1))
         });
         assert_eq!(members, [Some(2), Some(2), Some(2), None, Some(2)]);
         burst.begin(&call(5));
         burst.end(&call(5), false, at(6));
-        assert_eq!(burst.member(at(6)), None);
+        assert_eq!(burst.member(quick, at(6)), None);
+    }
+
+    #[test]
+    fn uses_do_not_follow_calls_that_go_to_a_certain_member() {
+        for other in [CallClass::Search, CallClass::Slow, CallClass::Heavy] {
+            let (mut burst, now) = (Burst::default(), Clock.now());
+            for kind in [other, CallClass::Signing].repeat(BURST_AFTER_CALLS as usize) {
+                assert_eq!(burst.member(kind.class(), now), None);
+                let call = HealthTracker::new(&[0; 3]).begin(2, kind.class(), now);
+                burst.begin(&call);
+                burst.end(&call, true, now);
+            }
+        }
     }
 }

@@ -286,7 +286,7 @@ impl Balancer {
         if members.len() < 2 {
             return members;
         }
-        let continued = self.burst.member(now).filter(|_| self.ranking == Ranking::LeastBusy);
+        let continued = self.burst.member(class, now).filter(|_| self.ranking == Ranking::LeastBusy);
         if let Some(position) = members.iter().position(|member| Some(*member) == continued) {
             members.rotate_left(position);
             return members;
