@@ -35,12 +35,14 @@ type Output = Result<Zeroizing<Vec<u8>>>;
 pub struct TokenStream {
     token: Token,
     handle: StreamHandle,
+    /// Shared with the task that adds an owed part, so that a stream has at most one in the token's queue.
+    queued: Arc<()>,
 }
 
 #[derive(Clone, Copy)]
 struct StreamHandle {
     number: u64,
-    is_mac: bool,
+    defers: bool,
 }
 
 impl Token {
@@ -61,7 +63,8 @@ impl Token {
             inner.check_operation(&kind, &mechanism, &[])?;
             // Created here, so that it closes the stream if the caller has given up.
             let token = Self { workers: workers.upgrade().ok_or(TokenError::Closed)?, share };
-            let stream = TokenStream { token, handle: StreamHandle { number, is_mac: is_mac(&kind) } };
+            let handle = StreamHandle { number, defers: defers(inner, &kind) };
+            let stream = TokenStream { token, handle, queued: Arc::default() };
             let opened = {
                 let _exclusive = inner.object_lock.write();
                 inner.open_session()
@@ -111,8 +114,9 @@ impl TokenStream {
     }
 
     fn queue_owed_part(&self) {
-        if let handle @ StreamHandle { is_mac: true, .. } = self.handle {
-            self.token.run_detached(Work::Use, move |inner| _ = with_state(inner, handle, |_| Ok(())));
+        if self.handle.defers && Arc::strong_count(&self.queued) == 1 {
+            let (handle, queued) = (self.handle, self.queued.clone());
+            self.token.run_detached(Work::Use, move |inner| _ = with_state(inner, handle, |_| Ok(queued)));
         }
     }
 
@@ -134,10 +138,7 @@ impl TokenStream {
                 let rest = result.get(from as usize..).ok_or(OUT_OF_ORDER)?;
                 Ok(rest[..rest.len().min(STREAM_PART_BYTES)].to_vec().into())
             });
-        if !is_slow {
-            return step.await;
-        }
-        self.token.generating(step).await
+        if is_slow { self.token.generating(step).await } else { step.await }
     }
 
     /// A step that has started is completed even if its caller gives up, so a repetition finds its result.
@@ -154,8 +155,9 @@ impl TokenStream {
     }
 }
 
-fn is_mac(kind: &UseKind) -> bool {
-    matches!(kind, UseKind::Sign | UseKind::Verify(_))
+/// Where every step needs a worker, a deferred part would occupy a second one.
+fn defers(inner: &TokenInner, kind: &UseKind) -> bool {
+    matches!(kind, UseKind::Sign | UseKind::Verify(_)) && !inner.state.concurrent_writes
 }
 
 fn with_state<T, S>(inner: &TokenInner, stream: StreamHandle, step: S) -> Result<T>
@@ -163,13 +165,15 @@ where
     S: FnOnce(&mut StreamState) -> Result<T>,
 {
     let state = inner.streams.lock().get(&stream.number).cloned().ok_or(OUT_OF_ORDER)?;
-    let wait = if stream.is_mac { inner.state.calls.timeouts.use_key } else { std::time::Duration::ZERO };
+    let wait = if stream.defers { inner.state.calls.timeouts.use_key } else { std::time::Duration::ZERO };
     let mut state = state.try_lock_for(wait).ok_or(TokenError::Busy(1))?;
     if let LastStep::Failed(error) = &state.last {
         return Err(error.clone());
     }
     if let Some((kind, mut part)) = state.owed.take() {
-        state.call(inner, |session| session.add_part(&kind, &part))?;
+        // After a panic, the MAC would lack a part that was acknowledged.
+        let last = std::mem::replace(&mut state.last, LastStep::Failed(OUT_OF_ORDER));
+        state.last = state.call(inner, |session| session.add_part(&kind, &part)).map(|_| last)?;
         keyraft_core::codec::wipe(&mut part);
     }
     step(&mut state)
@@ -191,7 +195,7 @@ impl StreamState {
         let output = if *kind == UseKind::Decrypt {
             self.ciphertext.extend_from_slice(part);
             Zeroizing::default()
-        } else if is_mac(kind) && offset > 0 {
+        } else if defers(inner, kind) && offset > 0 {
             // The first part has shown that the token runs the mechanism in parts.
             self.owed = Some((kind.clone(), part.to_vec().into()));
             Zeroizing::default()
