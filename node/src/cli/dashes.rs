@@ -21,6 +21,7 @@ const STREAMS: &[(&str, &str, Stream)] = &[
     ("join", "invitation", Input),
     ("setup", "join", Input),
     ("apply", "file", Input),
+    ("audit find", "file", Input),
     ("backup create", "file", Output),
     ("backup verify", "file", Input),
     ("backup list", "file", Input),
@@ -140,9 +141,10 @@ mod tests {
             assert_eq!(result("./-"), Ok(()), "{path}: {id}");
             assert_eq!(result("-").is_ok(), stream(&path, &arg).is_some(), "{path}: {id}");
             *(if result("-").is_ok() { &mut streams } else { &mut refused }) += 1;
-            let promises_stream = ["- for standard", "Standard input by", "Standard output by"]
-                .iter()
-                .any(|words| help.contains(words));
+            let promises_stream =
+                ["- for standard", "'-' is standard", "Standard input by", "Standard output by"]
+                    .iter()
+                    .any(|words| help.contains(words));
             assert!(result("-").is_ok() || !promises_stream, "{path}: {id}");
         }
         assert_eq!(streams, STREAMS.len(), "each row names an argument");
