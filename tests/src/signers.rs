@@ -4,7 +4,7 @@ use crate::group::write_private;
 use crate::test_application::{TestApplication, client_command_with_config};
 use crate::{POLL_INTERVAL, STEP_LIMIT};
 use keyraft_core::clock::Clock;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -23,13 +23,28 @@ impl Signers {
         Self::start_with(command, config, threads, "start-unpaced-signing")
     }
 
-    fn start_with(mut command: Command, config: &Path, threads: usize, load: &str) -> Self {
+    /// Starts an application for each configuration. All log in before any signs, because a new process waits only a
+    /// few seconds for its first answer.
+    pub fn start_all<const N: usize>(program: &Path, configs: [PathBuf; N], threads: usize) -> [Self; N] {
+        let ready = configs.map(|config| Self::with_key(Command::new(program), &config));
+        ready.map(|(mut application, key)| {
+            application.request_ok(&format!("start-signing {threads} {key}"));
+            Self(application)
+        })
+    }
+
+    fn start_with(command: Command, config: &Path, threads: usize, load: &str) -> Self {
+        let (mut application, key) = Self::with_key(command, config);
+        application.request_ok(&format!("{load} {threads} {key}"));
+        Self(application)
+    }
+
+    fn with_key(mut command: Command, config: &Path) -> (TestApplication, String) {
         command.env("XDG_CACHE_HOME", config.with_file_name("cache"));
         let mut application = TestApplication::start(client_command_with_config(command, config, "commands"));
         let session = application.login();
         let key = application.request_ok(&format!("ec {session} token signs"));
-        application.request_ok(&format!("{load} {threads} {key}"));
-        Self(application)
+        (application, key)
     }
 
     /// The number of signatures of each thread.

@@ -8,14 +8,13 @@ use keyraft_tests::signers::Signers;
 use keyraft_tests::test_application::{log_in, program};
 use keyraft_tests::{Group, TokenKind, eventually};
 use std::net::SocketAddr;
-use std::process::Command;
 
 /// A group with its monitoring ports, and two applications that sign: one over sockets, and one over TCP.
 async fn group_in_use(kinds: &[TokenKind]) -> (Group, Vec<SocketAddr>, [Signers; 2]) {
     let (group, ports) = group_with_monitoring(kinds).await;
     Target::group("a group that loses members", &group);
     let configs = [group.path("client.toml"), add_client(&group).await.join("client.toml")];
-    let applications = configs.map(|config| Signers::start(Command::new(program()), &config, 8));
+    let applications = Signers::start_all(&program(), configs, 8);
     wait_until_all_sign(&ports).await;
     (group, ports, applications)
 }
