@@ -5,7 +5,7 @@ use crate::Fallible;
 use crate::application::{Algorithm, Call, Operation};
 use crate::certificate::CertificateFiles;
 use keyraft_core::clock::Clock;
-use keyraft_core::limits::HEDGE_DELAY_MIN;
+use keyraft_core::limits::{HEDGE_DELAY_MIN, MEMBER_DEAD};
 use keyraft_node::encoding::Encoding;
 use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ pub enum Routing {
     Active,
     /// Each caller stays with one server, and the standbys get the first callers.
     Spread,
-    /// The same, but a caller moves to the next server after an error, or when keyraft's module would hedge.
+    /// The same, but a caller moves to the next server after an error, or when keyraft's module would try another member.
     Failover,
 }
 
@@ -53,8 +53,18 @@ impl Target {
     ) -> Fallible<impl FnMut() -> Fallible<()>> {
         let offset = if self.routing == Routing::Active { 0 } else { 1 + thread };
         let tls = Arc::new(self.tls.client_config()?);
-        let mut client =
-            Client { target: self, tls, connections: Default::default(), server: (self.active + offset) % 3 };
+        let timeout = match (self.routing == Routing::Failover, &call) {
+            (true, Call::Create) => MEMBER_DEAD,
+            (true, _) => HEDGE_DELAY_MIN,
+            (false, _) => CALL_LIMIT,
+        };
+        let mut client = Client {
+            target: self,
+            tls,
+            timeout,
+            connections: Default::default(),
+            server: (self.active + offset) % 3,
+        };
         for server in 0..3 {
             if server == client.server || self.routing == Routing::Failover {
                 client.connections[server] = Some(client.connect(server)?);
@@ -89,6 +99,7 @@ impl Target {
 struct Client<'a> {
     target: &'a Target,
     tls: Arc<ClientConfig>,
+    timeout: Duration,
     connections: [Option<Connection>; 3],
     /// The index of the server that gets the next attempt.
     server: usize,
@@ -121,7 +132,6 @@ impl Client<'_> {
     }
 
     fn connect(&self, server: usize) -> Fallible<Connection> {
-        let timeout = if self.target.routing == Routing::Failover { HEDGE_DELAY_MIN } else { CALL_LIMIT };
-        Connection::open(self.tls.clone(), self.target.ports[server], timeout)
+        Connection::open(self.tls.clone(), self.target.ports[server], self.timeout)
     }
 }
