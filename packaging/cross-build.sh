@@ -103,7 +103,8 @@ train() {
     merge=$(command -v "$(rustc --print target-libdir)/../bin/llvm-profdata" || command -v "llvm-profdata-$llvm") ||
         fail "llvm-profdata is missing: install llvm-$llvm, or run 'rustup component add llvm-tools'." \
             "PGO=no builds slower binaries without it."
-    RUSTFLAGS="$RUSTFLAGS -C profile-generate" MODULE_ONLY='' compile_both "$1"
+    ZIG=${zig[0]} CARGO_ZIGBUILD_ZIG_PATH=$PWD/counting-zig.sh RUSTFLAGS="$RUSTFLAGS -C profile-generate" MODULE_ONLY='' \
+        compile_both "$1"
     inputs=$(cat train.py "$out/$1"/* | sha256sum)
     [[ -f $2 && -f $2.inputs && $(<"$2.inputs") == "$inputs" ]] && return
     rm -rf "$build/raw"
@@ -123,5 +124,5 @@ for platform; do
         train "$platform" "$counts"
     fi
     RUSTFLAGS="$RUSTFLAGS -C profile-use=$counts" compile_both "$platform"
-    cp "$counts" "$out/$platform/keyraft.profdata"
+    [[ $counts -ef $out/$platform/keyraft.profdata ]] || cp "$counts" "$out/$platform/keyraft.profdata"
 done
