@@ -125,6 +125,20 @@ case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: B
     let name = keyraft_core::domain::SessionObjectId([1; _]);
     let key = || UsedKey::Session { name, content: Some((G1, content.clone())) };
     let mac = token.operate(key(), &UseKind::Sign, &cmac, &[7; 200]).await.expect("a MAC");
+    let beside_busy_workers =
+        token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
+    device.set_rules("C_GenerateRandom hang");
+    let occupy = futures::future::join_all((0..8).map(|_| token.random(1)));
+    let mut occupy = std::pin::pin!(occupy);
+    assert!(timeout(WHILE, &mut occupy).await.is_err());
+    let waiting = token.load().0;
+    for offset in (0..200).step_by(20) {
+        beside_busy_workers.update_blocking(&UseKind::Sign, offset, &[7; 20]).expect("is added");
+    }
+    assert!(token.load().0 <= waiting + 1, "a stream has at most one task in the queue");
+    device.set_rules("");
+    occupy.await;
+    assert_eq!(beside_busy_workers.finish(key(), UseKind::Sign, 200, 0).await.expect("ends"), mac);
     let send_two_parts = async |rule| {
         let stream = token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
         stream.update_blocking(&UseKind::Sign, 0, &[7; 100]).expect("is added");
