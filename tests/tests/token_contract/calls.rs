@@ -3,7 +3,7 @@
 use crate::bench::{Bench, G1, case, group, key_attributes, name, record, sign};
 use cryptoki_sys::{CKM_AES_CMAC, CKM_ECDSA};
 use keyraft_core::domain::{Curve, EnvelopeContent, Generation, KeyAlgorithm, Mechanism, ObjectId, UseKind};
-use keyraft_token::{KeySource, Token, TokenError, UsedKey};
+use keyraft_token::{KeySource, Token, TokenConfig, TokenError, UsedKey};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -35,6 +35,10 @@ impl Device {
     async fn open(bench: Bench, manufacturer: &str, concurrent_writes: bool) -> Self {
         let mut config = bench.shim(manufacturer);
         config.settings.concurrent_writes = concurrent_writes;
+        Self::open_with(bench, config).await
+    }
+
+    async fn open_with(bench: Bench, config: TokenConfig) -> Self {
         let token = group(vec![config]).await.tokens.remove(0);
         let new = token.generate_and_wrap(G1, P256, &key_attributes(P256)).await.expect("a key");
         let key = EnvelopeContent { record: record(P256, &key_attributes(P256), &new), wrapped: new.wrapped };
@@ -114,7 +118,10 @@ case!(deletion_waits_for_the_original_of_a_new_key, |bench: Bench| async move {
 });
 
 case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: Bench| async move {
-    let device = Device::open(bench, "Emulated", false).await;
+    let mut config = bench.shim("Emulated");
+    // One worker. A second one would open its session under the exclusive lock, for which all calls wait.
+    config.settings.sessions = 3;
+    let device = Device::open_with(bench, config).await;
     let aes = KeyAlgorithm::Aes { bits: 256 };
     let (token, cmac) = (&device.token, Mechanism::plain(CKM_AES_CMAC));
     let mut attributes = key_attributes(aes);
@@ -125,20 +132,18 @@ case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: B
     let name = keyraft_core::domain::SessionObjectId([1; _]);
     let key = || UsedKey::Session { name, content: Some((G1, content.clone())) };
     let mac = token.operate(key(), &UseKind::Sign, &cmac, &[7; 200]).await.expect("a MAC");
-    let beside_busy_workers =
-        token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
+    let beside_busy_worker = token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
     device.set_rules("C_GenerateRandom hang");
-    let occupy = futures::future::join_all((0..8).map(|_| token.random(1)));
-    let mut occupy = std::pin::pin!(occupy);
+    let mut occupy = std::pin::pin!(token.random(1));
     assert!(timeout(WHILE, &mut occupy).await.is_err());
     let waiting = token.load().0;
     for offset in (0..200).step_by(20) {
-        beside_busy_workers.update_blocking(&UseKind::Sign, offset, &[7; 20]).expect("is added");
+        beside_busy_worker.update_blocking(&UseKind::Sign, offset, &[7; 20]).expect("is added");
     }
     assert!(token.load().0 <= waiting + 1, "a stream has at most one task in the queue");
     device.set_rules("");
-    occupy.await;
-    assert_eq!(beside_busy_workers.finish(key(), UseKind::Sign, 200, 0).await.expect("ends"), mac);
+    occupy.await.expect("a random byte");
+    assert_eq!(beside_busy_worker.finish(key(), UseKind::Sign, 200, 0).await.expect("ends"), mac);
     let send_two_parts = async |rule| {
         let stream = token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
         stream.update_blocking(&UseKind::Sign, 0, &[7; 100]).expect("is added");
