@@ -109,8 +109,7 @@ impl DataDir {
     /// halfway stops the store, so writes are refused before that.
     pub fn check_free_space(&self, bytes: usize) -> Result<(), StorageError> {
         let needed = FREE_SPACE_MIN_BYTES + bytes as u64;
-        let at_least = self.space.lock().bytes(|| self.free_space());
-        let free = at_least.and_then(|free| if free < needed { self.free_space() } else { Ok(free) });
+        let free = self.space.lock().bytes(needed, || self.free_space());
         let free = free.map_err(StorageError::io(&self.path, "read the free space"))?;
         if free < needed {
             self.disk_full.store(true, Ordering::Relaxed);

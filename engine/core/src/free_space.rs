@@ -15,16 +15,21 @@ pub struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// The free bytes, or a lower bound if they are ample.
+    /// The free bytes, or a lower bound if that is at least what is `needed`.
     ///
     /// # Errors
     /// That of `measure`.
-    pub fn bytes(&mut self, measure: impl FnOnce() -> io::Result<u64>) -> io::Result<u64> {
-        self.bytes_at(Clock.now(), measure)
+    pub fn bytes(&mut self, needed: u64, measure: impl Fn() -> io::Result<u64>) -> io::Result<u64> {
+        self.bytes_at(Clock.now(), needed, measure)
     }
 
-    fn bytes_at(&mut self, now: Instant, measure: impl FnOnce() -> io::Result<u64>) -> io::Result<u64> {
-        if self.ample_until.is_some_and(|until| now < until) {
+    fn bytes_at(
+        &mut self,
+        now: Instant,
+        needed: u64,
+        measure: impl Fn() -> io::Result<u64>,
+    ) -> io::Result<u64> {
+        if needed <= AMPLE_BYTES / 2 && self.ample_until.is_some_and(|until| now < until) {
             return Ok(AMPLE_BYTES / 2);
         }
         measure().inspect(|free| self.ample_until = (*free >= AMPLE_BYTES).then(|| now + AMPLE_FOR))
@@ -38,9 +43,17 @@ mod tests {
     #[test]
     fn only_ample_space_is_remembered_and_only_briefly() {
         let (mut space, start) = (FreeSpace::default(), Clock.now());
-        let mut read = |at, free| space.bytes_at(at, || Ok(free)).expect("measures");
+        let mut read = |at, free| space.bytes_at(at, 1, || Ok(free)).expect("measures");
         assert_eq!([read(start, AMPLE_BYTES - 1), read(start, 7)], [AMPLE_BYTES - 1, 7]);
         assert_eq!([read(start, AMPLE_BYTES), read(start, 7)], [AMPLE_BYTES, AMPLE_BYTES / 2]);
         assert_eq!(read(start + AMPLE_FOR, 7), 7);
+    }
+
+    #[test]
+    fn large_write_gets_the_measured_space() {
+        let (mut space, now) = (FreeSpace::default(), Clock.now());
+        for free in [3 * AMPLE_BYTES, 2 * AMPLE_BYTES, 7] {
+            assert_eq!(space.bytes_at(now, AMPLE_BYTES / 2 + 1, || Ok(free)).expect("measures"), free);
+        }
     }
 }

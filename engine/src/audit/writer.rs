@@ -188,7 +188,7 @@ fn open_to_append(path: &Path) -> io::Result<(File, FileId)> {
 /// The audit log must not take the space that the store and the token need.
 fn check_free_space(space: &mut FreeSpace, dir: &Path) -> io::Result<()> {
     let measure = || Ok(rustix::fs::statvfs(dir).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))?);
-    if space.bytes(measure)? >= limits::AUDIT_FREE_MIN_BYTES {
+    if space.bytes(limits::AUDIT_FREE_MIN_BYTES, measure)? >= limits::AUDIT_FREE_MIN_BYTES {
         return Ok(());
     }
     let text = format!("its disk has less than {} MiB free", limits::AUDIT_FREE_MIN_BYTES >> 20);
