@@ -15,26 +15,22 @@ impl Signers {
     /// Starts the application with a command for [`crate::test_application::program`]. It logs in, creates a key, and
     /// signs with it. Each thread pauses before each signature, which leaves processor time for the group.
     pub fn start(command: Command, config: &Path, threads: usize) -> Self {
-        Self::start_with(command, config, threads, "start-signing")
+        Self::start_load(Self::with_key(command, config), threads, "start-signing")
     }
 
     /// The same without pauses, so that the rate is that of the group.
     pub fn start_unpaced(command: Command, config: &Path, threads: usize) -> Self {
-        Self::start_with(command, config, threads, "start-unpaced-signing")
+        Self::start_load(Self::with_key(command, config), threads, "start-unpaced-signing")
     }
 
     /// Starts an application for each configuration. All log in before any signs, because a new process waits only a
     /// few seconds for its first answer.
     pub fn start_all<const N: usize>(program: &Path, configs: [PathBuf; N], threads: usize) -> [Self; N] {
         let ready = configs.map(|config| Self::with_key(Command::new(program), &config));
-        ready.map(|(mut application, key)| {
-            application.request_ok(&format!("start-signing {threads} {key}"));
-            Self(application)
-        })
+        ready.map(|ready| Self::start_load(ready, threads, "start-signing"))
     }
 
-    fn start_with(command: Command, config: &Path, threads: usize, load: &str) -> Self {
-        let (mut application, key) = Self::with_key(command, config);
+    fn start_load((mut application, key): (TestApplication, String), threads: usize, load: &str) -> Self {
         application.request_ok(&format!("{load} {threads} {key}"));
         Self(application)
     }
