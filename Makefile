@@ -6,7 +6,7 @@ SHIPPED := $(TARGET)/shipped
 # The library, and the crates that it needs.
 PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine kmip policy protocol state storage token)
 # The other scripts predate these checks.
-CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/test.sh dev/tokens.sh \
+CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/soak.sh dev/test.sh dev/tokens.sh \
 	$(wildcard packaging/*.sh packaging/rpm/*) $(patsubst %,packaging/test/%.sh,formats manual platforms reproducible steps) \
 	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh \
 	tests/tests/clients/migration/programs.sh
@@ -16,7 +16,7 @@ CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests
 
 .PHONY: help demo test test-all test-ci test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-crates test-outside test-tokens soak-upgrade deps-rest deps-long conformance
-.PHONY: dist test-platforms test-kubernetes
+.PHONY: dist test-platforms test-kubernetes bench-large
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
@@ -30,7 +30,7 @@ help:
 	@echo "make dist    the same for amd64 and arm64"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
-	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, the last release, a million keys (hours; 20 GiB of memory)"
+	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, earlier releases, a million keys (hours; 20 GiB of memory)"
 	@echo "make bench   the measurements in docs/internals/benchmarks.md"
 	@echo "make fix     format, and apply clippy's automatic fixes"
 
@@ -173,45 +173,12 @@ lint: deps-test
 doc: deps-build
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
-# The last release beside the present code: members and modules under load, and the upgrade of its packages.
-soak-upgrade: deps-rest
-	@dev/deps.sh git
-	cargo test --workspace --no-run
-	previous=$$(dev/previous-release.sh) && \
-	KEYRAFT_PREVIOUS_RELEASE=$$previous/target/debug cargo test --workspace --test group -- upgrade::rolling --nocapture && \
-	KEYRAFT_EARLIER_PACKAGES=$$previous/target/packages $(MAKE) build test-packages BINARIES=$(TARGET)/debug
+# ONLY selects parts of dev/soak.sh.
+soak: deps-rest
+	dev/soak.sh $(ONLY)
 
-soak: deps-rest soak-upgrade
-	cargo build --package keyraft-node --bin keyraft
-	cargo build --package keyraft-pkcs11 --package keyraft-shim
-# Property tests, with random inputs.
-	cargo test --workspace --lib
-	cargo test --workspace --test runs brute::
-	KEYRAFT_FUZZ_SECONDS=600 cargo test --package keyraft-tests --test fuzz -- --nocapture
-	KEYRAFT_BACKUP_KEYS=10000 cargo test --package keyraft-tests --test group backup::file_and -- --nocapture
-	KEYRAFT_CRASH_ROUNDS=500 cargo test --package keyraft-storage --test store -- --nocapture crash::
-	KEYRAFT_CRASH_RUNS=500 KEYRAFT_FAULT_SECONDS=30 KEYRAFT_FAULT_ROUNDS=2 cargo test --workspace --test commands --test group -- --nocapture \
-		--skip sites:: --skip docs::
-	KEYRAFT_REPLICATION=cloning cargo test --package keyraft-tests --test group --test clients -- \
-		--skip sites:: --skip monitoring:: --skip recipes::
-	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --seed 1..10000 --out $(TARGET)/soak-serve
-	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all --time 10 --mode fence --seed 10001..20000 \
-		--out $(TARGET)/soak-fence
-	cargo run --release --package keyraft-jepsen-lite -- life --seed 1..5000 --out $(TARGET)/soak-life
-	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis rotation,kill,power,membership --time 20 --seed 1..1000 \
-		--out $(TARGET)/soak-rotation
-	cargo run --release --package keyraft-jepsen-lite -- run --rung sim --nemesis all,ceremony,new-token --seed 1..1000 --out $(TARGET)/soak-locked
-	cargo build --workspace
-	$(TARGET)/debug/jepsen-lite run --rung netns --nemesis rotation,kill --time 300 --out $(TARGET)/soak-rotation-netns
-	KEYRAFT_ROTATION_KEYS=10000 KEYRAFT_ROTATION_PAUSE_MS=200 cargo test --release --workspace --test commands --test group -- --nocapture rotation_under_load
-	KEYRAFT_ON_DEMAND_KEYS=100000 cargo test --release --workspace --test commands --test group -- on_demand:: --nocapture
-	cargo test --package keyraft-tests --test group -- --include-ignored --nocapture sites::
-	dev/service-modes.sh $(TARGET)/release/jepsen-lite $(TARGET)/soak-modes
-	KEYRAFT_PIN_STORM_GUESSES=30 cargo test --package keyraft-tests --test group pin_storm -- --nocapture
-	KEYRAFT_MEMBERS=32 cargo test --workspace --test scenarios of_nine_members
-	KEYRAFT_SCENARIO_SEEDS=20 cargo test --workspace --test scenarios
-	$(MAKE) bench-programs
-	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED)) --only large
+soak-upgrade: deps-rest
+	dev/soak.sh upgrade
 
 # The program and the module are measured as the packages contain them.
 MEASURED_PLATFORM = $(shell dpkg --print-architecture)-glibc
@@ -228,6 +195,9 @@ bench: deps-bench bench-addresses
 # Only this program is built, so that its test hooks do not get into the others.
 	cargo build --release $(MEASURING) --package keyraft-jepsen-lite --bin jepsen-lite
 	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED))
+
+bench-large: bench-programs
+	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED)) --only large
 
 # Only the code that forms the groups and calls the module is a test build.
 bench-addresses: deps-rest bench-programs

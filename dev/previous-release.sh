@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Builds the last release, and prints the directory of its source code. Its program and module are in
+# Builds the release with the given commit, and prints the directory of its source code. Its program and module are in
 # target/debug there, and its packages in target/packages.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 0.2.0
-commit=fdd1f6702a2fd73dd08fa6c8550f6b09875ee5de
+commit=${1:?usage: dev/previous-release.sh COMMIT}
 git cat-file -e "$commit^{commit}" || { echo "commit $commit is missing: run 'git fetch --unshallow'" >&2; exit 1; }
 
 source=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commit")

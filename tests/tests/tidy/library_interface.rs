@@ -1,7 +1,7 @@
 //! Programs that use the library of an earlier release still compile, and new types will not break those of this one.
 
 use super::interface_listing::{EXHAUSTIVE, listing};
-use super::source::{assert_none, root, text};
+use super::source::{assert_none, root};
 use keyraft_tests::releases::{recorded, recording};
 use std::collections::BTreeSet;
 
@@ -15,9 +15,7 @@ fn library_keeps_the_interface_of_all_releases_and_new_types_can_grow() {
             .expect("writes");
     }
     let files = recorded(FILE);
-    let script = text("dev/previous-release.sh");
-    let last = script.split_once("\ncommit=").and_then(|(before, _)| before.rsplit("# ").next());
-    let last = root().join("tests/releases").join(last.expect("names its version")).join(FILE);
+    let last = root().join("tests/releases").join(env!("CARGO_PKG_VERSION")).join(FILE);
     assert!(files.contains(&last), "{} is not recorded", last.display());
 
     let texts = files.iter().map(|path| std::fs::read_to_string(path).expect("is read"));
