@@ -29,7 +29,7 @@ impl Mode {
 #[derive(Clone, Debug)]
 pub struct IsolationPeriods {
     fenced: bool,
-    /// From the start of a fault to the event after which all members were in sync again, with the isolated
+    /// From the start or the end of a fault to the event after which all members were in sync again, with the isolated
     /// members.
     spans: Vec<(usize, usize, BTreeSet<usize>)>,
 }
@@ -47,6 +47,7 @@ impl IsolationPeriods {
             .collect();
         let spans = history
             .nemesis_events(&Function::FaultBegin)
+            .chain(history.nemesis_events(&Function::FaultEnd))
             .filter_map(|(at, event)| {
                 let members = event.value.get("weak").and_then(Value::ints).unwrap_or_default();
                 let members: BTreeSet<usize> =
@@ -96,6 +97,7 @@ impl IsolationPeriods {
 mod tests {
     use super::*;
     use crate::history::{Event, EventKind, Process};
+    use crate::nemesis::{AppliedFault, Fault, FaultTarget, ScheduledFault, events};
 
     fn history(mode: Mode) -> History {
         let fault = Value::map([("fault", Value::keyword("partition")), ("weak", Value::numbers([1]))]);
@@ -120,6 +122,21 @@ mod tests {
             !isolation.may_serve_isolated(Some(1), 0, 1) && !isolation.may_serve_isolated(Some(1), 5, 9),
             "another time"
         );
+    }
+
+    #[test]
+    fn member_is_isolated_from_one_that_returns_behind_a_cut_link() {
+        let scheduled = |fault| ScheduledFault { fault, target: FaultTarget::One, start_ms: 0, end_ms: 1 };
+        let active = [
+            AppliedFault { fault: Fault::Pause, members: [0].into(), cut_links: [].into() },
+            AppliedFault { fault: Fault::Partition, members: [].into(), cut_links: [(0, 2)].into() },
+        ];
+        let isolation = IsolationPeriods::of(&History::new(vec![
+            events::fault_started(scheduled(Fault::Partition), &active[1], &active, 3),
+            events::fault_ended(scheduled(Fault::Pause), &active[1..], 3),
+        ]));
+        let isolated = |at| [0, 1, 2].map(|member| isolation.may_serve_isolated(Some(member), at, at));
+        assert_eq!([isolated(0), isolated(1)], [[true, false, false], [true, false, true]]);
     }
 
     #[test]

@@ -6,6 +6,10 @@ use crate::history::{Event, Function};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+fn numbers(members: &BTreeSet<usize>) -> Value {
+    Value::numbers(members.iter().map(|member| *member as i64))
+}
+
 /// A fault starts. `active` are all active faults including this one, in a group of `count` members.
 pub fn fault_started(
     scheduled: ScheduledFault,
@@ -14,7 +18,6 @@ pub fn fault_started(
     count: usize,
 ) -> Event {
     let state = quorum_state(active, count);
-    let numbers = |set: &BTreeSet<usize>| Value::numbers(set.iter().map(|member| *member as i64));
     let cut_links =
         applied.cut_links.iter().map(|(from, to)| Value::numbers([*from as i64, *to as i64])).collect();
     let value = Value::map([
@@ -28,9 +31,11 @@ pub fn fault_started(
     Event::nemesis(Function::FaultBegin, value)
 }
 
-/// A fault ends.
-pub fn fault_ended(scheduled: ScheduledFault) -> Event {
-    Event::nemesis(Function::FaultEnd, Value::map([("fault", Value::keyword(scheduled.fault.name()))]))
+/// A fault ends. That can isolate a member too: the one that returns may lead, and the `others` may separate the two.
+pub fn fault_ended(scheduled: ScheduledFault, others: &[AppliedFault], count: usize) -> Event {
+    let weak = quorum_state(others, count).maybe_isolated;
+    let value = Value::map([("fault", Value::keyword(scheduled.fault.name())), ("weak", numbers(&weak))]);
+    Event::nemesis(Function::FaultEnd, value)
 }
 
 /// Whether all members were in sync again in time, and if not, why.

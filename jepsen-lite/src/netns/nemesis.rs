@@ -121,7 +121,7 @@ impl Nemesis<'_> {
         let (_, applied) = self.active.remove(at);
         let others: Vec<AppliedFault> = self.active.iter().map(|(_, applied)| applied.clone()).collect();
         self.injector.end(&applied, &others)?;
-        self.recorder.record(events::fault_ended(scheduled));
+        self.recorder.record(events::fault_ended(scheduled, &others, self.injector.cluster.count()));
         Ok(())
     }
 

@@ -279,7 +279,8 @@ impl FaultInjector<'_> {
             }
         }
         self.update_links();
-        self.recorder.record(events::fault_ended(scheduled));
+        let others: Vec<AppliedFault> = self.active.iter().map(|(_, applied)| applied.clone()).collect();
+        self.recorder.record(events::fault_ended(scheduled, &others, self.simulation.machines.len()));
         Ok(())
     }
 
