@@ -1,13 +1,14 @@
 //! A token that goes away comes back, and a wrong PIN does not lock it.
 
 use keyraft::{KeySpec, MemberOptions};
-use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::domain::{Curve, KeyAlgorithm, Replication};
 use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, Protected, Shim};
 use keyraft_tests::group::{PIN, free_port, write_private};
 use keyraft_tests::keys::{check_usable, create_at};
 use keyraft_tests::logs::wait_logged;
+use keyraft_tests::replication::replication;
 use keyraft_tests::{Group, eventually};
 
 const EC: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
@@ -64,10 +65,11 @@ async fn error_of_the_device_during_the_start_has_no_lasting_effect() {
         group.wait_in_sync().await;
         check_usable(&member.socket, &key, member.id, &[]).await;
     }
-    // A vendor's policy that forbids these key pairs is no outage.
+    // A vendor's policy that forbids these key pairs is no outage, but cloning needs them.
     group.stop(0).await;
     group.members[0].set_token_faults("C_GenerateKeyPair fail 0x80000001");
-    group.json(0, &["check"]).await;
+    let exit = if replication() == Replication::Cloning { Exit::CheckFailed } else { Exit::Done };
+    keyraft_tests::commands::run(&group, 0, "check", exit).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
