@@ -5,7 +5,7 @@ use crate::bench::{
     spawn,
 };
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
-use cryptoki::object::Attribute;
+use cryptoki::object::{Attribute, KeyType, ObjectClass};
 use cryptoki::session::UserType;
 use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectId, Residency, Version};
 use keyraft_token::{SmkPresence, Token, TokenConfig, TokenErrorCause};
@@ -43,24 +43,71 @@ fn write_incomplete_object(dir: &Path, name: &str) {
     std::fs::write(dir.join(format!("{name}.lock")), "").expect("its lock file");
 }
 
-/// Creates an object that does not belong to keyraft.
-fn create_foreign_object(label: &str) {
+/// Creates objects in a SoftHSM token, as another program would.
+fn create_objects(label: &str, templates: &[Vec<Attribute>]) {
     let library = Pkcs11::new(SOFTHSM).expect("SoftHSM");
     library.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)).expect("C_Initialize");
     for slot in library.get_slots_with_initialized_token().expect("slots") {
         if library.get_token_info(slot).expect("token info").label() == label {
             let session = library.open_rw_session(slot).expect("a session");
             session.login(UserType::User, Some(&PIN.into())).expect("a login");
-            let data = [
-                Attribute::Class(cryptoki::object::ObjectClass::DATA),
-                Attribute::Token(true),
-                Attribute::Label(b"not keyraft's".to_vec()),
-                Attribute::Value(b"precious".to_vec()),
-            ];
-            session.create_object(&data).expect("a foreign object");
+            for template in templates {
+                session
+                    .create_object(&[&template[..], &[Attribute::Token(true)]].concat())
+                    .expect("an object");
+            }
         }
     }
 }
+
+/// What SoftHSM has stored if it is killed before the last write of a new key.
+fn empty_key(id: &str, key_type: KeyType) -> Vec<Attribute> {
+    use Attribute::{Class, Modulus, PrivateExponent, Value};
+    let mut template = if key_type == KeyType::RSA {
+        vec![Class(ObjectClass::PRIVATE_KEY), Modulus(Vec::new()), PrivateExponent(Vec::new())]
+    } else {
+        vec![Class(ObjectClass::SECRET_KEY), Value(Vec::new())]
+    };
+    template.extend([Attribute::KeyType(key_type), Attribute::Id(id.into()), Attribute::Private(false)]);
+    template
+}
+
+// The steps of the next test, each in its own process.
+case!(own_keys_that_a_crash_left_empty_are_created_again, |bench: Bench| async move {
+    let (step, blob) = (bench.dir.join("step"), bench.dir.join("self_blob"));
+    let config = || bench.softhsm("soft", Residency::Token);
+    match std::fs::read_to_string(&step).unwrap_or_default().as_str() {
+        "" => {
+            config();
+            for next in ["crash", "import", "crash", "restart"] {
+                std::fs::write(&step, next).expect("a note");
+                let name = "faults::own_keys_that_a_crash_left_empty_are_created_again";
+                assert!(spawn(name, &bench.dir).wait().expect("a next process").success(), "{next}");
+            }
+        }
+        "crash" => {
+            let secret = [&format!("kr1:{GROUP}:smk.1"), "kr1:canary", "foreign"]
+                .map(|id| empty_key(id, KeyType::AES));
+            let private = ["kr1:transport", "kr1:unlock"].map(|id| empty_key(id, KeyType::RSA));
+            create_objects("soft", &[&secret[..], &private].concat());
+        }
+        "import" => {
+            let imported = group(vec![bench.embedded("first", Residency::Session), config()]).await;
+            std::fs::write(blob, imported.self_blob).expect("a file");
+        }
+        _ => {
+            let before = objects(&bench).len();
+            let token = Token::open(config()).expect("the token opens");
+            assert_eq!(objects(&bench).len(), before - 4, "complete and foreign keys are kept");
+            token.set_group(GROUP);
+            let presence = token.has_smk(G1, &std::fs::read(blob).expect("a file")).await;
+            assert_eq!(presence.expect("an answer"), SmkPresence::Present);
+            let found = token.inventory().await.expect("an inventory");
+            assert_eq!((found.smks, found.foreign), (vec![G1], 2));
+            token.close().await;
+        }
+    }
+});
 
 // The steps of the next test, each in its own process.
 case!(incomplete_objects_are_deleted_and_foreign_ones_kept, |bench: Bench| async move {
@@ -80,7 +127,12 @@ case!(incomplete_objects_are_deleted_and_foreign_ones_kept, |bench: Bench| async
             next("foreign");
         }
         "foreign" => {
-            create_foreign_object("soft");
+            let data = vec![
+                Attribute::Class(ObjectClass::DATA),
+                Attribute::Label(b"not keyraft's".to_vec()),
+                Attribute::Value(b"precious".to_vec()),
+            ];
+            create_objects("soft", &[data]);
             let dir = objects(&bench)[0].parent().expect("a token's folder").to_path_buf();
             write_incomplete_object(&dir, "00000000-0000-0000-0000-000000000001");
             write_incomplete_object(&dir, "00000000-0000-0000-0000-000000000002");

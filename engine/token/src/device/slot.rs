@@ -62,7 +62,7 @@ pub(crate) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
         session::Session::new(open_user_session(module, slot, &info, config)?, device.clone(), Role::Owner);
     // Partly created objects look like session objects, so this has to happen before the first session object
     // is created.
-    let found = if is_rehearsal { BTreeMap::new() } else { remove_partial_objects(&owner_session)? };
+    let mut found = if is_rehearsal { BTreeMap::new() } else { remove_partial_objects(&owner_session)? };
     let default = match config.source {
         ModuleSource::Embedded { .. } => Residency::Session,
         ModuleSource::Library { .. } => Residency::Token,
@@ -75,6 +75,9 @@ pub(crate) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     let (mut profile, findings) = probe::probe(&device, overrides, identity, residency, is_fips)?;
     if matches!(config.source, ModuleSource::Embedded { .. }) {
         profile.wrap_formats.insert(WrapAlgorithm::InEnvelope);
+    }
+    if profile.is_softhsm() && !found.is_empty() {
+        remove_empty_keys(&owner_session, &mut found)?;
     }
     let key = health_check_key(&owner_session, &found)?;
     let expected = key_check::encrypt_zeros(&owner_session, key)?;
@@ -377,7 +380,27 @@ fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>
         // SoftHSM 2.7 sometimes returns an error here although the object is destroyed.
         let _ = session.destroy(*object);
     }
-    let swept = partial.len();
+    log_removed(partial.len());
+    Ok(found)
+}
+
+/// Destroys those of the member's own keys that have no value. SoftHSM writes the tag first and the value last, so a crash
+/// can leave such a key, which would pass for another group's. Other tokens may take an empty value to match any key.
+fn remove_empty_keys(session: &session::Session, found: &mut BTreeMap<Tag, Vec<Handle>>) -> Result<()> {
+    let lacking = |attribute| retry(|| session.find(&Template::default().bytes(attribute, &[])));
+    // The search fails if the value of any key is damaged, which must not keep the member from starting.
+    let empty = [A::VALUE, A::MODULUS].map(|attribute| lacking(attribute).unwrap_or_default()).concat();
+    let own = found.iter_mut().filter(|(tag, _)| !matches!(tag, Tag::Key(..)));
+    let removed = Vec::from_iter(own.flat_map(|(_, keys)| keys.extract_if(.., |key| empty.contains(key))));
+    found.retain(|_, keys| !keys.is_empty());
+    for key in &removed {
+        retry(|| session.destroy_and_check(*key))?;
+    }
+    log_removed(removed.len());
+    Ok(())
+}
+
+fn log_removed(swept: usize) {
     if swept > 0 {
         tracing::warn!(
             code = Event::PartialObjectsRemoved.code(),
@@ -385,7 +408,6 @@ fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>
             "half-created objects of an earlier crash were removed from the token"
         );
     }
-    Ok(found)
 }
 
 /// The key for health checks. Created if the token does not have it. It also shows at every start whether token
