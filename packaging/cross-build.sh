@@ -75,7 +75,7 @@ set_build_id() {
 # Zig names headers below the working directory by relative paths, which bindgen would look for in a crate's directory.
 cd packaging
 
-# compile PLATFORM FILE OPTION...
+# compile PLATFORM FILE CARGO_OPTION... -- RUSTC_OPTION...
 compile() {
     local platform=$1 file=$2 triple
     shift 2
@@ -83,16 +83,17 @@ compile() {
     has_std "$triple" || set -- -Zbuild-std "$@"
     # The program is linked with the module's glibc too, or each build would discard the dependencies of the other.
     "$tools/packaging/bin/cargo-zigbuild" rustc --locked --profile "$profile" --target-dir "$build" \
-        --target "${triple/%gnu/gnu.$module_glibc}" "$@" -- -C strip=none -C link-arg=-Wl,--build-id=sha1
+        --target "${triple/%gnu/gnu.$module_glibc}" "$@" -C strip=none -C link-arg=-Wl,--build-id=sha1
     install -D --target-directory "$out/$platform" "$build/$triple/${profile/#dev/debug}/$file"
     set_build_id "$platform" "$out/$platform/$file"
 }
 
+# compile_both PLATFORM RUSTC_OPTION...: the options are for the program's main.rs, and for its link-time optimization.
 compile_both() {
     # Built alone, the module lacks the features that only the program needs, such as TLS 1.2. Cargo would leave out
     # link-time optimization if it also had to build the crate as a Rust library.
-    compile "$1" libkeyraft_pkcs11.so --package keyraft-pkcs11 --lib --crate-type cdylib
-    [[ $1 == *-musl || -n ${MODULE_ONLY:-} ]] || compile "$1" keyraft --package keyraft-node --bin keyraft
+    compile "$1" libkeyraft_pkcs11.so --package keyraft-pkcs11 --lib --crate-type cdylib --
+    [[ $1 == *-musl || -n ${MODULE_ONLY:-} ]] || compile "$1" keyraft --package keyraft-node --bin keyraft -- "${@:2}"
 }
 
 # train PLATFORM COUNTS: runs a build that counts its branches, unless the counts are from the same binaries and workload.
@@ -103,8 +104,9 @@ train() {
     merge=$(command -v "$(rustc --print target-libdir)/../bin/llvm-profdata" || command -v "llvm-profdata-$llvm") ||
         fail "llvm-profdata is missing: install llvm-$llvm, or run 'rustup component add llvm-tools'." \
             "PGO=no builds slower binaries without it."
+    # The counters are placed before the link, so the slow optimization of the whole program would not change the counts.
     ZIG=${zig[0]} CARGO_ZIGBUILD_ZIG_PATH=$PWD/counting-zig.sh RUSTFLAGS="$RUSTFLAGS -C profile-generate" MODULE_ONLY='' \
-        compile_both "$1"
+        compile_both "$1" -C opt-level=0
     inputs=$(cat train.py "$out/$1"/* | sha256sum)
     [[ -f $2 && -f $2.inputs && $(<"$2.inputs") == "$inputs" ]] && return
     rm -rf "$build/raw"
