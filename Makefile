@@ -183,17 +183,13 @@ soak-upgrade: deps-rest
 # The program and the module are measured as the packages contain them.
 MEASURED_PLATFORM = $(shell dpkg --print-architecture)-glibc
 MEASURED = $(TARGET)/measured/$(MEASURED_PLATFORM)
-# One build, because each selection of packages compiles its own set of dependencies.
-MEASURING := --package keyraft-node --package keyraft-pkcs11 --package keyraft-shim --package keyraft-benches
 bench-programs:
 	@dev/deps.sh build packages cross
 	packaging/cross-build.sh release $(TARGET)/measured $(MEASURED_PLATFORM)
-	cargo build --release $(MEASURING)
+	cargo build --profile bench --package keyraft-benches --package keyraft-shim --package keyraft-jepsen-lite
 	cp $(TARGET)/release/libkeyraft_shim.so $(MEASURED)
 
 bench: deps-bench bench-addresses
-# Only this program is built, so that its test hooks do not get into the others.
-	cargo build --release $(MEASURING) --package keyraft-jepsen-lite --bin jepsen-lite
 	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED))
 
 bench-large: bench-programs

@@ -1,6 +1,6 @@
 //! The linearizability checker of jepsen-lite and Porcupine, on the same histories. Each check is a process
 //! that reads the file and prints its verdict. jepsen-lite is not a dependency of this crate, because it would
-//! enable the test hooks in the measured members.
+//! enable the test hooks in every build of the workspace.
 
 use crate::goals::{Goal, Limit};
 use crate::load::median;
