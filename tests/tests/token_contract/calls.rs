@@ -117,20 +117,33 @@ case!(deletion_waits_for_the_original_of_a_new_key, |bench: Bench| async move {
     device.set_rules("");
 });
 
-case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: Bench| async move {
-    let mut config = bench.shim("Emulated");
-    // One worker. A second one would open its session under the exclusive lock, for which all calls wait.
-    config.settings.sessions = 3;
-    let device = Device::open_with(bench, config).await;
+async fn session_key_for_macs(token: &Token) -> impl Fn() -> UsedKey {
     let aes = KeyAlgorithm::Aes { bits: 256 };
-    let (token, cmac) = (&device.token, Mechanism::plain(CKM_AES_CMAC));
     let mut attributes = key_attributes(aes);
     attributes
         .insert(keyraft_core::domain::AttributeType::SIGN, keyraft_core::domain::AttributeValue::Bool(true));
     let new = token.generate_and_wrap(G1, aes, &attributes).await.expect("a key");
     let content = Arc::new(EnvelopeContent { record: record(aes, &attributes, &new), wrapped: new.wrapped });
     let name = keyraft_core::domain::SessionObjectId([1; _]);
-    let key = || UsedKey::Session { name, content: Some((G1, content.clone())) };
+    move || UsedKey::Session { name, content: Some((G1, content.clone())) }
+}
+
+case!(part_of_a_mac_waits_for_a_token_with_concurrent_writes, |bench: Bench| async move {
+    let device = Device::open(bench, "Emulated", true).await;
+    let (key, cmac) = (session_key_for_macs(&device.token).await, Mechanism::plain(CKM_AES_CMAC));
+    let stream = device.token.begin_stream(key(), UseKind::Sign, cmac, 0).await.expect("begins");
+    stream.update(UseKind::Sign, 0, vec![7; 100].into()).await.expect("is added");
+    device.set_rules("C_SignUpdate fail 0x30 times 1");
+    stream.update(UseKind::Sign, 100, vec![7; 100].into()).await.expect_err("has the token's answer");
+});
+
+case!(part_of_a_mac_is_answered_first_and_its_failure_ends_the_stream, |bench: Bench| async move {
+    let mut config = bench.shim("Emulated");
+    // One worker. A second one would open its session under the exclusive lock, for which all calls wait.
+    config.settings.sessions = 3;
+    let device = Device::open_with(bench, config).await;
+    let (token, cmac) = (&device.token, Mechanism::plain(CKM_AES_CMAC));
+    let key = session_key_for_macs(token).await;
     let mac = token.operate(key(), &UseKind::Sign, &cmac, &[7; 200]).await.expect("a MAC");
     let beside_busy_worker = token.begin_stream(key(), UseKind::Sign, cmac.clone(), 0).await.expect("begins");
     device.set_rules("C_GenerateRandom hang");
