@@ -218,7 +218,8 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         | R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_) | K::ListFingerprints(_)) => {
             READS
         }
-        R::Renew | R::Random { .. } | R::Reseal { .. } | R::Stream { .. } => USES,
+        R::Stream { .. } => DrawnIfReal,
+        R::Renew | R::Random { .. } | R::Reseal { .. } => USES,
         R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => OFFICER,
     }
 }

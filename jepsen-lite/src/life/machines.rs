@@ -301,6 +301,7 @@ impl Life<'_> {
             (self.approvals.is_later_approved, self.approvals.may_have_leftovers) = (None, true);
             self.watches.clear();
             self.ring.restart();
+            self.mac = None;
             self.earlier_revisions.clear();
             self.count("disks rolled back");
         }

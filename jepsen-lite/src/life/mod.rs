@@ -11,6 +11,7 @@ mod declared; // `apply` and `export`
 mod generator; // draws the next step
 mod guards; // ways around the guards of a key
 mod machines; // kills, rollbacks, joins, removals and upgrades
+mod macs; // a MAC in parts, with real members only
 mod model; // the states that the group may be in (pure)
 mod operations; // the table of all operations
 mod peers; // members that leave, or are replaced with a join secret

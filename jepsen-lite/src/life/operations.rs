@@ -30,7 +30,7 @@ pub enum Topic {
     Declared,
     /// The same in each third simulated life.
     Approvals,
-    /// The same, but only with real members, because the library blocks on real sockets.
+    /// The same, but only with real members, because the library blocks on real sockets, and simulated tokens take no parts.
     Real,
 }
 
@@ -228,5 +228,6 @@ operations! {
         2 "leave-and-return" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Membership);
         25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "use"]), Serial]
             |life, s| life.ring_step(s.machine(0), s.word(1), s.number(2));
+        20 "mac" [Running, Key] |life, s| life.next_mac(s.machine(0), &s.place(1));
     }
 }

@@ -99,7 +99,7 @@ impl Life<'_> {
     }
 
     /// The group's keys, if every member that the library can reach has the same, and no change is in progress.
-    fn certain_keys(&self, at: usize) -> Option<Vec<Key>> {
+    pub fn certain_keys(&self, at: usize) -> Option<Vec<Key>> {
         let is_certain = self.running().iter().all(|machine| self.confirmed.contains_key(machine))
             && !self.model.may_have_forked
             && self.model.undecided() == 0;

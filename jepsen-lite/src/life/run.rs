@@ -4,6 +4,7 @@ use super::approvals::Approvals;
 use super::backups::Backup;
 use super::generator::Generator;
 use super::machines::{Machine, Snapshot};
+use super::macs::OpenMac;
 use super::model::Model;
 use super::ring::Ring;
 use super::script::{Argument, Step};
@@ -123,6 +124,7 @@ pub struct Life<'a> {
     /// What `status` has to say after this step about values that the last backup lacks.
     pub has_newer_values: Option<bool>,
     pub ring: Ring,
+    pub mac: Option<OpenMac>,
     pub approvals: Approvals,
     files: u32,
     counts: &'a mut Counts,
@@ -161,6 +163,7 @@ pub fn live(
         earlier_revisions: BTreeMap::new(),
         has_newer_values: None,
         ring: Ring::default(),
+        mac: None,
         approvals: Approvals::default(),
         files: 0,
         counts,

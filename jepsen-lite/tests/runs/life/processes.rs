@@ -197,6 +197,13 @@ fn key_ring_decrypts_exactly_with_the_versions_that_exist() {
 }
 
 #[test]
+fn mac_in_parts_outlives_its_member_but_not_its_key() {
+    let script: Script = include_str!("macs.life").parse().expect("is a script");
+    let counts = assert_passes(script.seed, &Steps::Given(&script.steps));
+    assert_eq!(["MACs finished", "MACs without their key"].map(|name| counts[name]), [4, 1]);
+}
+
+#[test]
 fn peers_return_after_a_removal_and_after_the_loss_of_a_disk() {
     let script: Script = include_str!("peers.life").parse().expect("is a script");
     let counts = assert_passes(script.seed, &Steps::Given(&script.steps));

@@ -1,0 +1,113 @@
+//! A MAC in parts that stays open across other steps. A member acknowledges a part before its token has added it, so
+//! whatever happens then must not give a MAC that lacks the part.
+
+use super::run::{Check, Checked, Life};
+use super::site::block_on;
+use super::state::Place;
+use cryptoki_sys::CKM_AES_CMAC;
+use keyraft_client::objects::ObjectClient;
+use keyraft_client::session::CallResult;
+use keyraft_client::stream::{SendStep, Stream};
+use keyraft_core::domain::{Mechanism, ObjectId, UseKind};
+use keyraft_core::limits::REPLAY_MAX_BYTES;
+use keyraft_node::exit::CommandError;
+use keyraft_node::member_client::Requests;
+use keyraft_protocol::{ApiError, KeyRef, RetryAdvice, SecretBytes, SlotRequest, StreamStep};
+
+/// The token gets the first part at once, and the second one after its acknowledgement.
+const FIRST_PARTS: [&[u8]; 2] = [b"the first part, ", b"the second one, "];
+const LAST_PART: &[u8] = b"and the last";
+
+pub struct OpenMac {
+    stream: Stream,
+    object: ObjectId,
+    /// The value of the key.
+    value: u32,
+    partition: String,
+    /// What one call makes of all parts.
+    expected: Vec<u8>,
+}
+
+struct Sender<'a> {
+    objects: ObjectClient<Requests<'a>>,
+    key: ObjectId,
+}
+
+impl SendStep for Sender<'_> {
+    async fn send_step(&self, kind: UseKind, step: StreamStep) -> CallResult {
+        let (key, mechanism) = (KeyRef::Object(self.key), Mechanism::plain(CKM_AES_CMAC));
+        Ok(self.objects.call(SlotRequest::Stream { key, kind, mechanism, step }).await?)
+    }
+}
+
+impl<'a> Sender<'a> {
+    async fn new(member: Requests<'a>, partition: &str, key: ObjectId) -> Result<Self, CommandError> {
+        let partition = partition.parse().map_err(CommandError::unexpected)?;
+        Ok(Self { objects: member.objects()?.in_partition_named(&partition).await?, key })
+    }
+
+    /// Returns the stream, and the MAC that it has to end with.
+    async fn begin(&self) -> Result<(Stream, Vec<u8>), ApiError> {
+        let mechanism = Mechanism::plain(CKM_AES_CMAC);
+        let mut stream = Stream::new(UseKind::Sign, &mechanism, REPLAY_MAX_BYTES);
+        let whole = SecretBytes([&FIRST_PARTS.concat(), LAST_PART].concat().into());
+        let (expected, _) = self.objects.use_key(self.key, UseKind::Sign, mechanism, whole).await?;
+        for part in FIRST_PARTS {
+            stream.update(self, part, &mut Vec::new()).await?;
+        }
+        Ok((stream, expected.0.to_vec()))
+    }
+
+    async fn finish(&self, mut stream: Stream) -> Result<Vec<u8>, ApiError> {
+        let mut mac = Vec::new();
+        let mut result = stream.update(self, LAST_PART, &mut mac).await;
+        if result.is_ok() {
+            result = stream.finish(self, UseKind::Sign, &mut mac).await;
+        }
+        stream.close(self).await;
+        Ok(result.map(|()| mac)?)
+    }
+}
+
+impl Life<'_> {
+    /// Finishes the open MAC, and begins one with the key at this place.
+    pub fn next_mac(&mut self, at: usize, place: &Place) -> Checked {
+        let Some(keys) = self.certain_keys(at) else { return Ok(()) };
+        let (socket, handles) = (self.site.socket(at), self.confirmed[&at].handles.clone());
+        let member = Requests::new(&socket, self.patience(3));
+        if let Some(OpenMac { stream, object, value, partition, expected }) = self.mac.take()
+            && let Ok(sender) = block_on(self.site, Sender::new(member, &partition, object))
+        {
+            let exists = handles.get(&object) == Some(&value)
+                && keys.iter().any(|key| key.value == value && key.place.partition == partition);
+            match (block_on(self.site, sender.finish(stream)), exists) {
+                (Ok(mac), true) if mac == expected => self.count("MACs finished"),
+                (Err(error), false) if error.is_not_found() => self.count("MACs without their key"),
+                // Processes on a busy machine can be too slow.
+                (Err(error), _) if error.is_stream_lost() || error.retry_advice() != RetryAdvice::Fail => {}
+                (result, exists) => {
+                    let key = if exists { "existing" } else { "missing" };
+                    return Check::Effects.fails(format!(
+                        "the MAC {expected:?} with the {key} key of value {value} ends as {result:?}"
+                    ));
+                }
+            }
+        }
+        let Some(key) = keys.iter().find(|key| key.place == *place) else { return Ok(()) };
+        let Some((&object, &value)) = handles.iter().find(|(_, value)| **value == key.value) else {
+            return Ok(());
+        };
+        let begin = async {
+            Ok::<_, CommandError>(Sender::new(member, &place.partition, object).await?.begin().await?)
+        };
+        match block_on(self.site, begin) {
+            Ok((stream, expected)) => {
+                let partition = place.partition.clone();
+                self.mac = Some(OpenMac { stream, object, value, partition, expected });
+            }
+            // A key may be restricted to encryption.
+            Err(error) => self.note(format_args!("m{at}: no MAC begins with {place}: {error}")),
+        }
+        Ok(())
+    }
+}
