@@ -389,7 +389,11 @@ fn remove_partial_objects(session: &Session) -> Result<BTreeMap<Tag, Vec<Handle>
 fn remove_empty_keys(session: &session::Session, found: &mut BTreeMap<Tag, Vec<Handle>>) -> Result<()> {
     let lacking = |attribute| retry(|| session.find(&Template::default().bytes(attribute, &[])));
     // The search fails if the value of any key is damaged, which must not keep the member from starting.
-    let empty = [A::VALUE, A::MODULUS].map(|attribute| lacking(attribute).unwrap_or_default()).concat();
+    let skip = |fault: Fault| {
+        tracing::info!(error = %TokenError::from(fault), "the token cannot be searched for half-created keys");
+        Vec::new()
+    };
+    let empty = [A::VALUE, A::MODULUS].map(|attribute| lacking(attribute).unwrap_or_else(skip)).concat();
     let own = found.iter_mut().filter(|(tag, _)| !matches!(tag, Tag::Key(..)));
     let removed = Vec::from_iter(own.flat_map(|(_, keys)| keys.extract_if(.., |key| empty.contains(key))));
     found.retain(|_, keys| !keys.is_empty());
