@@ -1,9 +1,9 @@
-//! A MAC in parts that stays open across other steps. A member acknowledges a part before its token has added it, so
-//! whatever happens then must not give a MAC that lacks the part.
+//! A MAC in parts that stays open across other steps. Whether it continues at its member or is replayed at another one,
+//! it has to equal the MAC of one call.
 
 use super::run::{Check, Checked, Life};
 use super::site::block_on;
-use super::state::Place;
+use super::state::{Key, Permissions, Place};
 use cryptoki_sys::CKM_AES_CMAC;
 use keyraft_client::objects::ObjectClient;
 use keyraft_client::session::CallResult;
@@ -12,7 +12,7 @@ use keyraft_core::domain::{Mechanism, ObjectId, UseKind};
 use keyraft_core::limits::REPLAY_MAX_BYTES;
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::Requests;
-use keyraft_protocol::{ApiError, KeyRef, RetryAdvice, SecretBytes, SlotRequest, StreamStep};
+use keyraft_protocol::{ApiError, FailureKind, KeyRef, SecretBytes, SlotRequest, StreamStep};
 
 /// The token gets the first part at once, and the second one after its acknowledgement.
 const FIRST_PARTS: [&[u8]; 2] = [b"the first part, ", b"the second one, "];
@@ -69,9 +69,19 @@ impl<'a> Sender<'a> {
     }
 }
 
+/// On a busy machine, a step can time out twice, which ends the stream. A member can also miss heartbeats.
+fn may_be_too_slow(error: &ApiError) -> bool {
+    use FailureKind::{Busy, Deadline, MemberLost, NoQuorum, NotInSync};
+    error.is_stream_lost() || matches!(error.kind, Busy | Deadline | MemberLost | NoQuorum | NotInSync)
+}
+
 impl Life<'_> {
     /// Finishes the open MAC, and begins one with the key at this place.
     pub fn next_mac(&mut self, at: usize, place: &Place) -> Checked {
+        if self.certain_keys(at).is_none() {
+            self.pause(self.patience(1))?;
+            self.check()?;
+        }
         let Some(keys) = self.certain_keys(at) else { return Ok(()) };
         let (socket, handles) = (self.site.socket(at), self.confirmed[&at].handles.clone());
         let member = Requests::new(&socket, self.patience(3));
@@ -83,8 +93,7 @@ impl Life<'_> {
             match (block_on(self.site, sender.finish(stream)), exists) {
                 (Ok(mac), true) if mac == expected => self.count("MACs finished"),
                 (Err(error), false) if error.is_not_found() => self.count("MACs without their key"),
-                // Processes on a busy machine can be too slow.
-                (Err(error), _) if error.is_stream_lost() || error.retry_advice() != RetryAdvice::Fail => {}
+                (Err(error), _) if may_be_too_slow(&error) => self.count("MACs given up"),
                 (result, exists) => {
                     let key = if exists { "existing" } else { "missing" };
                     return Check::Effects.fails(format!(
@@ -93,20 +102,17 @@ impl Life<'_> {
                 }
             }
         }
-        let Some(key) = keys.iter().find(|key| key.place == *place) else { return Ok(()) };
+        let signs = |key: &&Key| key.place == *place && key.permits == Permissions::USUAL;
+        let Some(key) = keys.iter().find(signs) else { return Ok(()) };
         let Some((&object, &value)) = handles.iter().find(|(_, value)| **value == key.value) else {
             return Ok(());
         };
-        let begin = async {
-            Ok::<_, CommandError>(Sender::new(member, &place.partition, object).await?.begin().await?)
-        };
-        match block_on(self.site, begin) {
-            Ok((stream, expected)) => {
-                let partition = place.partition.clone();
-                self.mac = Some(OpenMac { stream, object, value, partition, expected });
-            }
-            // A key may be restricted to encryption.
-            Err(error) => self.note(format_args!("m{at}: no MAC begins with {place}: {error}")),
+        let partition = place.partition.clone();
+        let Ok(sender) = block_on(self.site, Sender::new(member, &partition, object)) else { return Ok(()) };
+        match block_on(self.site, sender.begin()) {
+            Ok((stream, expected)) => self.mac = Some(OpenMac { stream, object, value, partition, expected }),
+            Err(error) if may_be_too_slow(&error) => self.count("MACs given up"),
+            Err(error) => return Check::Effects.fails(format!("no MAC begins with {place}: {error}")),
         }
         Ok(())
     }
