@@ -5,11 +5,12 @@ cd "$(dirname "$0")/.."
 
 parts=(upgrade inputs crashes faults cloning sites scenarios seeds modes keys large)
 target=${CARGO_TARGET_DIR:-target}
-failed=()
+failures=$(mktemp)
+trap 'rm "$failures"' EXIT
 
 step() {
     local start=$SECONDS result=passed
-    "$@" </dev/null || { result=FAILED && failed+=("$*"); }
+    "$@" </dev/null || { result=FAILED && echo "$*" >>"$failures"; }
     echo "soak: $result after $((SECONDS - start)) s: $*"
 }
 
@@ -29,7 +30,7 @@ soak_upgrade() {
     build
     for release in 25d98fc3 fdd1f670; do
         source=$(dev/previous-release.sh "$release")
-        KEYRAFT_PREVIOUS_RELEASE=$source/target/debug run_tests --test group -- upgrade::rolling --nocapture
+        step env KEYRAFT_PREVIOUS_RELEASE="$source/target/debug" cargo test --workspace --test group -- upgrade::rolling --nocapture
     done
     KEYRAFT_EARLIER_PACKAGES=$source/target/packages step make build test-packages BINARIES="$target/debug"
 }
@@ -98,5 +99,12 @@ soak_large() { step make bench-large; }
 for part; do
     [[ " ${parts[*]} " == *" $part "* ]] || { echo "There is no part '$part'. The parts are: ${parts[*]}" >&2; exit 2; }
 done
-for part; do "soak_$part"; done
-[[ ${#failed[@]} -eq 0 ]] || { printf 'FAILED: %s\n' "${failed[@]}" >&2; exit 1; }
+for part; do
+    # A failed build ends only its part. In a condition, bash would ignore `set -e`.
+    set +e
+    (set -e; "soak_$part")
+    status=$?
+    set -e
+    [[ $status -eq 0 ]] || echo "the part $part, which has ended early" >>"$failures"
+done
+[[ ! -s $failures ]] || { sed 's/^/FAILED: /' "$failures" >&2; exit 1; }
