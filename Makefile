@@ -190,10 +190,10 @@ bench-programs:
 	cp $(TARGET)/release/libkeyraft_shim.so $(MEASURED)
 
 bench: deps-bench bench-addresses
-	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED))
+	$(TARGET)/release/keyraft-bench
 
 bench-large: bench-programs
-	$(TARGET)/release/keyraft-bench --programs $(abspath $(MEASURED)) --only large
+	$(TARGET)/release/keyraft-bench --only large
 
 # Only the code that forms the groups and calls the module is a test build.
 bench-addresses: deps-rest bench-programs

@@ -55,7 +55,7 @@ struct Options {
     /// Run only this benchmark (repeatable)
     #[arg(long, value_name = "NAME")]
     only: Vec<Bench>,
-    /// Directory with the keyraft and libkeyraft_pkcs11.so to measure [default: that of this program]
+    /// Directory with the keyraft and libkeyraft_pkcs11.so to measure [default: that of 'make bench-programs']
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
     /// Path of OpenBao's program [default: the one that 'make deps-bench' installs]

@@ -10,6 +10,9 @@ use std::process::Command;
 const DIRECTORY: &str = "KEYRAFT_BENCH_PROGRAMS";
 const PROGRAM: &str = "keyraft";
 const MODULE: &str = "libkeyraft_pkcs11.so";
+/// Where `make bench-programs` puts them, seen from this program.
+const BUILT: &str =
+    if cfg!(target_arch = "aarch64") { "../measured/arm64-glibc" } else { "../measured/amd64-glibc" };
 
 /// Selects the program and the module of this directory. Executes this program again, which is the only safe way to
 /// change its own environment.
@@ -42,7 +45,7 @@ pub fn module() -> PathBuf {
 fn measured_file(name: &str) -> PathBuf {
     match std::env::var_os(DIRECTORY) {
         Some(dir) => Path::new(&dir).join(name),
-        None => own_path().unwrap_or_default().with_file_name(name),
+        None => own_path().unwrap_or_default().with_file_name(BUILT).join(name),
     }
 }
 
@@ -60,6 +63,6 @@ pub fn built_file(name: &str, package: &str) -> Result<PathBuf, CommandError> {
     if path.is_file() {
         return Ok(path);
     }
-    let remedy = format!("build it: cargo build --release --package {package}");
+    let remedy = format!("build it: cargo build --profile bench --package {package}");
     Err(CommandError::usage(format!("{} is missing", path.display()), remedy))
 }
