@@ -2,6 +2,7 @@
 
 use crate::Fallible;
 use crate::members::write_private;
+use keyraft_core::text::to_pem;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -24,8 +25,8 @@ impl CertificateFiles {
     pub fn create(dir: &Path) -> Fallible<Self> {
         let own = rcgen::generate_simple_self_signed([LOOPBACK.to_string()])?;
         let (certificate, key) = (dir.join("certificate.pem"), dir.join("key.pem"));
-        write_private(&certificate, &own.cert.pem())?;
-        write_private(&key, &own.signing_key.serialize_pem())?;
+        write_private(&certificate, &to_pem("CERTIFICATE", own.cert.der()))?;
+        write_private(&key, &to_pem("PRIVATE KEY", own.signing_key.serialized_der()))?;
         Ok(Self { certificate, key })
     }
 
