@@ -104,7 +104,8 @@ train() {
     merge=$(command -v "$(rustc --print target-libdir)/../bin/llvm-profdata" || command -v "llvm-profdata-$llvm") ||
         fail "llvm-profdata is missing: install llvm-$llvm, or run 'rustup component add llvm-tools'." \
             "PGO=no builds slower binaries without it."
-    # The counters are placed before the link, so the slow optimization of the whole program would not change the counts.
+    # The counters are placed before the link, so this build skips the slow optimization of the whole program. Only the
+    # five small functions of main.rs then lose their counts, and LLVM warns of a hash mismatch for each.
     ZIG=${zig[0]} CARGO_ZIGBUILD_ZIG_PATH=$PWD/counting-zig.sh RUSTFLAGS="$RUSTFLAGS -C profile-generate" MODULE_ONLY='' \
         compile_both "$1" -C opt-level=0
     inputs=$(cat train.py "$out/$1"/* | sha256sum)
