@@ -9,7 +9,8 @@ use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, KeyRef, SecretBytes, SlotRequest, StreamStep};
 use zeroize::Zeroizing;
 
-struct StepSender<'a, R> {
+/// Sends the steps of a [`Stream`] for one key and mechanism.
+pub struct StepSender<'a, R> {
     client: &'a ObjectClient<R>,
     key: ObjectId,
     mechanism: Mechanism,
@@ -23,6 +24,11 @@ impl<R: SendRequest> SendStep for StepSender<'_, R> {
 }
 
 impl<R: SendRequest> ObjectClient<R> {
+    /// For a caller that runs a [`Stream`] itself.
+    pub fn step_sender(&self, key: ObjectId, mechanism: Mechanism) -> StepSender<'_, R> {
+        StepSender { client: self, key, mechanism }
+    }
+
     pub(super) async fn use_key_in_parts(
         &self,
         key: ObjectId,
@@ -36,7 +42,7 @@ impl<R: SendRequest> ObjectClient<R> {
             return Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text));
         }
         let mut stream = Stream::new(kind.clone(), &mechanism, limits::REPLAY_MAX_BYTES);
-        let sender = StepSender { client: self, key, mechanism };
+        let sender = self.step_sender(key, mechanism);
         let output = stream.run(&sender, kind, data).await;
         sender.end(stream, output).await
     }
@@ -58,7 +64,7 @@ impl<R: SendRequest> ObjectClient<R> {
             return Ok(self.use_key(key, kind, mechanism, SecretBytes(piece)).await?);
         }
         let mut stream = Stream::new(kind.clone(), &mechanism, full);
-        let (sender, mut mac) = (StepSender { client: self, key, mechanism }, Vec::new());
+        let (sender, mut mac) = (self.step_sender(key, mechanism), Vec::new());
         let result = loop {
             let sent = stream.update(&sender, &piece, &mut mac).await;
             match sent {

@@ -21,6 +21,7 @@ pub use crate::session::Found;
 pub use crate::session::SendRequest;
 pub use encapsulation::SharedSecret;
 pub use keyraft_protocol::ObjectRow;
+pub use long_data::StepSender;
 pub use mechanism::{NamedMechanism, Purpose};
 pub use template::{NewObject, of_public_key};
 pub use values::ValueError;
