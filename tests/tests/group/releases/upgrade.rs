@@ -193,34 +193,56 @@ async fn rolling_upgrade_keeps_restores_of_keys_truthful() {
     for line in ["key create aes:256 --label kept", "backup create keys.backup"] {
         commands::run(&group, 0, line, Exit::Done).await;
     }
-    let compares_keys = group.status(0).await.feature_level.supports(Feature::Fingerprints);
-    let restore = "backup restore keys.backup --recovery-key recovery.key --key kept";
+    let old_level = group.status(0).await.feature_level;
+    new.select(&mut group);
+    if old_level.supports(Feature::BackupRecords) {
+        check_restores_with_old_members(&mut group, &new, new_release, old_level).await;
+    } else {
+        for index in 0..3 {
+            let text = commands::run(&group, 0, RESTORE_KEY, Exit::Refused).await;
+            assert!(text.contains("feature level 4"), "{text}");
+            new.install(&mut group, index, new_release).await;
+        }
+        wait_for_level(&group, new_release.newest_level).await;
+        assert!(commands::run(&group, 0, RESTORE_KEY, Exit::Done).await.contains("already exists"));
+    }
+    commands::run(&group, 0, "key delete kept", Exit::Done).await;
+    assert!(commands::run(&group, 0, RESTORE_KEY, Exit::Done).await.contains("was restored"));
+    assert_eq!(list(&group.members[0].socket).await.len(), 1);
+}
+
+const RESTORE_KEY: &str = "backup restore keys.backup --recovery-key recovery.key --key kept";
+
+/// The key exists. It is restored at an old primary, and then through an old member at an upgraded primary.
+async fn check_restores_with_old_members(
+    group: &mut Group,
+    new: &Build,
+    new_release: Release,
+    old_level: FeatureLevel,
+) {
+    let compares_keys = old_level.supports(Feature::Fingerprints);
     let check_old_member = async |group: &Group| {
         let (exit, expected) = if compares_keys {
             (Exit::Done, "already exists")
         } else {
             (Exit::Refused, "cannot compare keys")
         };
-        let text = commands::run(group, 0, restore, exit).await;
+        let text = commands::run(group, 0, RESTORE_KEY, exit).await;
         assert!(text.contains(expected) && !text.contains("delete"), "{text}");
     };
-    new.select(&mut group);
-    check_old_member(&group).await;
+    check_old_member(group).await;
     if !compares_keys {
-        let text = commands::run(&group, 0, "member can-stop m2", Exit::CheckFailed).await;
+        let text = commands::run(group, 0, "member can-stop m2", Exit::CheckFailed).await;
         assert!(text.contains("cannot tell") && !text.contains("quorum"), "{text}");
     }
 
-    new.install(&mut group, 1, new_release).await;
-    commands::make_primary(&group, 1).await;
-    check_old_member(&group).await;
+    new.install(group, 1, new_release).await;
+    commands::make_primary(group, 1).await;
+    check_old_member(group).await;
     for (at, options) in [(0, " --allow-duplicate"), (1, "")] {
-        let text = commands::run(&group, at, &format!("{restore}{options}"), Exit::Done).await;
+        let text = commands::run(group, at, &format!("{RESTORE_KEY}{options}"), Exit::Done).await;
         assert!(text.contains("already exists"), "{text}");
     }
-    commands::run(&group, 0, "key delete kept", Exit::Done).await;
-    assert!(commands::run(&group, 0, restore, Exit::Done).await.contains("was restored"));
-    assert_eq!(list(&group.members[0].socket).await.len(), 1);
 }
 
 const CREATE_POST_QUANTUM: &[&str] = &["key", "create", "ml-dsa:65", "--label", "quantum"];
