@@ -3,13 +3,13 @@
 use keyraft_core::domain::{MemberId, VirtualAddress};
 use keyraft_protocol::AddressState;
 
-/// The first ready member of the order. Without preemption, the last holder comes before it.
+/// The first ready member of the order. A holder that may not be preempted comes before it.
 pub(super) fn choose_holder(
     address: &VirtualAddress,
     ready: impl IntoIterator<Item = MemberId>,
-    last_holder: Option<MemberId>,
+    not_preempted: Option<MemberId>,
 ) -> Option<MemberId> {
-    let keeps = |member| !address.preempt && last_holder == Some(member);
+    let keeps = |member| not_preempted == Some(member);
     let ranked = ready.into_iter().filter_map(|member| Some((!keeps(member), address.rank(member)?, member)));
     ranked.min().map(|(.., member)| member)
 }

@@ -2,7 +2,7 @@
 
 use super::choice::choose_holder;
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
-use keyraft_core::limits::ADDRESS_LEASE_WAIT;
+use keyraft_core::limits::{ADDRESS_LEASE_WAIT, ADDRESS_PREEMPT_DELAY};
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{AddressLeases, AddressOffer, LastLease, LeaseId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +24,8 @@ struct Row {
     /// When that lease has certainly ended.
     free_at: Instant,
     last_holder: Option<MemberId>,
+    /// From when a preferred member may take the address from the last holder.
+    preempt_at: Instant,
     /// Until when each member counts as ready.
     ready_until: BTreeMap<MemberId, Instant>,
 }
@@ -63,7 +65,8 @@ impl LeaseTable {
             }
             row.note_last_lease(address, from, offer.lease, id, now);
             let ready = row.ready_until.keys().copied().filter(|member| in_sync.contains(member));
-            if choose_holder(address, ready, row.last_holder) != Some(from) {
+            let not_preempted = row.last_holder.filter(|_| !address.preempt || now < row.preempt_at);
+            if choose_holder(address, ready, not_preempted) != Some(from) {
                 continue;
             }
             let is_free = row.free_at <= now || mutant::is_on(Mutant::GrantAddressEarly);
@@ -84,6 +87,7 @@ impl Row {
             lease: None,
             free_at: now + ADDRESS_LEASE_WAIT,
             last_holder: None,
+            preempt_at: now,
             ready_until: BTreeMap::new(),
         }
     }
@@ -113,6 +117,10 @@ impl Row {
     }
 
     fn record_lease(&mut self, holder: MemberId, id: LeaseId, now: Instant) {
+        let is_renewal = now < self.free_at && self.lease.is_some_and(|(last, _)| last == holder);
+        if !is_renewal {
+            self.preempt_at = now + ADDRESS_PREEMPT_DELAY;
+        }
         self.lease = Some((holder, id));
         self.free_at = now + ADDRESS_LEASE_WAIT;
         self.last_holder = Some(holder);

@@ -3,7 +3,9 @@
 use super::{AddressHost, Holder, LeaseTable, PeerStates};
 use keyraft_core::clock::{BootTime, Clock};
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
-use keyraft_core::limits::{ADDRESS_LEASE, ADDRESS_LEASE_WAIT, LEASE_REQUEST_INTERVAL};
+use keyraft_core::limits::{
+    ADDRESS_LEASE, ADDRESS_LEASE_WAIT, ADDRESS_PREEMPT_DELAY, LEASE_REQUEST_INTERVAL,
+};
 use keyraft_protocol::{AddressLeaseRequest, AddressLeases};
 use parking_lot::Mutex;
 use proptest::prelude::*;
@@ -186,6 +188,26 @@ fn without_preemption_the_holder_stays_after_a_long_election() {
     assert_eq!(group.run(&[0, 1, 2]), [2]);
 }
 
+/// The members of a site return one after another. Two moves in a row would end the calls that both interrupt.
+#[test]
+fn address_that_has_just_moved_is_not_preempted() {
+    for has_election in [false, true] {
+        let mut group = Group::new(true);
+        assert_eq!([group.run(&[2]), group.run(&[2])], [[2], [2]]);
+        [1, 2, 2, 1, 1].into_iter().for_each(|member| group.run_round(member, true));
+        if has_election {
+            group.elect();
+        }
+        let end = group.now + ADDRESS_PREEMPT_DELAY;
+        while group.now < end {
+            (0..3).for_each(|member| group.run_round(member, true));
+            assert_eq!(group.answering(), [1]);
+            group.wait(LEASE_REQUEST_INTERVAL);
+        }
+        assert_eq!(group.run(&[0, 1, 2]), [0]);
+    }
+}
+
 #[test]
 fn released_address_moves_without_waiting() {
     let mut group = Group::new(true);
@@ -217,6 +239,7 @@ fn each_partition_has_one_holder_if_the_address_is_taken_without_a_quorum() {
     group.elect();
     group.run_round(1, true);
     assert_eq!(group.answering(), [1], "the return of the quorum does not interrupt it");
+    assert_eq!(group.run(&[1]), [1]);
     assert_eq!(group.run(&[0, 1, 2]), [0]);
 }
 
@@ -283,6 +306,11 @@ proptest! {
                 Step::Wait(time) => group.wait(time),
             }
             prop_assert!(group.answering().len() <= 1, "{:?} after {step:?}", group.answering());
+        }
+        if preempt {
+            // The last holder keeps it for a while.
+            group.run(&[0, 1, 2]);
+            prop_assert_eq!(group.run(&[0, 1, 2]), [0]);
         }
         prop_assert_eq!(group.run(&[0, 1, 2]).len(), 1, "one member holds it when the faults end");
     }

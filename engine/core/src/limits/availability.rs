@@ -237,6 +237,9 @@ pub const INTERFACE_NAME_MAX_BYTES: usize = 15;
 pub const ADDRESS_LEASE: Duration = Duration::from_millis(800);
 /// How long a primary assumes that such a lease is valid: a tenth longer, for clock rates and the kernel's tick.
 pub const ADDRESS_LEASE_WAIT: Duration = Duration::from_millis(880);
+/// How long a new holder keeps an address from a preferred member. Each move breaks the connections to the address, and a
+/// call ends when its connection has broken twice. So the calls that one move has interrupted must finish first.
+pub const ADDRESS_PREEMPT_DELAY: Duration = Duration::from_secs(2);
 /// Timeout of a lease request. Slower answers could not renew a lease before the previous one ends.
 pub const ADDRESS_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 /// How often a member asks the primary while an address moves to it or away from it.
