@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 impl Consensus {
     /// Starts an election once the lease of this leader has expired and `delay` has passed, unless the
-    /// leader is heard again or a new term starts before.
+    /// leader is heard again, a new term starts, or this member supports another candidate before.
     pub async fn campaign_after_lease(&self, lost: MemberId, delay: std::time::Duration) {
         let mut leadership = self.leadership();
         let initial = *leadership.borrow_and_update();
@@ -26,8 +26,11 @@ impl Consensus {
         let lease = lease_ends();
         sleep_until(lease + delay).await;
         for _ in 0..FAST_ELECTION_TRIES {
-            let now = *leadership.borrow_and_update();
-            if now.term != initial.term || now.leader != Some(lost) || lease_ends() > lease {
+            // `leadership` shows a new term only once its vote is on disk. A campaign meanwhile would depose its winner.
+            let term = self.inner.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
+            let has_election =
+                term.ok() != Some(initial.term) || self.inner.rpc_server.has_voted_since(lease);
+            if has_election || leadership.borrow_and_update().leader != Some(lost) || lease_ends() > lease {
                 return;
             }
             if self.inner.raft.trigger().elect(true).await.is_err() {

@@ -48,6 +48,8 @@ pub(super) struct RpcServer {
     disk_full_logged: AtomicBool,
     #[new(default)]
     last_contact: Mutex<Option<(MemberId, Instant)>>,
+    #[new(default)]
+    last_granted_vote: Mutex<Option<Instant>>,
 }
 
 /// A partly received snapshot.
@@ -114,6 +116,11 @@ impl RpcServer {
     /// When the leader was last heard, and which member it was.
     pub(super) fn last_leader_contact(&self) -> Option<(MemberId, Instant)> {
         *self.last_contact.lock()
+    }
+
+    /// True if this member has granted a vote or a pre-vote at this time or later.
+    pub(super) fn has_voted_since(&self, moment: Instant) -> bool {
+        *self.last_granted_vote.lock() >= Some(moment)
     }
 
     pub(super) async fn handle(
@@ -267,7 +274,11 @@ impl RpcServer {
             RaftCall::PreVote => self.raft.pre_vote(request).await,
             _ => self.raft.vote(request).await,
         };
-        Ok(answer.map_err(ConsensusError::stopped)?.into())
+        let reply = VoteReply::from(answer.map_err(ConsensusError::stopped)?);
+        if reply.granted {
+            *self.last_granted_vote.lock() = Some(Instant::now());
+        }
+        Ok(reply)
     }
 
     async fn transfer(&self, from: MemberId, body: &[u8]) -> Result<TransferResponse, ConsensusError> {

@@ -29,6 +29,20 @@ fn killed_primary_is_replaced_when_its_lease_ends() {
     });
 }
 
+/// The turn of the second candidate comes while the votes for the first are being written.
+#[test]
+fn slow_disks_do_not_split_the_vote_after_a_kill() {
+    scenario(3, |group| {
+        group.advance(MEMBER_DEAD);
+        [1, 2].into_iter().for_each(|member| group.machine(member).disk.set_sync_time(FAST_ELECTION_STEP));
+        let term = group.status(1).term;
+        group.kill(0);
+        wait_for_successor(group, 0);
+        group.advance(ELECTION_MAX);
+        assert_eq!(group.status(1).term, term + 1);
+    });
+}
+
 /// The primary is paused while each follower is sending it a report. The next primary waits for reports.
 #[test]
 fn silent_primary_does_not_remove_healthy_members() {
