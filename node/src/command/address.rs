@@ -112,14 +112,17 @@ async fn add(client: Requests<'_>, address: VirtualAddress) -> Result<CommandOut
     client.change(ClientRequest::ChangeAddress(AddressChange::Add(address.clone()))).await?;
     // Until then, members may still report what followed from the previous settings.
     tokio::time::sleep(limits::ADDRESS_LEASE_WAIT).await;
+    let preempted_by = deadline.min(Clock.now() + limits::ADDRESS_PREEMPT_DELAY);
     // A member that is delayed for a moment misses one round of reports, so one round without a backup is not final.
     let mut had_backups = true;
     loop {
         let row = AddressRow::new(&address, &client.request(typed::health_reports()).await?);
         if !row.holders.is_empty() {
-            return Ok(address_table(&[row]));
-        }
-        if (row.backups.is_empty() && !had_backups) || Clock.now() >= deadline {
+            let will_move = address.preempt && row.has_earlier_backup() && Clock.now() < preempted_by;
+            if !will_move {
+                return Ok(address_table(&[row]));
+            }
+        } else if (row.backups.is_empty() && !had_backups) || Clock.now() >= deadline {
             let what = format!("{address} was added, but no member holds it{}", row.problem_lines());
             let remedy =
                 format!("see 'keyraft address list', or undo this with 'keyraft address remove {address}'");

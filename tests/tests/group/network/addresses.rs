@@ -143,7 +143,9 @@ async fn backup_takes_the_address_over_under_every_fault() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_member_serves_its_own_address_by_order_role_and_preemption() {
     let Some(mut site) = Site::form().await else { return };
-    tokio::join!(site.add(V4, "--order m1,m2"), site.add(V6, "--order m3 --no-preempt"));
+    tokio::join!(site.add(V4, "--order m2,m1"), site.add(V6, "--order m3 --no-preempt"));
+    // m2 has just taken the address, and keeps it for a moment.
+    assert_eq!(site.add(V4, "--order m1,m2").await["holders"], json!(["m1"]));
     site.start_applications(&[V4, V6]).await;
     site.expect("the start", 0, 2).await;
     eventually(async || {

@@ -39,6 +39,12 @@ impl<'a> AddressRow<'a> {
         row
     }
 
+    /// True if a backup comes before the holder in the order.
+    pub fn has_earlier_backup(&self) -> bool {
+        let first = self.backups.first().zip(self.holders.first());
+        first.is_some_and(|(backup, holder)| self.address.rank(*backup) < self.address.rank(*holder))
+    }
+
     /// The problems, each after a line break.
     pub fn problem_lines(&self) -> String {
         self.problems.iter().map(|(member, why)| format!("\n{} at {member}: {why}", self.address)).collect()
@@ -51,11 +57,11 @@ impl<'a> AddressRow<'a> {
             return format!("no member holds {address}: see 'keyraft address list'");
         };
         let is_later = |member: &MemberId| address.rank(*member) > address.rank(*holder);
-        let why = match (self.backups.iter().all(is_later), address.preempt) {
+        let why = match (self.has_earlier_backup(), address.preempt) {
             _ if self.holders.len() > 1 => "they do not hear each other",
-            (true, _) => "it is the first available in its order",
-            (false, true) => "an earlier member has not taken it over yet",
-            (false, false) => "earlier members do not preempt",
+            (false, _) => "it is the first available in its order",
+            (true, true) => "an earlier member has not taken it over yet",
+            (true, false) => "earlier members do not preempt",
         };
         let problems = self.problems.iter().filter(|(member, _)| !is_later(member));
         let problems: String = problems.map(|(member, why)| format!(" ({member}: {why})")).collect();
