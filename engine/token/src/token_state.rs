@@ -11,13 +11,15 @@ use crate::checks::health::HealthCheckKey;
 use crate::device::session::{Device, Role, Session};
 use crate::device::slot_lock::SlotLock;
 use crate::device::tag::Tag;
+use crate::device::template::Template;
 use crate::error::{Fault, retry};
 use crate::objects::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
 use crate::operations::stream_state::OpenStreams;
 use crate::workers::watchdog::RunningCalls;
 use crate::{Result, TokenError, TokenErrorCause};
 use keyraft_core::domain::{
-    CloningKey, ContentKey, Generation, GroupId, LockedSmkId, ObjectId, TokenCapabilities, Version,
+    AttributeType as A, CloningKey, ContentKey, Generation, GroupId, LockedSmkId, ObjectId,
+    TokenCapabilities, Version,
 };
 use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -65,6 +67,15 @@ pub(super) struct LockedSmks {
     pub copies: Vec<(LockedSmkId, Handle)>,
     /// Session copies that unwrap keys as extractable, each with the only SMK for which they may.
     pub opened: BTreeMap<LockedSmkId, (Handle, LockedSmkId)>,
+    /// Those that the token has failed to open. It may have created such a copy anyway.
+    pub possibly_opened: BTreeSet<LockedSmkId>,
+}
+
+impl LockedSmks {
+    /// Those of which the token has or may have an opened copy.
+    pub fn unclosed(&self) -> Vec<LockedSmkId> {
+        self.opened.keys().chain(&self.possibly_opened).copied().collect()
+    }
 }
 
 /// One of the member's RSA keys in the token.
@@ -226,6 +237,14 @@ impl TokenInner {
     /// attempt. The caller holds the exclusive lock.
     pub fn discard(&self, handle: Handle) -> Result<()> {
         retry(|| self.destroy(handle)).map(drop)
+    }
+
+    /// Destroys the session objects with this CKA_ID. A call that fails may have created one without returning its handle,
+    /// and the owner session is not closed after an error. The caller holds the exclusive lock.
+    pub fn destroy_unreported(&self, id: &str, what: &'static str) -> Result<()> {
+        let template = Template::default().bytes(A::ID, id.as_bytes()).flag(A::TOKEN, false);
+        let found = retry(|| self.owner_session.find(&template))?;
+        found.into_iter().try_for_each(|object| self.destroy_own(object, what))
     }
 }
 

@@ -64,7 +64,7 @@ fn many_seeds_with_all_faults_pass_every_checker() {
 fn ceremonies_among_the_faults_pass_every_checker() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let (out, faults) =
-        (dir.path().display().to_string(), "ceremony,new-token,membership,kill,power,partition");
+        (dir.path().display().to_string(), "ceremony,new-token,membership,kill,power,partition,token-lying");
     let output = jepsen_lite(&[
         "run",
         "--rung",

@@ -312,6 +312,34 @@ async fn lying_token_executes_calls_that_it_reports_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lying_token_keeps_no_key_of_a_ceremony() {
+    let model = new_model(4);
+    let token = open(&model);
+    let recovery = crate::RecoveryKey::from_der(&ModelToken::recovery_keys().next().unwrap()).unwrap();
+    let smk = token.create_locked_smk(recovery.public()).await.unwrap();
+    let delivery = token.begin_delivery().await.unwrap();
+    let wrapped = token.encrypt_to(delivery.public(), &recovery.decrypt(&smk.recovery).unwrap()).unwrap();
+    let open_smk = || token.open_locked_smk(&delivery, &smk, &wrapped, smk.id());
+    // This leaves the restricted copy, so that the next call unwraps only the opened one.
+    open_smk().await.unwrap();
+    token.close_locked_smks().await.unwrap();
+
+    model.set_fault(Some(TokenFault::Lies));
+    token.begin_delivery().await.unwrap_err();
+    assert_eq!(model.unwrapping_session_keys(), 1, "only the first transport key");
+    open_smk().await.unwrap_err();
+    assert_eq!((model.unwrapping_session_keys(), token.opened_locked_smks()), (2, vec![smk.id()]));
+    model.set_fault(Some(TokenFault::Lost));
+    token.close_locked_smks().await.unwrap_err();
+    assert_eq!(token.opened_locked_smks(), [smk.id()]);
+
+    model.set_fault(None);
+    token.close_locked_smks().await.unwrap();
+    delivery.end().await.unwrap();
+    assert_eq!((model.unwrapping_session_keys(), token.opened_locked_smks()), (0, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_take_the_configured_time() {
     let (model, token, key) = with_key(5).await;
     let pause = Duration::from_millis(300);

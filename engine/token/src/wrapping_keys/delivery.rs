@@ -21,6 +21,7 @@ use crate::{Result, Token, TokenError};
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism, ObjectClass};
 use keyraft_core::events::Event;
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 const BITS: u16 = 3072;
@@ -30,6 +31,9 @@ const GENERATION: Work = Work::GenerateLarge;
 const NAME: &str = "a transport key";
 const ENDED: TokenError =
     TokenError::BadInput("a delivery whose transport key is not in this token any more");
+
+/// Numbers the one-time keys, because some tokens refuse two objects with the same CKA_ID.
+static DELIVERIES: AtomicU64 = AtomicU64::new(0);
 
 /// A one-time transport key. It is a session object, so it ends with the process. Dropping this destroys it too.
 #[derive(Debug)]
@@ -58,14 +62,17 @@ impl Token {
         let (workers, kept_alive) = (Arc::downgrade(&self.workers), self.workers.owner_kept_alive.clone());
         self.generating(self.with_session(GENERATION, move |inner, _| {
             let mut temporary = TempObjects::new(&inner.owner_session);
+            let id = format!("keyraft-delivery-{}", DELIVERIES.fetch_add(1, Ordering::Relaxed));
             let generated = {
                 // Together these keep the other users of the owner session away, while operations continue.
                 let (_owner, _shared) = (kept_alive.lock(), inner.object_lock.read());
-                generate(&inner.owner_session, &mut temporary, None)
+                let private = private_template(None).bytes(A::ID, id.as_bytes());
+                generate(&inner.owner_session, &mut temporary, &private)
             };
             let _exclusive = inner.object_lock.write();
             drop(temporary);
-            let key = generated?;
+            // If this fails too, the key does no harm: nothing is wrapped for a public key that nobody has seen.
+            let key = generated.inspect_err(|_| drop(inner.destroy_unreported(&id, NAME)))?;
             let private = OneTimeKey(Arc::new(Mutex::new(Some(key.handle))));
             Ok(Delivery { public: key.public.spki().to_vec(), private, workers })
         }))
@@ -111,7 +118,7 @@ impl TokenInner {
             // A write that failed may have stored an object too.
             let tagged = Template::default().bytes(A::ID, tag.text().as_bytes()).flag(A::TOKEN, true);
             session.find(&tagged)?.into_iter().try_for_each(|partial| self.discard(partial))?;
-            generate(session, &mut TempObjects::new(session), Some(tag))
+            generate(session, &mut TempObjects::new(session), &private_template(Some(tag)))
         })?;
         self.state.index.lock().member_keys.insert(tag, key.clone());
         Ok(key.public.spki().to_vec())
@@ -200,12 +207,11 @@ fn private_template(tag: Option<Tag>) -> Template {
     member_key_template(Purpose::Transport, tag.into_iter().fold(private, Template::tagged))
 }
 
-/// Generates a transport key: a token object if it has a tag. Its public half is temporary.
-fn generate(session: &Session, temporary: &mut TempObjects<'_>, tag: Option<Tag>) -> Result<MemberKey> {
+/// Generates a transport key. Its public half is temporary.
+fn generate(session: &Session, temporary: &mut TempObjects<'_>, private: &Template) -> Result<MemberKey> {
     let public =
         template::object(ObjectClass::PublicKey, RSA.key_type(), false).extend(RSA.size_attributes());
-    let private = private_template(tag);
-    let (public, handle) = session.generate_pair(&Mechanism::plain(RSA.generator()), &public, &private)?;
+    let (public, handle) = session.generate_pair(&Mechanism::plain(RSA.generator()), &public, private)?;
     temporary.add(public);
     let public = read_public(session, temporary.add(handle), RSA)?;
     temporary.release(handle);

@@ -83,8 +83,11 @@ impl Token {
                 inner.add_locked_copy(old.id(), unwrap(locked_smk_template(&inner.owner_session, None))?)?;
             }
             inner.close_locked_smk(old.id())?;
-            let opened = unwrap(smk_template(None).flag(A::WRAP, false))?;
-            inner.state.index.lock().locked.opened.insert(old.id(), (opened, to));
+            let template = smk_template(None).flag(A::WRAP, false);
+            let opened = unwrap(template.bytes(A::ID, opened_id(old.id()).as_bytes()));
+            let locked = &mut inner.state.index.lock().locked;
+            locked.possibly_opened.extend(opened.is_err().then(|| old.id()));
+            locked.opened.insert(old.id(), (opened?, to));
             Ok(())
         })
         .await
@@ -96,15 +99,15 @@ impl Token {
     /// The token fails. What it has not destroyed is still listed as opened.
     pub async fn close_locked_smks(&self) -> Result<()> {
         self.exclusively(|inner| {
-            let opened = inner.state.index.lock().locked.opened.clone();
-            opened.into_keys().try_for_each(|id| inner.close_locked_smk(id))
+            let opened = inner.state.index.lock().locked.unclosed();
+            opened.into_iter().try_for_each(|id| inner.close_locked_smk(id))
         })
         .await
     }
 
-    /// The locked SMKs that are opened, from memory.
+    /// The locked SMKs that are opened, or may be after a failure. From memory.
     pub fn opened_locked_smks(&self) -> Vec<LockedSmkId> {
-        self.workers.state.index.lock().locked.opened.keys().copied().collect()
+        self.workers.state.index.lock().locked.unclosed()
     }
 
     /// The group's locked SMKs that are token objects and have not failed [`Token::verify_locked_smk`], from memory.
@@ -142,6 +145,11 @@ impl Token {
         self.exclusively(move |inner| inner.close_locked_smk(id).and_then(|()| inner.destroy_locked_smk(id)))
             .await
     }
+}
+
+/// The CKA_ID of an opened SMK.
+fn opened_id(id: LockedSmkId) -> String {
+    format!("keyraft-opened-{id}")
 }
 
 /// Callers hold the exclusive lock.
@@ -252,6 +260,10 @@ impl TokenInner {
     }
 
     fn close_locked_smk(&self, id: LockedSmkId) -> Result<()> {
+        if self.state.index.lock().locked.possibly_opened.contains(&id) {
+            self.destroy_unreported(&opened_id(id), NAME)?;
+            self.state.index.lock().locked.possibly_opened.remove(&id);
+        }
         let Some((opened, _)) = self.state.index.lock().locked.opened.get(&id).copied() else {
             return Ok(());
         };
