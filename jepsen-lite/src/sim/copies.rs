@@ -2,6 +2,7 @@
 
 use super::simulation::Simulation;
 use crate::limits::{COPY_REFUSAL_TIMEOUT, OBSERVATION_TIMEOUT};
+use keyraft_core::domain::Generation;
 use keyraft_protocol::{Answer, ClientRequest};
 
 /// Starts a copy of a member, and waits until it is refused. The inner error says what went wrong.
@@ -22,7 +23,9 @@ pub fn start(
         if serves(simulation, index)? {
             return Ok(Err(format!("the copy of member {member} serves")));
         }
-        if copies(simulation, index)? == Some(true) && copies(simulation, member)? == Some(false) {
+        if copies(simulation, index)? == Some(true)
+            && (copies(simulation, member)? == Some(false) || has_missed_rotation(simulation, index, member)?)
+        {
             return Ok(Ok(()));
         }
     }
@@ -47,6 +50,19 @@ pub fn end(simulation: &mut Simulation, member: usize) -> Result<Result<(), Stri
 fn copies(simulation: &mut Simulation, index: usize) -> Result<Option<bool>, String> {
     Ok(match simulation.operator_request(index, ClientRequest::Copies, OBSERVATION_TIMEOUT)? {
         Ok(Answer::Copies { is_copy, findings }) if !findings.is_empty() => Some(is_copy),
+        _ => None,
+    })
+}
+
+/// Such a copy cannot connect to the members any more, so they cannot report it.
+fn has_missed_rotation(simulation: &mut Simulation, copy: usize, original: usize) -> Result<bool, String> {
+    let generations = generation(simulation, copy)?.zip(generation(simulation, original)?);
+    Ok(generations.is_some_and(|(of_copy, of_original)| of_copy < of_original))
+}
+
+fn generation(simulation: &mut Simulation, index: usize) -> Result<Option<Generation>, String> {
+    Ok(match simulation.operator_request(index, ClientRequest::Status, OBSERVATION_TIMEOUT)? {
+        Ok(Answer::Status(status)) => Some(status.smk.current),
         _ => None,
     })
 }
