@@ -11,7 +11,6 @@ use crate::checks::health::HealthCheckKey;
 use crate::device::session::{Device, Role, Session};
 use crate::device::slot_lock::SlotLock;
 use crate::device::tag::Tag;
-use crate::device::template::Template;
 use crate::error::{Fault, retry};
 use crate::objects::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
 use crate::operations::stream_state::OpenStreams;
@@ -65,17 +64,9 @@ pub(super) struct LockedSmks {
     pub damaged: BTreeSet<LockedSmkId>,
     /// Session copies with the same restrictions, oldest first.
     pub copies: Vec<(LockedSmkId, Handle)>,
-    /// Session copies that unwrap keys as extractable, each with the only SMK for which they may.
-    pub opened: BTreeMap<LockedSmkId, (Handle, LockedSmkId)>,
-    /// Those that the token has failed to open. It may have created such a copy anyway.
-    pub possibly_opened: BTreeSet<LockedSmkId>,
-}
-
-impl LockedSmks {
-    /// Those of which the token has or may have an opened copy.
-    pub fn unclosed(&self) -> Vec<LockedSmkId> {
-        self.opened.keys().chain(&self.possibly_opened).copied().collect()
-    }
+    /// Session copies that unwrap keys as extractable, each with the only SMK for which they may. None if the token has
+    /// reported a failure, after which it may have the copy anyway.
+    pub opened: BTreeMap<LockedSmkId, Option<(Handle, LockedSmkId)>>,
 }
 
 /// One of the member's RSA keys in the token.
@@ -239,11 +230,10 @@ impl TokenInner {
         retry(|| self.destroy(handle)).map(drop)
     }
 
-    /// Destroys the session objects with this CKA_ID. A call that fails may have created one without returning its handle,
-    /// and the owner session is not closed after an error. The caller holds the exclusive lock.
-    pub fn destroy_unreported(&self, id: &str, what: &'static str) -> Result<()> {
-        let template = Template::default().bytes(A::ID, id.as_bytes()).flag(A::TOKEN, false);
-        let found = retry(|| self.owner_session.find(&template))?;
+    /// Destroys the token objects or the session objects with this CKA_ID. A call that fails may have created one without
+    /// returning its handle, and the owner session is not closed after an error. The caller holds the exclusive lock.
+    pub fn destroy_unreported(&self, id: &str, is_stored: bool, what: &'static str) -> Result<()> {
+        let found = self.owner_session.find_by(A::ID, id, is_stored)?;
         found.into_iter().try_for_each(|object| self.destroy_own(object, what))
     }
 }

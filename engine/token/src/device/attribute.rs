@@ -1,11 +1,24 @@
 //! Reads attributes, and tells errors of the device from answers about the object.
 
+use super::template::Template;
 use crate::backend::{Handle, Session};
-use crate::error::CallResult;
+use crate::error::{CallResult, retry};
 use keyraft_core::domain::AttributeType as A;
 use zeroize::Zeroizing;
 
 impl Session {
+    /// The token objects or the session objects with this CKA_ID or CKA_LABEL. It is read back, because callers destroy
+    /// them, and a token that ignores the template of a search must not lose other objects.
+    pub(crate) fn find_by(&self, name: A, value: &str, is_stored: bool) -> CallResult<Vec<Handle>> {
+        let template = Template::default().bytes(name, value.as_bytes()).flag(A::TOKEN, is_stored);
+        let mut found = Vec::new();
+        for object in retry(|| self.find(&template))? {
+            let own = retry(|| self.read_if_present(object, name))?;
+            found.extend(own.filter(|own| **own == value.as_bytes()).map(|_| object));
+        }
+        Ok(found)
+    }
+
     /// None if the object does not exist, or does not reveal this attribute.
     pub(crate) fn read_if_present(
         &self,

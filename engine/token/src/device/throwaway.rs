@@ -34,13 +34,8 @@ impl Throwaway {
 
     /// Searches for them, because a call that failed may have stored an object too.
     pub fn destroy_stored(&self, session: &Session) {
-        let label = self.label.as_bytes();
-        let destroy_all = || {
-            session.find(&Template::default().bytes(A::LABEL, label))?.into_iter().try_for_each(|object| {
-                // A token that ignores the template of a search must not lose other objects.
-                if *session.read(object, A::LABEL)? == label { session.destroy(object) } else { Ok(()) }
-            })
-        };
+        let destroy_all =
+            || session.find_by(A::LABEL, &self.label, true)?.iter().try_for_each(|key| session.destroy(*key));
         if self.may_store
             && let Err(fault) = retry(destroy_all)
         {

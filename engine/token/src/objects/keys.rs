@@ -505,8 +505,7 @@ impl<'a> ImportedKey<'a> {
     /// copies have the tag, and are destroyed. Partial ones are found at the next start.
     pub fn store(&self, inner: &TokenInner, session: &Session, before: &Copies) -> Result<Handle> {
         self.material.make(inner, session, true, Some(&self.tag)).or_else(|error| {
-            let template = Template::default().bytes(A::ID, self.tag.text().as_bytes()).flag(A::TOKEN, true);
-            for handle in retry(|| session.find(&template))? {
+            for handle in session.find_by(A::ID, &self.tag.text(), true)? {
                 if !before.tagged.iter().any(|(_, known)| *known == handle) {
                     retry(|| session.destroy_and_check(handle))?;
                 }

@@ -72,7 +72,7 @@ impl Token {
             let _exclusive = inner.object_lock.write();
             drop(temporary);
             // If this fails too, the key does no harm: nothing is wrapped for a public key that nobody has seen.
-            let key = generated.inspect_err(|_| drop(inner.destroy_unreported(&id, NAME)))?;
+            let key = generated.inspect_err(|_| drop(inner.destroy_unreported(&id, false, NAME)))?;
             let private = OneTimeKey(Arc::new(Mutex::new(Some(key.handle))));
             Ok(Delivery { public: key.public.spki().to_vec(), private, workers })
         }))
@@ -115,9 +115,7 @@ impl TokenInner {
             Ok(MemberKey { handle, public: read_public(session, handle, RSA)? })
         });
         let key = copied.or_else(|_| {
-            // A write that failed may have stored an object too.
-            let tagged = Template::default().bytes(A::ID, tag.text().as_bytes()).flag(A::TOKEN, true);
-            session.find(&tagged)?.into_iter().try_for_each(|partial| self.discard(partial))?;
+            self.destroy_unreported(&tag.text(), true, NAME)?;
             generate(session, &mut TempObjects::new(session), &private_template(Some(tag)))
         })?;
         self.state.index.lock().member_keys.insert(tag, key.clone());

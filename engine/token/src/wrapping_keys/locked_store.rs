@@ -22,6 +22,8 @@ use keyraft_core::domain::{AttributeType as A, LockedSmk, LockedSmkId};
 use keyraft_core::limits;
 
 const NAME: &str = "a locked SMK";
+/// Begins the CKA_ID of an opened SMK.
+const OPENED_PREFIX: &str = "keyraft-opened-";
 /// An AES-256 key, wrapped by RFC 5649.
 const CHECK_BYTES: usize = 40;
 
@@ -83,12 +85,10 @@ impl Token {
                 inner.add_locked_copy(old.id(), unwrap(locked_smk_template(&inner.owner_session, None))?)?;
             }
             inner.close_locked_smk(old.id())?;
-            let template = smk_template(None).flag(A::WRAP, false);
-            let opened = unwrap(template.bytes(A::ID, opened_id(old.id()).as_bytes()));
-            let locked = &mut inner.state.index.lock().locked;
-            locked.possibly_opened.extend(opened.is_err().then(|| old.id()));
-            locked.opened.insert(old.id(), (opened?, to));
-            Ok(())
+            let id = format!("{OPENED_PREFIX}{}", old.id());
+            let opened = unwrap(smk_template(None).flag(A::WRAP, false).bytes(A::ID, id.as_bytes()));
+            inner.state.index.lock().locked.opened.insert(old.id(), opened.as_ref().ok().map(|k| (*k, to)));
+            opened.map(drop)
         })
         .await
     }
@@ -99,15 +99,15 @@ impl Token {
     /// The token fails. What it has not destroyed is still listed as opened.
     pub async fn close_locked_smks(&self) -> Result<()> {
         self.exclusively(|inner| {
-            let opened = inner.state.index.lock().locked.unclosed();
-            opened.into_iter().try_for_each(|id| inner.close_locked_smk(id))
+            let opened = inner.state.index.lock().locked.opened.clone();
+            opened.into_keys().try_for_each(|id| inner.close_locked_smk(id))
         })
         .await
     }
 
     /// The locked SMKs that are opened, or may be after a failure. From memory.
     pub fn opened_locked_smks(&self) -> Vec<LockedSmkId> {
-        self.workers.state.index.lock().locked.unclosed()
+        self.workers.state.index.lock().locked.opened.keys().copied().collect()
     }
 
     /// The group's locked SMKs that are token objects and have not failed [`Token::verify_locked_smk`], from memory.
@@ -145,11 +145,6 @@ impl Token {
         self.exclusively(move |inner| inner.close_locked_smk(id).and_then(|()| inner.destroy_locked_smk(id)))
             .await
     }
-}
-
-/// The CKA_ID of an opened SMK.
-fn opened_id(id: LockedSmkId) -> String {
-    format!("keyraft-opened-{id}")
 }
 
 /// Callers hold the exclusive lock.
@@ -190,15 +185,10 @@ impl TokenInner {
         self.destroy_locked_smk(smk.id())?;
         let template = template.flag(A::TOKEN, true).flag(A::COPYABLE, self.copies_locked_smks()).tagged(tag);
         let stored = unwrap(&template).and_then(|stored| self.keep_if_same(stored, smk));
-        if let Ok(stored) = stored {
-            self.state.index.lock().found.insert(tag, vec![stored]);
-        }
-        // A write that failed may have stored an object too.
-        let tagged = Template::default().bytes(A::ID, tag.text().as_bytes()).flag(A::TOKEN, true);
-        if stored.is_err() {
-            retry(|| session.find(&tagged))?.into_iter().try_for_each(|partial| self.discard(partial))?;
-        }
-        stored.map(drop)
+        let stored =
+            stored.or_else(|error| self.destroy_unreported(&tag.text(), true, NAME).and(Err(error)))?;
+        self.state.index.lock().found.insert(tag, vec![stored]);
+        Ok(())
     }
 
     fn verify_locked_smk(&self, smk: &LockedSmk) -> Result<bool> {
@@ -260,14 +250,11 @@ impl TokenInner {
     }
 
     fn close_locked_smk(&self, id: LockedSmkId) -> Result<()> {
-        if self.state.index.lock().locked.possibly_opened.contains(&id) {
-            self.destroy_unreported(&opened_id(id), NAME)?;
-            self.state.index.lock().locked.possibly_opened.remove(&id);
+        let Some(opened) = self.state.index.lock().locked.opened.get(&id).copied() else { return Ok(()) };
+        match opened {
+            Some((key, _)) => self.destroy_own(key, NAME)?,
+            None => self.destroy_unreported(&format!("{OPENED_PREFIX}{id}"), false, NAME)?,
         }
-        let Some((opened, _)) = self.state.index.lock().locked.opened.get(&id).copied() else {
-            return Ok(());
-        };
-        self.destroy_own(opened, NAME)?;
         self.state.index.lock().locked.opened.remove(&id);
         Ok(())
     }

@@ -160,7 +160,7 @@ impl TokenInner {
         if old == new {
             return Ok(blob.to_vec());
         }
-        let opened = self.state.index.lock().locked.opened.get(&old).copied();
+        let opened = self.state.index.lock().locked.opened.get(&old).copied().flatten();
         let (opened, _) = opened.filter(|(_, to)| *to == new).ok_or(TokenError::NotOpened(old))?;
         let algorithm = record.algorithm.ok_or(TokenError::BadInput("a record without a key type"))?;
         self.check_exported(algorithm, false)?;

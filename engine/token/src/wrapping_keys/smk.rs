@@ -44,10 +44,7 @@ impl TokenInner {
             return Ok(known.clone());
         }
         let found = self.state.index.lock().found.get(&tag).and_then(|handles| handles.first().copied());
-        let handle = match found {
-            Some(handle) => handle,
-            None => self.create_member_key(purpose, tag)?,
-        };
+        let handle = found.map_or_else(|| self.create_member_key(purpose, tag), Ok)?;
         let key = MemberKey { handle, public: read_public(&self.owner_session, handle, MEMBER_KEY)? };
         self.state.index.lock().member_keys.insert(tag, key.clone());
         Ok(key)
