@@ -23,11 +23,13 @@ pub fn start(
         if serves(simulation, index)? {
             return Ok(Err(format!("the copy of member {member} serves")));
         }
-        if copies(simulation, index)? == Some(true)
-            && (copies(simulation, member)? == Some(false) || has_missed_rotation(simulation, index, member)?)
-        {
+        if copies(simulation, index)? == Some(true) && copies(simulation, member)? == Some(false) {
             return Ok(Ok(()));
         }
+    }
+    let is_unreported = copies(simulation, index)? == Some(true) && copies(simulation, member)?.is_none();
+    if is_unreported && has_missed_rotation(simulation, index, member)? {
+        return Ok(Ok(()));
     }
     Ok(Err(format!("the copy of member {member} is not refused and reported")))
 }
