@@ -92,11 +92,10 @@ impl TokenInner {
         }
         let _exclusive = self.object_lock.write();
         let Some(source) = source_if_due() else { return };
+        let _import = self.state.calls.begin_import();
         let copy = source.load(*object).and_then(|(generation, content)| {
-            KeyMaterial::new(self, generation, &content.record, content.wrapped.as_ref())
-                .ok()?
-                .make_copy(self)
-                .ok()
+            let material = KeyMaterial::new(self, generation, &content.record, content.wrapped.as_ref());
+            material.ok()?.make_copy(self).ok()
         });
         if let Some(copies) = self.state.index.lock().keys.get_mut(object) {
             (copies.session_copy, copies.is_copy_due) = (copy, false);
@@ -137,6 +136,7 @@ impl TokenInner {
 
     /// Imports an object that is not in the cache.
     fn import_to_cache(&self, key: &UsedKey) -> Result<Handle> {
+        let _import = self.state.calls.begin_import();
         let (name, handle) = match key {
             UsedKey::Replicated(object) => {
                 (CachedObjectName::Replicated(*object), self.import_on_demand(*object)?)

@@ -1,6 +1,7 @@
 //! Tracks the calls that are in progress at the token, and detects those that hang.
 
 use crate::{Pace, Result, TokenError, TokenTimeouts};
+use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -127,6 +128,12 @@ impl RunningCalls {
         Call { calls: self, number }
     }
 
+    /// Registers an import that an operation needs first. It takes many calls of the library, so it has the timeout of
+    /// a write, and the operations that wait for it do not count as hanging.
+    pub fn begin_import(&self) -> Call<'_> {
+        self.begin(Work::Write, Clock.now())
+    }
+
     /// Returns how long a hanging call has been in progress, if there is one, and notifies those who wait for
     /// the token.
     pub fn check_hanging(&self, now: Instant) -> Option<Duration> {
@@ -216,7 +223,6 @@ fn may_be_queued(call: &Running, limit: Duration, last_return: Option<Instant>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::clock::Clock;
 
     const MOMENT: Duration = Duration::from_millis(1);
 

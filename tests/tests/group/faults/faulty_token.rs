@@ -357,7 +357,7 @@ async fn import_falsely_reported_as_failed_is_not_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_token_does_not_count_as_failed() {
+pub(crate) async fn slow_token_does_not_count_as_failed() {
     let group = Group::form(&[Embedded, Shim, Embedded]).await;
     let key = create_at(&group.members[0].socket, "used", EC).await.expect("is created");
     let load = Load::begin(&group, &key, true).await;

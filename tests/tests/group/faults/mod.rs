@@ -2,7 +2,7 @@
 
 mod crash; // members that are killed under load
 mod failover; // an application while members fail
-mod faulty_token; // faulty tokens
+pub(crate) mod faulty_token; // faulty tokens
 mod full; // full tokens and disks
 mod isolation; // force-quorum
 mod lagging; // applications at members that are not up to date

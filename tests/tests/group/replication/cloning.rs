@@ -45,6 +45,7 @@ macro_rules! also_with_cloning {
 also_with_cloning! {
     backups::backup::file_and_recovery_key_restore_every_key_in_a_new_group,
     tokens::key_adoption::keys_of_a_token_are_adopted_or_stay_usable_at_their_member,
+    faults::faulty_token::slow_token_does_not_count_as_failed,
     faults::lost::token_lost_by_a_running_member_is_detected_and_replaced,
     tokens::mixed::softhsm_and_the_embedded_token_have_equal_keys,
     replication::rotation::rotation_continues_after_a_kill_at_every_step,
