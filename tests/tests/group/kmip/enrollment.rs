@@ -29,8 +29,9 @@ async fn clients_of_all_kinds_keep_their_keys_through_renewals_a_removal_and_a_r
     kmip.group.create_group_with(&["--recovery-key", &public]).await;
     kmip.run(SCRIPT, &["add", "refuse", "repeat", "renew", "watch"]);
 
+    let before = kmip.group.status(0).await.smk.current;
     remove_member(&kmip.group, "b").await;
-    wait_for_generations(&kmip.group, 0, &[2]).await;
+    wait_for_generations(&kmip.group, 0, &[before.0 + 1]).await;
     kmip.run(SCRIPT, &["fetch"]);
 
     let file = restored.group.path("keys.backup").display().to_string();

@@ -201,7 +201,8 @@ async fn group_whose_token_lets_keys_out_is_no_locked_target() {
     let (home, mut weak) =
         (locked::form(&[SoftHsm]).await, Group::prepare(&[keyraft_tests::TokenKind::Embedded]));
     locked::write_recovery_key(&weak);
-    weak.create_group_with(&["--locked", "--recovery-key", locked::PUBLIC_KEY, "--accept-token", "a"]).await;
+    let lock = ["--replication", "smk", "--locked", "--recovery-key", locked::PUBLIC_KEY];
+    weak.create_group_with(&[&lock[..], &["--accept-token", "a"]].concat()).await;
     let to_weak = operator_folder(&weak).await;
     run_json(&home, "key create aes:256 --label root --protect").await;
     expect(&home, &format!("key copy root --to {to_weak} --out never"), Refused, "protected").await;
