@@ -1,7 +1,7 @@
 //! How simulated applications reach the group, and what an operator sets up for that.
 
 use super::host_configs;
-use super::network_io::{ClientNetwork, NetworkIo};
+use super::network_io::{Certified, ClientNetwork, NetworkIo};
 use super::peers::{PORT, address};
 use super::simulation::Simulation;
 use crate::limits;
@@ -13,7 +13,6 @@ use keyraft_core::domain::{AddressChange, Name, VirtualAddress, WithoutQuorum};
 use keyraft_engine::transport::pki;
 use keyraft_protocol::{ClientRequest, typed};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The virtual addresses of [`Access::Addresses`].
@@ -63,9 +62,8 @@ pub struct ClientConfig {
     network: ClientNetwork,
     access: Access,
     servers: Vec<String>,
-    /// The name in the application's certificate, and the members that it knows. Its processes share them, as
-    /// real ones do through their cache. None for a local user.
-    certificate: Option<(Name, Arc<Trust>)>,
+    /// None for a local user.
+    certificate: Option<Certified>,
 }
 
 impl ClientConfig {
@@ -121,12 +119,17 @@ impl ClientConfig {
         let signing_request = signing_request.map_err(|error| error.to_string())?;
         let request = typed::add_client(name.clone(), signing_request, host_config);
         let (_, topology) = simulation.command("adding a client", request)?;
-        Ok(Self { certificate: Some((name, Trust::new((&*topology).into()))), ..self })
+        Ok(Self { certificate: Some(Certified { name, trust: Trust::new((&*topology).into()) }), ..self })
     }
 
     /// A local user of one member.
     pub fn for_member(&self, member: usize) -> Self {
         Self { access: Access::List, servers: vec![address(member)], certificate: None, ..self.clone() }
+    }
+
+    /// The members that an application with a certificate knows.
+    pub fn trust(&self) -> Option<&Trust> {
+        Some(&self.certificate.as_ref()?.trust)
     }
 
     /// True if the application follows a host configuration.
@@ -141,13 +144,15 @@ impl ClientConfig {
 
     /// The same with other options.
     pub fn client_with(&self, mut options: ClientOptions) -> GroupClient<NetworkIo> {
-        let (name, trust) = self.certificate.clone().unzip();
-        options.subscription = trust.map(|trust| {
+        options.subscription = self.certificate.clone().map(|Certified { trust, .. }| {
             let mut subscription = Subscription::new(trust, self.servers.clone());
             subscription.overrides.timeout = Some(options.timeout);
             subscription
         });
-        GroupClient::new(NetworkIo::new(self.network.clone(), name, self.servers.clone()), options)
+        GroupClient::new(
+            NetworkIo::new(self.network.clone(), self.certificate.clone(), self.servers.clone()),
+            options,
+        )
     }
 }
 

@@ -480,8 +480,13 @@ fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
 }
 
 pub(super) fn subject(config: &MemberConfig) -> Result<pki::MemberSubject, String> {
-    let identity = data_dir::load(&config.dir).map_err(|error| error.to_string())?;
-    pki::member_subject(&identity.certificate).map_err(|error| error.to_string())
+    Ok(certificate(config)?.1)
+}
+
+fn certificate(config: &MemberConfig) -> Result<(Vec<u8>, pki::MemberSubject), String> {
+    let certificate = data_dir::load(&config.dir).map_err(|error| error.to_string())?.certificate;
+    let subject = pki::member_subject(&certificate).map_err(|error| error.to_string())?;
+    Ok((certificate, subject))
 }
 
 /// Runs one process of the member.
@@ -494,8 +499,8 @@ async fn run_member(
     index: MachineIndex,
     mut commands: mpsc::UnboundedReceiver<MemberCommand>,
 ) -> String {
-    let subject = match subject(&config) {
-        Ok(subject) => subject,
+    let (certificate, subject) = match certificate(&config) {
+        Ok(own) => own,
         Err(why) => return why,
     };
     let (own_network, (keys_sender, mut keys)) = (network.clone(), tokio::sync::oneshot::channel());
@@ -513,6 +518,7 @@ async fn run_member(
         Err(error) => return format!("it cannot start: {error}"),
     };
     let requests = network.listen(index, subject.member);
+    network.present(index, &certificate);
     let listener = Listener::new(keys.try_recv().ok().flatten().expect("a running member has envelope keys"));
     tokio::spawn(serve(network, engine.handler(), listener, requests));
     loop {

@@ -132,6 +132,8 @@ struct Endpoint {
     listener: Option<mpsc::UnboundedSender<Incoming>>,
     absences: Option<Arc<PeerAbsences>>,
     member: Option<MemberId>,
+    /// The first TLS certificate of the member that listens, DER.
+    certificate: Option<Arc<[u8]>>,
     /// The address at which members reach it.
     address: String,
     /// Since when it is stopped, milliseconds.
@@ -199,6 +201,16 @@ impl Network {
         receiver
     }
 
+    /// Sets the certificate that the process on a machine presents until it ends.
+    pub fn present(&self, machine: MachineIndex, certificate: &[u8]) {
+        lock(&self.0).endpoints.entry(machine).or_default().certificate = Some(certificate.into());
+    }
+
+    /// None while no member runs there.
+    pub fn certificate_at(&self, machine: MachineIndex) -> Option<Arc<[u8]>> {
+        lock(&self.0).endpoints.get(&machine)?.certificate.clone()
+    }
+
     /// Gives a machine its address.
     pub fn set_address(&self, machine: MachineIndex, address: String) {
         lock(&self.0).endpoints.entry(machine).or_default().address = address;
@@ -224,6 +236,7 @@ impl Network {
         let mut inner = lock(&self.0);
         let endpoint = inner.endpoints.entry(machine).or_default();
         endpoint.listener = None;
+        endpoint.certificate = None;
         endpoint.absences = None;
         inner.pending.retain(|_, pending| pending.from != machine);
         let broken: Vec<(u64, MachineIndex)> = inner

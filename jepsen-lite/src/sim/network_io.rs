@@ -8,6 +8,7 @@ use super::shared::{MachineIndex, OUTSIDE, lock};
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_client::topology::ServerList;
+use keyraft_client::trust::Trust;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::Name;
 use keyraft_core::limits::{FRAME_MAX_BYTES, WORKING_INTERVAL};
@@ -16,7 +17,7 @@ use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, Request, Re
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -29,11 +30,20 @@ pub struct ClientNetwork {
     pub segment: Segment,
 }
 
+/// An application with a certificate.
+#[derive(Clone)]
+pub struct Certified {
+    /// The name in the certificate.
+    pub name: Name,
+    /// The members that it knows. Its processes share them, as real ones do through their cache.
+    pub trust: Arc<Trust>,
+}
+
 /// The connections of one application to its servers.
 pub struct NetworkIo {
     links: ClientNetwork,
-    /// The name in its certificate. None for a local user.
-    application: Option<Name>,
+    /// None for a local user.
+    application: Option<Certified>,
     servers: Vec<(String, ConnectionId)>,
     /// The probes that continue in the background, by server.
     probes: Mutex<BTreeMap<usize, SentRequest>>,
@@ -48,7 +58,7 @@ struct SentRequest {
 
 impl NetworkIo {
     /// Connections to servers that are given as `host:port`. A host is a machine or a virtual address.
-    pub fn new(links: ClientNetwork, application: Option<Name>, servers: Vec<String>) -> Self {
+    pub fn new(links: ClientNetwork, application: Option<Certified>, servers: Vec<String>) -> Self {
         let servers = servers.into_iter().map(|server| (server, links.network.connection())).collect();
         Self { links, application, servers, probes: Mutex::default() }
     }
@@ -65,11 +75,21 @@ impl NetworkIo {
             .or_else(|| self.links.segment.machine_at(address.parse::<SocketAddr>().ok()?.ip()))
     }
 
+    /// True if the application's TLS handshake would fail, because it does not accept the server as a member.
+    fn refuses(&self, server: usize) -> bool {
+        let Some(application) = &self.application else { return false };
+        let presented = self.machine(server).and_then(|machine| self.links.network.certificate_at(machine));
+        presented.is_some_and(|certificate| !application.trust.accepts(&[certificate]))
+    }
+
     /// None if no machine has the server's address.
-    fn send(&self, server: usize, request: &ClientRequest) -> Result<Option<SentRequest>, ApiError> {
+    fn send(&self, server: usize, request: &ClientRequest) -> Result<Option<SentRequest>, CallError> {
+        if self.refuses(server) {
+            return Err(call_error(LinkError::Refused("the server is not a known member".into())));
+        }
         // PKCS#11 has no function for the registers of the workload, so an operator reads and compares them.
         let is_for_register = matches!(request, ClientRequest::Operator(_) | ClientRequest::CompareAndSet(_));
-        let application = self.application.clone().filter(|_| !is_for_register);
+        let application = self.application.as_ref().filter(|_| !is_for_register).map(|own| own.name.clone());
         let caller =
             application.map_or(Caller::Local { uid: 0, pid: None, is_operator: true }, Caller::Application);
         let request = encode(&Request::Client(request.clone()))
@@ -107,7 +127,7 @@ impl Io for NetworkIo {
     async fn attempt(&self, mut attempt: Attempt<'_>) -> AttemptResult {
         let mut sent = match self.send(attempt.member, attempt.request) {
             Ok(sent) => sent,
-            Err(failure) => return AttemptResult::done(Err(failure.into())),
+            Err(error) => return AttemptResult::done(Err(error)),
         };
         let (deadline, mut last_heard) = (Instant::from_std(attempt.deadline), Instant::now());
         loop {

@@ -1,9 +1,13 @@
 //! Members that join, and members that are removed.
 
 use crate::harness::*;
+use keyraft_client::objects::ObjectClient;
+use keyraft_core::domain::{HostConfig, ManagementChange, Name, Ports, Server};
 use keyraft_core::limits::*;
 use keyraft_custody::admission::Domain;
+use keyraft_jepsen_lite::sim::parts::{ClientConfig, PIN};
 use keyraft_protocol::ClientRequest;
+use std::sync::Arc;
 
 fn voters(group: &mut Group, at: usize) -> Vec<usize> {
     group.status(at).members.iter().filter(|row| row.voter).map(|row| group.index(row.member)).collect()
@@ -66,6 +70,43 @@ fn quorum_shrinks_with_each_removed_member() {
         assert_eq!(group.status(1).term, term);
         group.assert_usable(&keys);
         group.assert_keys(&keys);
+    });
+}
+
+/// The removal replaces the CA, so the application knows neither the new member's key nor the CA of its certificate.
+#[test]
+fn idle_application_learns_of_its_only_server_from_the_other_members() {
+    scenario(3, |group| {
+        let (key, new) = (group.create(0, "key"), group.add_machine());
+        let name: Name = "only".parse().expect("is valid");
+        let servers = vec![Server::Address { host: format!("m{new}"), ports: Ports::single(7400) }];
+        let config = HostConfig { servers, ..HostConfig::default() };
+        let (operator, change) =
+            (group.socket(0).objects(), ManagementChange::PutHostConfig { name: name.clone(), config });
+        group.run(async move { operator.manage(change).await }).expect("is stored");
+        let web = ClientConfig::local(&group.simulation).certified(&mut group.simulation, "web", Some(name));
+        let web = web.expect("is added");
+        let objects = Arc::new(ObjectClient::new(web.client(OVERALL), random()).with_pin(secret(PIN)));
+        let use_key = |group: &mut Group| {
+            let objects = objects.clone();
+            group.run(async move { encrypt(&objects, key).await })
+        };
+        // The answer to its login brings the host configuration.
+        use_key(group).expect_err("its server does not run yet");
+
+        group.make_primary(1);
+        remove(group, 1, 0);
+        group.kill(0);
+        group.advance(OVERALL);
+        let invitation = group.invite(1);
+        group.join(new, &invitation).expect("joins");
+        group.restart(new);
+        group.wait_until(|group| group.member_status(1, new).in_sync);
+        let certificate = [group.simulation.network.certificate_at(new).expect("runs")];
+        let trust = web.trust().expect("has a certificate");
+        assert!(!trust.known().accepts(&certificate, keyraft_core::clock::Clock.unix()));
+        use_key(group).expect("is answered");
+        assert!(trust.accepts(&certificate));
     });
 }
 
