@@ -121,6 +121,7 @@ impl TokenInner {
             output => return output,
         };
         let Some(input) = Input::suspected_by(&error) else { return Err(error) };
+        let _test = self.state.calls.begin_write();
         // A failed operation can invalidate its session. Opening and closing one count as writes.
         let fresh = {
             let _exclusive = self.object_lock.write();

@@ -92,7 +92,7 @@ impl TokenInner {
         }
         let _exclusive = self.object_lock.write();
         let Some(source) = source_if_due() else { return };
-        let _import = self.state.calls.begin_import();
+        let _import = self.state.calls.begin_write();
         let copy = source.load(*object).and_then(|(generation, content)| {
             let material = KeyMaterial::new(self, generation, &content.record, content.wrapped.as_ref());
             material.ok()?.make_copy(self).ok()
@@ -136,7 +136,7 @@ impl TokenInner {
 
     /// Imports an object that is not in the cache.
     fn import_to_cache(&self, key: &UsedKey) -> Result<Handle> {
-        let _import = self.state.calls.begin_import();
+        let _import = self.state.calls.begin_write();
         let (name, handle) = match key {
             UsedKey::Replicated(object) => {
                 (CachedObjectName::Replicated(*object), self.import_on_demand(*object)?)

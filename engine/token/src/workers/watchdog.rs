@@ -128,9 +128,9 @@ impl RunningCalls {
         Call { calls: self, number }
     }
 
-    /// Registers an import that an operation needs first. It takes many calls of the library, so it has the timeout of
-    /// a write, and the operations that wait for it do not count as hanging.
-    pub fn begin_import(&self) -> Call<'_> {
+    /// Registers a step of an operation that creates keys: an import, or a test of the token. It can take many calls of
+    /// the library, so the operation must not count as hanging before the timeout of a write.
+    pub fn begin_write(&self) -> Call<'_> {
         self.begin(Work::Write, Clock.now())
     }
 
@@ -181,6 +181,9 @@ impl RunningCalls {
 /// last time one returned. Some tokens process one call at a time, so calls that wait for a long one are not
 /// counted as hanging.
 fn overdue(running: &mut [Running], last_return: Option<Instant>, now: Instant) -> Option<Duration> {
+    let is_writing = running
+        .iter()
+        .any(|call| call.work == Work::Write && call.limit.is_some_and(|limit| now < call.since + limit));
     let mut longest = None;
     for index in 0..running.len() {
         let call = running[index];
@@ -189,6 +192,8 @@ fn overdue(running: &mut [Running], last_return: Option<Instant>, now: Instant) 
         let call = &mut running[index];
         call.waited = call.waited.max(waiting.unwrap_or_default());
         let time = now.saturating_duration_since(call.since + call.waited);
+        // Operations that each import a key take turns, and one turn can exceed the timeout of the others.
+        let last_return = if is_writing && call.work == Work::Use { Some(now) } else { last_return };
         call.hangs = waiting.is_none() && time >= limit && !may_be_queued(call, limit, last_return, now);
         longest = longest.max(call.hangs.then_some(time));
     }
@@ -326,6 +331,22 @@ mod tests {
         drop(calls.begin(Work::Use, start));
         let late = limits::ATTEMPT * limits::TOKEN_TURNS_MAX;
         assert_eq!(calls.check_hanging(start + late), Some(late));
+    }
+
+    #[test]
+    fn operations_may_take_turns_to_import_their_keys() {
+        let (calls, start) = (RunningCalls::default(), Clock.now());
+        let _last = calls.begin(Work::Use, start);
+        let (turn, end) = (limits::IMPORT - MOMENT, start + limits::ATTEMPT * limits::TOKEN_TURNS_MAX);
+        for begin in [start, start + turn, start + turn * 2] {
+            let _import = calls.begin(Work::Write, begin);
+            assert_eq!(calls.check_hanging(begin), None);
+            assert_eq!(calls.check_hanging(begin + turn), None);
+        }
+        // A series of writes does not hide a hang for ever.
+        let late = end + turn;
+        let _import = calls.begin(Work::Write, late - MOMENT);
+        assert_eq!(calls.check_hanging(late), Some(end - start));
     }
 
     #[test]

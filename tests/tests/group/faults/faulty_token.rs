@@ -371,6 +371,23 @@ pub(crate) async fn slow_token_does_not_count_as_failed() {
     assert!(!group.members[FAULTY].log().contains("the token failed"), "{}", group.members[FAULTY].log());
 }
 
+/// SoftHSM's error does not say that the ciphertext is wrong, so the member tests its token, which takes many calls.
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_ciphertext_does_not_make_a_slow_token_count_as_failed() {
+    let (group, aes) = (Group::form(&[Shim]).await, KeyAlgorithm::Aes { bits: 256 });
+    let member = &group.members[0];
+    let key = create_at(&member.socket, "used", aes).await.expect("is created").token_object();
+    let named = mechanism::default_for(Some(aes), Purpose::Encrypt).expect("encrypts");
+    let decrypt = || use_key(&member.socket, key, UseKind::Decrypt, named, &[0; 32], None);
+    let refusal = decrypt().await.expect_err("is refused");
+    assert!(refusal.message.contains("the ciphertext was altered"), "{refusal}");
+
+    member.set_token_faults("* delay 100");
+    tokio::time::timeout(limits::ATTEMPT, decrypt()).await.expect_err("takes longer than a use may");
+    tokio::time::sleep(FAULT).await;
+    assert!(!member.log().contains("the token failed"), "{}", member.log());
+}
+
 /// A device that executes one call at a time, and more threads than it can serve within the timeout of an
 /// attempt. All of them wait, and none receives the error that the token has failed.
 #[tokio::test(flavor = "multi_thread")]
