@@ -1,9 +1,12 @@
 //! Standby members, and the return of members to the in-sync set.
 
 use crate::harness::*;
+use keyraft_client::balance::Ranking;
+use keyraft_client::failover::ClientOptions;
 use keyraft_core::domain::{AutoRecovery, GroupOption, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_core::limits::*;
+use keyraft_jepsen_lite::sim::parts::ClientConfig;
 use keyraft_protocol::{ClientRequest, FailureKind};
 use std::time::Duration;
 
@@ -61,7 +64,10 @@ fn application_skips_a_standby_member_until_it_serves() {
     scenario(3, |group| {
         group.set_role(2, ServingRole::Standby);
         let key = group.create(0, "pay");
-        let application = group.application(None, key);
+        // By load, a single caller may keep to the faster of the active members.
+        let options = ClientOptions { ranking: Ranking::RoundRobin, ..ClientOptions::new(3, OVERALL) };
+        let application =
+            group.application_with(ClientConfig::local(&group.simulation).client_with(options), key);
         assert_eq!(group.serving(0), [0, 1]);
         let mut uses =
             group.operations(0, 1000).into_iter().filter(|row| row.kind == "encrypt" && row.code == 0);
