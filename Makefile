@@ -55,8 +55,8 @@ demo: deps-build
 	$(TARGET)/debug/keyraft demo
 
 ARCHITECTURES = $(shell dpkg --print-architecture)
-PLATFORMS = $(foreach arch,$(ARCHITECTURES),$(arch)-glibc $(arch)-musl)
-CARGO_PROFILE := release
+PLATFORMS ?= $(foreach arch,$(ARCHITECTURES),$(arch)-glibc $(arch)-musl)
+CARGO_PROFILE ?= $(if $(filter test-platforms,$@),unoptimized,release)
 CROSS_BUILT = $(TARGET)/platforms/$(CARGO_PROFILE)
 
 define cross-build
@@ -87,7 +87,6 @@ test-packages:
 	packaging/test/run.sh $(or $(BINARIES),$(SHIPPED)) trixie
 
 # With CARGO_PROFILE=release, it tests the binaries of `make dist`. Requires root.
-test-platforms: CARGO_PROFILE := unoptimized
 test-platforms:
 	@command -v micromamba >/dev/null || { echo "The old C libraries come from conda-forge: install micromamba." >&2; false; }
 	@dev/deps.sh test-platforms
@@ -99,7 +98,7 @@ test-kubernetes:
 	@dev/deps.sh build test-kubernetes
 	dev/kubernetes.sh
 
-FRESH := demo
+FRESH ?= demo
 # The second system has a package that was once mistaken for libclang.
 fresh:
 	dev/fresh.sh $(FRESH)

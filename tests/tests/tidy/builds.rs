@@ -1,4 +1,7 @@
-//! Release builds contain no test hooks.
+//! The builds and the tests are the ones that were asked for. Release builds contain no test hooks.
+
+use std::env::var_os;
+use std::process::Command;
 
 use super::source::{files, root, text};
 
@@ -48,6 +51,30 @@ fn every_test_binary_is_run() {
     assert!(binaries.len() > 10, "{binaries:?}");
     for binary in binaries {
         assert!(commands.contains(&format!("--test {binary}")), "dev/test.sh does not run {binary}");
+    }
+}
+
+/// An assignment in the Makefile overrides the environment, so a target would pass without doing what was asked.
+#[test]
+fn make_takes_its_variables_from_the_environment_too() {
+    for (target, variable, value) in [
+        ("fresh", "FRESH", "demo test"),
+        ("test-platforms", "CARGO_PROFILE", "release"),
+        ("packages", "PLATFORMS", "arm64-musl"),
+        ("test-packages", "BINARIES", "elsewhere"),
+        ("conformance", "FILES", "ckr"),
+        ("soak", "ONLY", "seeds"),
+    ] {
+        let commands = |environment: Option<(&str, &str)>, argument: Option<String>| {
+            let mut make = Command::new("make");
+            make.current_dir(root()).env_clear().env("PATH", var_os("PATH").expect("set")).envs(environment);
+            let output = make.args(["--dry-run", target]).args(argument).output().expect("make runs");
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).expect("text")
+        };
+        let asked = commands(None, Some(format!("{variable}={value}")));
+        assert_ne!(commands(None, None), asked, "make {target} ignores {variable}");
+        assert_eq!(commands(Some((variable, value)), None), asked, "{variable}='{value}' make {target}");
     }
 }
 
