@@ -1,25 +1,23 @@
 //! Groups with and without a recovery key.
 
-use super::options;
+use super::{options, own_process};
 use keyraft::Error;
 use keyraft_client::clock::Clock;
 use std::process::Command;
 use std::time::Duration;
 
-/// The only test with a subscriber, which has to be global because members log in the library's threads.
+/// The subscriber has to be global, because members log in the library's threads. It would get other tests' warnings too.
 #[tokio::test]
 async fn group_gets_its_recovery_key_or_a_warning() {
+    if !own_process::enter() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("creates a directory");
     let read = |name: &str| std::fs::read(dir.path().join(name)).expect(name);
     let log = std::sync::Arc::new(std::fs::File::create(dir.path().join("log")).expect("is created"));
     let subscriber = tracing_subscriber::fmt().with_env_filter("keyraft::recovery_key=warn").with_ansi(false);
-    subscriber.with_writer(log).with_thread_names(true).init();
-    // Other tests create groups too, and are warned in their own threads.
-    let is_warned = |thread: &str| {
-        let log = String::from_utf8(read("log")).expect("is text");
-        log.lines().any(|line| line.contains("KR2306") && line.contains(&format!(" {thread} ")))
-    };
-    let own_thread = std::thread::current().name().expect("has a name").to_string();
+    subscriber.with_writer(log).init();
+    let warnings = || String::from_utf8(read("log")).expect("is text").matches("KR2306").count();
     let script = "openssl genrsa -out private 2048; openssl rsa -in private -pubout -out pem
         openssl rsa -in private -pubout -outform DER -out der; openssl genrsa 1024 | openssl rsa -pubout -out weak";
     let made = Command::new("sh").args(["-ec", script]).current_dir(dir.path()).output().expect("runs");
@@ -36,16 +34,16 @@ async fn group_gets_its_recovery_key_or_a_warning() {
         assert!(member.has_recovery_key().await.expect("is known"));
         member.stop().await;
     }
-    assert!(!is_warned(&own_thread));
+    assert_eq!(warnings(), 0);
 
     let without = options(dir.path(), "c");
     let member = without.create_group("test").await.expect("creates a group");
-    assert!(is_warned(&own_thread) && !is_warned("keyraft"));
+    assert_eq!(warnings(), 1);
     member.stop().await;
     let member = without.recovery_key(read("pem")).start().await.expect("starts");
     assert!(!member.has_recovery_key().await.expect("is known"), "the option adds none");
     let end = Clock.now() + Duration::from_secs(60);
-    while !is_warned("keyraft") {
+    while warnings() == 1 {
         assert!(Clock.now() < end, "the key was ignored without a warning");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
