@@ -88,7 +88,7 @@ pub async fn create_group(
     group: InitGroup,
 ) -> Result<InitReport, SetupError> {
     prepare(member, new_token, false)?;
-    let storage = Storage::open(&member.dir)?;
+    let storage = open_storage(&member.dir).await?;
     Ok(member::init(member, group, storage.log, storage.store).await?)
 }
 
@@ -118,7 +118,7 @@ pub async fn restore_group(
     backup: VerifiedBackup,
 ) -> Result<RestoreReport, SetupError> {
     prepare(member, new_token, false)?;
-    let storage = Storage::open(&member.dir)?;
+    let storage = open_storage(&member.dir).await?;
     Ok(backup.restore(member, storage.log, storage.store).await?)
 }
 
@@ -167,6 +167,13 @@ pub fn was_interrupted(dir: &Path, joins: bool) -> Result<bool, SetupError> {
         Some(attempt) if !attempt.recovered_member && attempt.tls_key.is_some() == joins => Ok(true),
         _ => Err(occupied.into()),
     }
+}
+
+/// Opening reads the whole log, and waits for the tasks of a stopped member to release the directory. On the runtime's
+/// thread it would hold up those tasks, and with one processor all others.
+pub(crate) async fn open_storage(dir: &Path) -> Result<Storage, StorageError> {
+    let dir = dir.to_owned();
+    tokio::task::spawn_blocking(move || Storage::open(&dir)).await.expect("opening does not panic")
 }
 
 /// Prepares the data directory and the token. Continues with what an earlier attempt created. Anything else is refused

@@ -49,7 +49,10 @@ pub async fn find(
 ) -> Result<Option<InitGroup>, SetupError> {
     let dir = &member.dir;
     if must_rejoin(dir, formation).await? {
-        let (_lock, identity) = (Storage::lock(dir)?, data_dir::load(dir)?);
+        // The tasks of the stopped member may still hold the directory, and need this thread to end.
+        let locked = dir.clone();
+        let lock = tokio::task::spawn_blocking(move || Storage::lock(&locked));
+        let (_lock, identity) = (lock.await.expect("locking does not panic")?, data_dir::load(dir)?);
         removed::set_aside(dir, &identity)?;
         tracing::warn!(
             code = Event::JoiningAgain.code(),

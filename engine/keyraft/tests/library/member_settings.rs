@@ -238,6 +238,25 @@ async fn only_listed_users_log_in_at_the_socket() {
     }
 }
 
+/// With one processor, the members have one thread.
+#[tokio::test]
+async fn members_are_created_and_started_again_on_one_thread() {
+    if own_process::argument().is_none() {
+        own_process::output(own_process::command("").env("TOKIO_WORKER_THREADS", "1"));
+        return;
+    }
+    let (dir, first) = one_member().await;
+    let options = options(dir.path(), "b");
+    let mut second = options.join(&first.invite().await.expect("invites")).await.expect("joins");
+    for keys in 1..=3 {
+        second.stop().await;
+        second = options.start().await.expect("starts again");
+        second.ready().await.expect("serves");
+        second.group().generate(KeySpec::aes(128)).await.expect("creates a key");
+        assert_eq!(first.group().keys().await.expect("lists").len(), keys);
+    }
+}
+
 #[tokio::test]
 async fn member_runs_until_a_clone_stops_it_or_the_last_is_dropped() {
     const fn is_shared<T: Clone + std::fmt::Debug + Send + Sync>() {}
