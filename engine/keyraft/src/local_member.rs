@@ -5,12 +5,13 @@ use crate::worker_pool::WorkerPool;
 use keyraft_client::CallError;
 use keyraft_client::clock::Clock;
 use keyraft_client::failover::{AttemptEnd, AttemptResult};
+use keyraft_client::limits;
 use keyraft_client::protocol::{Answer, ApiError, ClientRequest, FailureKind};
 use keyraft_engine::member::{Engine, Monitor, Service};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// A member gives up at its caller's deadline, and says why. This is how long that answer is awaited.
 const LAST_ANSWER_WAIT: Duration = Duration::from_millis(100);
@@ -20,6 +21,8 @@ const LAST_ANSWER_WAIT: Duration = Duration::from_millis(100);
 pub(crate) struct LocalMember {
     state: Arc<RwLock<State>>,
     has_changed: Arc<Notify>,
+    /// Each request has a receiver, and ends when a value is sent.
+    requests: watch::Sender<()>,
     pub workers: Arc<WorkerPool>,
 }
 
@@ -39,14 +42,30 @@ impl State {
 impl LocalMember {
     pub fn new(engine: &Engine) -> Self {
         let state = Arc::new(RwLock::new(State::running(engine)));
-        Self { state, has_changed: Arc::default(), workers: Arc::default() }
+        Self {
+            state,
+            has_changed: Arc::default(),
+            requests: watch::Sender::default(),
+            workers: Arc::default(),
+        }
     }
 
     /// Executes a request. An error if the member does not run.
     pub async fn call(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        let mut cancelled = self.requests.subscribe();
+        tokio::select! {
+            biased;
+            answer = self.execute(request) => answer,
+            _ = cancelled.changed() => {
+                Err(ApiError::new(FailureKind::Deadline, "the member in this process stopped before it answered"))
+            }
+        }
+    }
+
+    async fn execute(&self, request: ClientRequest) -> Result<Answer, ApiError> {
         let (changed, state) = (self.has_changed.notified(), self.state.read().clone());
         match state {
-            // The request of a watch would keep the data directory open until its wait is over.
+            // A watch has nothing to finish, and is told at once.
             State::Running(service, _) if is_long_poll(&request) => tokio::select! {
                 answer = Box::pin(service.call(request)) => answer,
                 () = changed => Err(ApiError::new(FailureKind::Busy, "the member in this process is stopping")),
@@ -96,6 +115,18 @@ impl LocalMember {
     pub fn stop(&self) {
         *self.state.write() = State::Stopped;
         self.has_changed.notify_waiters();
+    }
+
+    /// Cancels the requests that a stopped engine has left, because they keep the data directory open.
+    pub fn cancel_requests(&self) {
+        self.requests.send_replace(());
+    }
+
+    /// Stops the engine, and waits until its requests are gone. One that hangs in the token is left behind.
+    pub async fn stop_engine(&self, engine: Engine) {
+        engine.stop().await;
+        self.cancel_requests();
+        let _ = tokio::time::timeout(limits::ATTEMPT, self.requests.closed()).await;
     }
 }
 

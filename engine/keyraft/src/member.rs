@@ -148,6 +148,7 @@ struct Running {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.local.stop();
+        self.local.cancel_requests();
     }
 }
 

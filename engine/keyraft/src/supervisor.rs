@@ -76,7 +76,7 @@ pub(crate) async fn supervise(
         }
         tracing::info!("restarting the member: {}", error.reason);
         local.replace(None);
-        engine.stop().await;
+        local.stop_engine(engine).await;
         let mut uptime = Clock.now().saturating_duration_since(start);
         let mut was_full = false;
         (engine, disk_full) = loop {
@@ -100,7 +100,7 @@ pub(crate) async fn supervise(
                         );
                     }
                 }
-                // A request to the stopped member has not ended yet.
+                // A task of the stopped member has not ended yet.
                 Err(SetupError::Storage(StorageError::InUse { .. })) => {}
                 Err(error) => {
                     local.stop();
@@ -111,7 +111,7 @@ pub(crate) async fn supervise(
         };
         local.replace(Some(&engine));
     }
-    engine.stop().await;
+    local.stop_engine(engine).await;
 }
 
 /// Closes a token that its library cannot use any more, and tries it with a new connection.

@@ -258,6 +258,32 @@ async fn members_are_created_and_started_again_on_one_thread() {
 }
 
 #[tokio::test]
+async fn waiting_change_ends_with_its_member_and_releases_the_directory() {
+    let long = Duration::from_secs(200);
+    for is_dropped in [false, true] {
+        let (dir, primary) = one_member().await;
+        let options = options(dir.path(), "b").election_timeout(long, 2 * long).timeout(long);
+        let member = options.join(&primary.invite().await.expect("invites")).await.expect("joins");
+        member.ready().await.expect("receives the keys");
+        let group = member.group().clone();
+        group.generate(KeySpec::aes(128)).await.expect("has a primary");
+        drop(primary);
+        let mut change = tokio::spawn(async move { group.generate(KeySpec::aes(128)).await });
+        assert!(tokio::time::timeout(Duration::from_secs(2), &mut change).await.is_err(), "it waits");
+
+        if is_dropped {
+            drop(member);
+        } else {
+            // The clone stays, so that this tests the stop alone.
+            member.clone().stop().await;
+        }
+        let _member = options.start().await.expect("the directory is free");
+        let failed = change.await.expect("ends");
+        assert!(matches!(failed, Err(Error::Undecided(_))), "{failed:?}");
+    }
+}
+
+#[tokio::test]
 async fn member_runs_until_a_clone_stops_it_or_the_last_is_dropped() {
     const fn is_shared<T: Clone + std::fmt::Debug + Send + Sync>() {}
     is_shared::<Member>();
