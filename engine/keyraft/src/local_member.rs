@@ -122,7 +122,7 @@ impl LocalMember {
         self.requests.send_replace(());
     }
 
-    /// Stops the engine, and waits until its requests are gone. One that hangs in the token is left behind.
+    /// Stops the engine, and waits until its requests are gone.
     pub async fn stop_engine(&self, engine: Engine) {
         engine.stop().await;
         self.cancel_requests();

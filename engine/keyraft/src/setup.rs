@@ -87,8 +87,8 @@ pub async fn create_group(
     new_token: Option<&NewToken>,
     group: InitGroup,
 ) -> Result<InitReport, SetupError> {
-    prepare(member, new_token, false)?;
-    let storage = open_storage(&member.dir).await?;
+    prepare(member, new_token, false).await?;
+    let storage = storage_call(Storage::open, &member.dir).await?;
     Ok(member::init(member, group, storage.log, storage.store).await?)
 }
 
@@ -117,8 +117,8 @@ pub async fn restore_group(
     new_token: Option<&NewToken>,
     backup: VerifiedBackup,
 ) -> Result<RestoreReport, SetupError> {
-    prepare(member, new_token, false)?;
-    let storage = open_storage(&member.dir).await?;
+    prepare(member, new_token, false).await?;
+    let storage = storage_call(Storage::open, &member.dir).await?;
     Ok(backup.restore(member, storage.log, storage.store).await?)
 }
 
@@ -144,7 +144,7 @@ pub async fn join(
     new_token: Option<&NewToken>,
     invitation: Invitation,
 ) -> Result<JoinReport, SetupError> {
-    prepare(member, new_token, true)?;
+    prepare(member, new_token, true).await?;
     Ok(member::join(member, invitation).await?)
 }
 
@@ -169,16 +169,19 @@ pub fn was_interrupted(dir: &Path, joins: bool) -> Result<bool, SetupError> {
     }
 }
 
-/// Opening reads the whole log, and waits for the tasks of a stopped member to release the directory. On the runtime's
-/// thread it would hold up those tasks, and with one processor all others.
-pub(crate) async fn open_storage(dir: &Path) -> Result<Storage, StorageError> {
+/// Calls a function of [`Storage`] in another thread. It waits for the tasks of a stopped member to release the directory,
+/// and may read the whole log. On the runtime's thread it would hold up those tasks, and with one processor all others.
+pub(crate) async fn storage_call<T: Send + 'static>(
+    function: fn(&Path) -> Result<T, StorageError>,
+    dir: &Path,
+) -> Result<T, StorageError> {
     let dir = dir.to_owned();
-    tokio::task::spawn_blocking(move || Storage::open(&dir)).await.expect("opening does not panic")
+    tokio::task::spawn_blocking(move || function(&dir)).await.expect("the storage does not panic")
 }
 
 /// Prepares the data directory and the token. Continues with what an earlier attempt created. Anything else is refused
 /// and not changed.
-pub(crate) fn prepare(
+pub(crate) async fn prepare(
     member: &MemberConfig,
     new_token: Option<&NewToken>,
     joins: bool,
@@ -188,7 +191,7 @@ pub(crate) fn prepare(
     data_dir::prepare(dir)?;
     let earlier = setup_attempt::load(dir)?.filter(|attempt| !attempt.recovered_member);
     match &earlier {
-        Some(_) => Storage::remove(dir)?,
+        Some(_) => storage_call(Storage::remove, dir).await?,
         None if Storage::exists(dir) => return Err(SetupError::IdentityMissing(dir.clone())),
         None => {}
     }

@@ -3,12 +3,12 @@
 use crate::local_member::LocalMember;
 use crate::member_runtime::{BoxFuture, spawn_blocking};
 use crate::operations::formation::removed_before_start;
-use crate::setup::{SetupError, open_storage};
+use crate::setup::{SetupError, storage_call};
 use keyraft_client::clock::Clock;
 use keyraft_client::events::Event;
 use keyraft_engine::formation::Formation;
 use keyraft_engine::member::{Engine, FatalError, MemberConfig, RestartBackoff, try_token};
-use keyraft_storage::StorageError;
+use keyraft_storage::{Storage, StorageError};
 use keyraft_token::{ModuleSource, Token, reconnect};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,7 @@ fn start_once(
     formation: Option<Formation>,
 ) -> BoxFuture<Result<(Engine, DiskFull), SetupError>> {
     Box::pin(async move {
-        let storage = open_storage(&config.dir).await?;
+        let storage = storage_call(Storage::open, &config.dir).await?;
         Ok((
             Engine::start_after_check(config, formation, None, storage.log, storage.store).await?,
             storage.disk_full,

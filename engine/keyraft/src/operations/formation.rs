@@ -49,10 +49,7 @@ pub async fn find(
 ) -> Result<Option<InitGroup>, SetupError> {
     let dir = &member.dir;
     if must_rejoin(dir, formation).await? {
-        // The tasks of the stopped member may still hold the directory, and need this thread to end.
-        let locked = dir.clone();
-        let lock = tokio::task::spawn_blocking(move || Storage::lock(&locked));
-        let (_lock, identity) = (lock.await.expect("locking does not panic")?, data_dir::load(dir)?);
+        let (_lock, identity) = (setup::storage_call(Storage::lock, dir).await?, data_dir::load(dir)?);
         removed::set_aside(dir, &identity)?;
         tracing::warn!(
             code = Event::JoiningAgain.code(),
@@ -65,7 +62,7 @@ pub async fn find(
         Err(data_dir::DataDirError::Empty(_)) => {}
         other => return Ok(other.map(|_| None)?),
     }
-    setup::prepare(member, new_token, true)?;
+    setup::prepare(member, new_token, true).await?;
     // A machine whose token does not work must not cause the removal of its namesake.
     member::try_token(member).await?;
     Ok(match member::find_group(member, formation, group, &Pinned).await? {

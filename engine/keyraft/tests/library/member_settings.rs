@@ -257,6 +257,23 @@ async fn members_are_created_and_started_again_on_one_thread() {
     }
 }
 
+/// The runtime of a test has one thread.
+#[tokio::test]
+async fn repeated_setup_lets_the_tasks_of_the_failed_one_end() {
+    use keyraft::setup::{self, InitGroup, NewToken, Pin};
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let config = setup::member_config(&options(dir.path(), "a")).expect("is complete");
+    let token = NewToken { label: "a".into(), so_pin: Pin::new("5678-token".into()) };
+    let create = |locked| {
+        let group = InitGroup { label: "test".into(), locked, ..InitGroup::default() };
+        setup::create_group(&config, Some(&token), group)
+    };
+    create(true).await.expect_err("has no recovery key");
+    let lock = keyraft_storage::Storage::lock(&config.dir).expect("is free");
+    tokio::spawn(async move { drop(lock) });
+    create(false).await.expect("continues");
+}
+
 #[tokio::test]
 async fn waiting_change_ends_with_its_member_and_releases_the_directory() {
     let long = Duration::from_secs(200);
@@ -268,6 +285,9 @@ async fn waiting_change_ends_with_its_member_and_releases_the_directory() {
         let group = member.group().clone();
         group.generate(KeySpec::aes(128)).await.expect("has a primary");
         drop(primary);
+        while std::os::unix::net::UnixStream::connect(dir.path().join("a/keyraft.sock")).is_ok() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
         let mut change = tokio::spawn(async move { group.generate(KeySpec::aes(128)).await });
         assert!(tokio::time::timeout(Duration::from_secs(2), &mut change).await.is_err(), "it waits");
 
