@@ -6,7 +6,7 @@
 //! may see of the answer is fixed at the same moment, for the same reason.
 
 use crate::{Caller, operator_limits};
-use keyraft_core::domain::{Certification, Principal};
+use keyraft_core::domain::{Certification, ManagementChange, Principal};
 use keyraft_protocol::{
     ApiError, ApiResult, ApprovalCall, ClientRequest, ConflictRequest, FailureKind, ManagementRequest,
     MemberRequest, Request, Senders,
@@ -91,6 +91,17 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
         _ => {}
     }
     Ok(Admitted { caller, who, is_read_only, limit, is_guarded })
+}
+
+/// True if the caller's certificate is no longer listed after this request.
+pub fn ends_own_access(caller: &Caller, request: &Request) -> bool {
+    let (Caller::Operator(own, _), Request::Client(request @ ClientRequest::Management(management))) =
+        (caller, request)
+    else {
+        return false;
+    };
+    replaces_own_key(caller, request)
+        || matches!(&**management, ManagementRequest::Change { change: ManagementChange::RemoveOperator(name), .. } if name == own)
 }
 
 /// Whoever has added a read-only approver knows its first key.

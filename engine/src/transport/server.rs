@@ -5,7 +5,7 @@
 //! envelope key. Until then, frames are small and connections are few, so strangers cannot exhaust the memory. A caller
 //! is looked up in the lists again while it is connected, so that a removal ends its connections.
 
-mod capacity; // accepts and counts connections
+mod capacity; // accepts and counts connections, and closes stale ones
 pub(super) mod kmip; // the KMIP port
 mod new_clients; // callers that this member may not know yet
 mod progress; // keepalives during long requests
@@ -31,7 +31,7 @@ use keyraft_client::tcp;
 use keyraft_client::tls_pipe::TlsSession;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_policy::may_send;
+use keyraft_policy::{ends_own_access, may_send};
 use keyraft_protocol::compat::Codec;
 use keyraft_protocol::frames::frame;
 use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
@@ -44,7 +44,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -321,12 +321,15 @@ impl Server {
         let connection = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
         let (queue, frames) = mpsc::channel(limits::FRAME_QUEUE_MAX);
         let mut writing = Box::pin(monitored_stream::write(writer, frames));
-        let mut calls = JoinSet::new();
+        let (mut calls, last_call) = (JoinSet::new(), Mutex::new(()));
         let shutdown = self.shutdown.child_token();
         let end = tokio::select! {
-            why = self.read_requests(&mut reader, connection, &peer, &mut calls, &queue) => End::Disconnected(why),
+            why = self.read_requests(&mut reader, connection, &peer, &mut calls, &last_call, &queue) => End::Disconnected(why),
             ended = &mut writing => End::Disconnected(ended.map_or_else(|e| e.to_string(), |()| "closed".into())),
-            why = self.watch_peer(&peer, activity, &queue) => End::Disconnected(why),
+            why = self.wait_until_stale(&peer.caller, activity) => End::Disconnected(why.into()),
+            () = self.refuse_after_removal(&peer, &last_call, &queue), if peer.subject.is_some() => {
+                End::Disconnected("it was removed".into())
+            }
             () = peer.slot.evicted() => End::Disconnected("it was closed for a newer connection".into()),
             () = shutdown.cancelled() => End::Stopping,
         };
@@ -351,12 +354,14 @@ impl Server {
         self.handler.closed(connection);
     }
 
+    /// Holds `last_call` while it answers a request with which an operator ends its own access.
     async fn read_requests<R: AsyncRead + Unpin>(
         &self,
         reader: &mut R,
         connection: ConnectionId,
         peer @ Peer { caller, origin, codec, .. }: &Peer,
         calls: &mut JoinSet<()>,
+        last_call: &Mutex<()>,
         queue: &mpsc::Sender<Frame>,
     ) -> String {
         let in_flight_max = in_flight_max(caller);
@@ -392,6 +397,12 @@ impl Server {
                 let _ = queue.send(encode(id, ResponseFrame::Response(Response::Failed(failure)))).await;
                 continue;
             }
+            // The connection outlasts the removal for this request, so no other one may be in progress beside it.
+            let mut alone = None;
+            if ends_own_access(caller, &request) {
+                finish(calls).await;
+                alone = Some(last_call.lock().await);
+            }
             self.handler.observe(connection, caller, *codec, &request);
             let handler = self.handler.clone();
             let (caller, codec) = (caller.clone(), *codec);
@@ -406,6 +417,9 @@ impl Server {
                 // This fails if the caller has disconnected.
                 let _ = queue.send(encode(id, ResponseFrame::Response(response))).await;
             });
+            if alone.is_some() {
+                finish(calls).await;
+            }
         }
     }
 
@@ -427,47 +441,23 @@ impl Server {
         peer.subject.as_ref().filter(|subject| !self.handler.admits(subject)).map(handshake::removed)
     }
 
-    /// Returns when the peer is silent for too long, is removed, or has exceeded the lifetime of its
-    /// connection.
-    async fn watch_peer(
-        &self,
-        peer: &Peer,
-        activity: Option<ActivityMonitor>,
-        queue: &mpsc::Sender<Frame>,
-    ) -> String {
-        let Some(activity) = activity else { return std::future::pending().await };
-        let lifetime = async {
-            match peer.caller {
-                Caller::Unproven if !self.handler.expects_joiners() => {
-                    sleep(limits::UNAUTHENTICATED_LIFE_UNINVITED).await;
-                }
-                Caller::Unproven | Caller::Recovering(_) => sleep(limits::UNAUTHENTICATED_LIFE).await,
-                _ => std::future::pending().await,
-            }
+    /// Returns when the peer is not listed any more. An operator that has replaced its own key first gets the answer:
+    /// it has the new certificate, and the old one cannot ask again.
+    async fn refuse_after_removal(&self, peer: &Peer, last_call: &Mutex<()>, queue: &mpsc::Sender<Frame>) {
+        let mut tick = ticks(limits::PING_EVERY);
+        let failure = loop {
+            tick.tick().await;
+            let Some(failure) = self.removal(peer) else { continue };
+            break failure;
         };
-        let checks = async {
-            let mut tick = ticks(limits::PING_EVERY);
-            loop {
-                tick.tick().await;
-                // An application may be idle. If its machine fails, the kernel's keepalive probes detect
-                // that.
-                let sends_pings = !matches!(peer.caller, Caller::Application(_) | Caller::Operator(..));
-                if sends_pings && activity.silence() > limits::SILENCE_MAX {
-                    return "it is silent".to_string();
-                }
-                if let Some(failure) = self.removal(peer) {
-                    let refusal = encode(NO_REQUEST, ResponseFrame::Refused(failure));
-                    let _ = timeout(limits::CLOSE_GRACE, queue.send(refusal)).await;
-                    // Leaves time for the writer, which runs at the same time.
-                    sleep(limits::ACCEPT_PAUSE).await;
-                    return "it was removed".to_string();
-                }
-            }
-        };
-        tokio::select! {
-            () = lifetime => "it has not joined in time".into(),
-            why = checks => why,
+        let _answered = last_call.lock().await;
+        // Each call in progress has a sender. Its caller would take a refusal to mean that nothing was executed.
+        if queue.strong_count() == 1 {
+            let refusal = encode(NO_REQUEST, ResponseFrame::Refused(failure));
+            let _ = timeout(limits::CLOSE_GRACE, queue.send(refusal)).await;
         }
+        // Leaves time for the writer, which runs at the same time.
+        sleep(limits::ACCEPT_PAUSE).await;
     }
 }
 

@@ -1,10 +1,13 @@
-//! Accepts connections and counts them, so that no kind of caller can take those of the others.
+//! Accepts connections and counts them, so that no kind of caller can take those of the others. Also tells
+//! when a connection is no longer worth its place.
 
 use super::Server;
+use crate::timer::ticks;
 use crate::transport::Caller;
 use crate::transport::caller_limits::CallerLimits;
 use crate::transport::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
 use crate::transport::listener::Listener;
+use crate::transport::monitored_stream::ActivityMonitor;
 use futures::future::BoxFuture;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -80,5 +83,35 @@ impl Server {
             }
         };
         slot.map_err(|why| ApiError::new(FailureKind::Busy, why))
+    }
+
+    /// Returns when the peer is silent for too long, or has exceeded the lifetime of its connection.
+    pub(super) async fn wait_until_stale(
+        &self,
+        caller: &Caller,
+        activity: Option<ActivityMonitor>,
+    ) -> &'static str {
+        // An application may be idle. If its machine fails, the kernel's keepalive probes detect that.
+        let sends_pings = !matches!(caller, Caller::Application(_) | Caller::Operator(..));
+        let Some(activity) = activity.filter(|_| sends_pings) else { return std::future::pending().await };
+        let lifetime = async {
+            match caller {
+                Caller::Unproven if !self.handler.expects_joiners() => {
+                    sleep(limits::UNAUTHENTICATED_LIFE_UNINVITED).await;
+                }
+                Caller::Unproven | Caller::Recovering(_) => sleep(limits::UNAUTHENTICATED_LIFE).await,
+                _ => std::future::pending().await,
+            }
+        };
+        let silence = async {
+            let mut tick = ticks(limits::PING_EVERY);
+            while activity.silence() <= limits::SILENCE_MAX {
+                tick.tick().await;
+            }
+        };
+        tokio::select! {
+            () = lifetime => "it has not joined in time",
+            () = silence => "it is silent",
+        }
     }
 }

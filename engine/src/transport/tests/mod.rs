@@ -6,6 +6,7 @@ mod captured_log; // the log lines of a test
 mod hostile; // wrong certificates and invalid data
 mod many_callers; // limits of connections
 mod names;
+mod operators; // the end of their access
 mod proofs; // copied certificates
 
 use super::connection::{Connection, PeerMonitor};
@@ -119,6 +120,11 @@ impl Handler for Arc<Echo> {
                     Response::Member(MemberAnswer::ReadIndex(LogIndex(5)))
                 }
                 Request::Client(ClientRequest::Slot(call)) if call.seen == SLOW_CALL => {
+                    echo.gate.notified().await;
+                    Response::Client(Answer::Done)
+                }
+                Request::Client(ClientRequest::Management(_)) => {
+                    echo.running.fetch_add(1, Ordering::SeqCst);
                     echo.gate.notified().await;
                     Response::Client(Answer::Done)
                 }
