@@ -181,6 +181,9 @@ impl Access {
                 | ManagementChange::SetApprovalRule(..)
                 | ManagementChange::Client(..)
         );
+        // A quorum confirms an operator for each request anyway. After a timeout here, an operator that has replaced its
+        // own key would have no certificate, and no key with which to ask again.
+        let waits = waits && !matches!(change, ManagementChange::Certify(.., Certification::ReplaceOperator));
         let command = Command::Manage { request, change: Box::new(change) };
         match self.cx.propose(command).await? {
             CommandResult::Request(RequestState::Applied) if waits => {

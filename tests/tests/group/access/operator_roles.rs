@@ -4,7 +4,7 @@ use super::approvals::run_all;
 use keyraft_node::exit::Exit::{Done, NotFound, Refused};
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::run_json;
+use keyraft_tests::commands::{make_primary, run_json};
 use serde_json::json;
 
 const OF_THE_GROUP: &str = "key list
@@ -83,4 +83,19 @@ async fn limited_operators_stay_within_their_limits() {
         json!([all[0]["partitions"], all[1]["partitions"], all[2]["backup_only"]]),
         json!([["ca"], [], true])
     );
+}
+
+#[tokio::test]
+async fn operator_gets_the_answer_that_ends_its_own_access_while_a_member_is_absent() {
+    let mut group = Group::form(&[Embedded; 3]).await;
+    make_primary(&group, 0).await;
+    run_all(&group, "", "operator add ann --out ann", Done).await;
+    // Without its confirmation, no change that waits for all members is answered.
+    group.kill(2);
+    group.run(0, &["option", "set", "isolated_service", "fence", "--timeout", "1"]).await;
+    assert!(run_json(&group, "option list").await.to_string().contains("\"fence\""));
+    run_all(&group, "--operator ann ", "operator add ann --replace --out ann-2", Done).await;
+    run_all(&group, "--operator ann ", "operator list", Refused).await;
+    run_all(&group, "--operator ann-2 ", "operator list\noperator remove ann", Done).await;
+    assert_eq!(run_json(&group, "operator list").await["operators"], json!([]));
 }
