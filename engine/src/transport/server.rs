@@ -24,7 +24,7 @@ use super::tcp_listeners::TcpListeners;
 use super::token_proof::{Side, TokenProofs};
 use super::{Caller, ConnectionId, Handler, Identity, handshake, tls};
 use crate::envelope::EnvelopeKeys;
-use crate::timer::ticks;
+use crate::timer::next_tick;
 use capacity::accept_all;
 use futures::FutureExt;
 use keyraft_client::tcp;
@@ -441,15 +441,19 @@ impl Server {
         peer.subject.as_ref().filter(|subject| !self.handler.admits(subject)).map(handshake::removed)
     }
 
+    async fn wait_for_removal(&self, peer: &Peer) -> ApiError {
+        loop {
+            match self.removal(peer) {
+                Some(failure) => return failure,
+                None => next_tick(limits::PING_EVERY).await,
+            }
+        }
+    }
+
     /// Returns when the peer is not listed any more. An operator that has replaced its own key first gets the answer:
     /// it has the new certificate, and the old one cannot ask again.
     async fn refuse_after_removal(&self, peer: &Peer, last_call: &Mutex<()>, queue: &mpsc::Sender<Frame>) {
-        let mut tick = ticks(limits::PING_EVERY);
-        let failure = loop {
-            tick.tick().await;
-            let Some(failure) = self.removal(peer) else { continue };
-            break failure;
-        };
+        let failure = self.wait_for_removal(peer).await;
         let _answered = last_call.lock().await;
         // Each call in progress has a sender. Its caller would take a refusal to mean that nothing was executed.
         if queue.strong_count() == 1 {

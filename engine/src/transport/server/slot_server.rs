@@ -2,7 +2,6 @@
 //! on this thread if it can do so immediately. Other calls are passed to the async runtime.
 
 use super::{CONNECTIONS, Peer, Server};
-use crate::timer;
 use crate::transport::ConnectionId;
 use crate::transport::keepalive::Keepalive;
 use crate::transport::reply::{self, encode};
@@ -66,15 +65,10 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
             "an application was refused: the operating system starts no thread"
         );
     }
-    let removed = async {
-        while server.removal(&peer).is_none() {
-            timer::next_tick(limits::PING_EVERY).await;
-        }
-    };
     tokio::select! {
         _ = &mut ended => {}
         () = closing.cancelled() => {}
-        () = removed, if peer.subject.is_some() => closing.cancel(),
+        _ = server.wait_for_removal(&peer), if peer.subject.is_some() => closing.cancel(),
         () = peer.slot.evicted() => closing.cancel(),
     }
     if peer.slot.has_given_way() {
