@@ -9,6 +9,13 @@ if ! command -v cargo >/dev/null 2>&1; then
     exit 1
 fi
 
+# Whether the distribution has this package. A new system has yet to fetch its lists of packages.
+offered() {
+    command -v apt-cache >/dev/null 2>&1 || return
+    apt-cache show "$1" >/dev/null 2>&1 && return
+    [[ $(id -u) -eq 0 ]] && apt-get update -qq >&2 && apt-cache show "$1" >/dev/null 2>&1
+}
+
 packages=()
 python=()
 packaging=()
@@ -58,7 +65,7 @@ for group in "${@:-build}"; do
             packaging+=(ziglang==0.17.1 cargo-zigbuild==0.24.1 python-pkcs11==0.10.1)
             # For profile-guided optimization. Where the distribution lacks Rust's version, the build names another way.
             llvm=llvm-$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
-            if apt-cache show "$llvm" >/dev/null 2>&1; then packages+=("$llvm"); fi
+            if offered "$llvm"; then packages+=("$llvm"); fi
             ;;
         image) packages+=(podman crun) ;;
         test-packages) packages+=(mmdebstrap systemd-container lintian iproute2 openssh-client) ;;
