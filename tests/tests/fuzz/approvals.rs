@@ -1,9 +1,10 @@
-//! Valid messages about approvals and limited operators.
+//! Valid messages and commands about approvals and limited operators.
 
 use crate::samples::{MEMBER, OBJECT};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::*;
 use keyraft_protocol::{Answer, ApprovalAnswer, ApprovalCall, ApprovalRow, ClientRequest, Request, Response};
+use keyraft_state::{ApprovalRejection, Command, CommandResult};
 
 const ID: ApprovalId = ApprovalId(7);
 
@@ -46,14 +47,18 @@ pub fn requests() -> Vec<Request> {
     calls.map(|call| Request::Client(ClientRequest::Approval(call.into()))).collect()
 }
 
-pub fn responses() -> Vec<Response> {
+fn status() -> ApprovalStatus {
     let (group, epoch, requester) = (GroupId([1; 8]), ClusterEpoch(1), Principal::of_user(0));
-    let status = ApprovalStatus {
+    ApprovalStatus {
         request: ApprovalRequest { group, epoch, id: ID, requester, expires: UnixMillis(9), steps: steps() },
         rules: vec![RuleProgress { scope: RuleScope::Group, rule: rule(), approved_by: [name()].into() }],
         by_recovery_key: false,
-    };
-    let row = ApprovalRow { status, objects: vec![(OBJECT, ObjectClass::PrivateKey, "root".into())] };
+    }
+}
+
+pub fn responses() -> Vec<Response> {
+    let row =
+        ApprovalRow { status: status(), objects: vec![(OBJECT, ObjectClass::PrivateKey, "root".into())] };
     let rules = ApprovalRules { active: [(RuleScope::Group, rule())].into(), ..ApprovalRules::default() };
     let answers = [
         Answer::Approval(ApprovalAnswer::Request(Some(row.into()))),
@@ -61,4 +66,45 @@ pub fn responses() -> Vec<Response> {
         Answer::OperatorRoles([(name(), OperatorRole::BackupOnly)].into()),
     ];
     answers.map(Response::Client).into()
+}
+
+pub fn management_changes() -> [ManagementChange; 3] {
+    [
+        ManagementChange::Certify(
+            name(),
+            Fingerprint([3; 32]),
+            Certification::AddOperator(OperatorRole::BackupOnly),
+        ),
+        ManagementChange::SetOperatorScope(name(), OperatorScope::Partitions([name()].into())),
+        ManagementChange::SetApprovalRule(RuleScope::Partition(name()), Some(rule())),
+    ]
+}
+
+pub fn commands() -> [Command; 5] {
+    let (requester, step) = (Principal::of_user(0), steps().remove(0));
+    let changes = [
+        ApprovalChange::Begin { requester: requester.clone(), step: step.clone(), command: None },
+        ApprovalChange::Finish(ID, step),
+        ApprovalChange::Approve(ID, Approval { public_key: vec![1; 3], signature: vec![2; 3] }),
+        ApprovalChange::Cancel(ID, requester),
+        ApprovalChange::Expire,
+    ];
+    changes.map(|change| Command::Approval(UnixMillis(9), change.into()))
+}
+
+pub fn outcomes() -> Vec<CommandResult> {
+    let rejections = [
+        ApprovalRejection::Missing(steps().remove(0).action.into()),
+        ApprovalRejection::NotNeeded,
+        ApprovalRejection::NotOpen(ID),
+        ApprovalRejection::NotAnApprover(ID),
+        ApprovalRejection::WrongSignature(ID),
+        ApprovalRejection::NotOwn(ID, Principal::of_user(0)),
+        ApprovalRejection::TooManyRequests,
+        ApprovalRejection::BackupOnly(name()),
+        ApprovalRejection::NoRecoveryKey,
+        ApprovalRejection::LastApprovers(name(), RuleScope::Group),
+    ];
+    let rejections = rejections.map(|why| CommandResult::Rejected(why.into()));
+    [CommandResult::Approval(Some(status().into()))].into_iter().chain(rejections).collect()
 }

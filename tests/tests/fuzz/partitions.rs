@@ -81,6 +81,7 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         .chain(purposes.map(|purpose| ManagementChange::Certify(name(), TLS, purpose)))
         .chain([ManagementChange::RevokeOldKeys(name())])
         .chain(of_client.map(|change| ManagementChange::Client(name(), change)))
+        .chain(crate::approvals::management_changes())
 }
 
 pub fn requests() -> Vec<ClientRequest> {
@@ -284,6 +285,7 @@ pub fn commands() -> Vec<Command> {
     ];
     commands.extend(crate::ceremonies::commands());
     commands.extend(crate::standing::commands());
+    commands.extend(crate::approvals::commands());
     commands.extend(of_objects.map(|change| Command::of_objects(request, author(), change)));
     commands.extend(of_values.map(|change| Command::of_objects(request, author(), change)));
     commands.extend(of_pins.map(|change| Command::of_pin(author(), Role::User, change)));
@@ -311,5 +313,6 @@ pub fn outcomes() -> Vec<CommandResult> {
         .map(|why| CommandResult::Rejected(why.into()))
         .into_iter()
         .chain(crate::values::outcomes())
+        .chain(crate::approvals::outcomes())
         .collect()
 }

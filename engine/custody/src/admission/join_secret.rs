@@ -115,6 +115,25 @@ mod tests {
         assert!(ours.open::<u8>(Binding::Answer(&later), &answer).is_err());
     }
 
+    /// Peers of different releases must find each other, and groups keep their domain secret.
+    #[test]
+    fn derived_values_are_those_of_release_0_3_0() {
+        let (ours, hex) = (secret(SECRET), |bytes: &[u8]| data_encoding::HEXLOWER.encode(bytes));
+        let request = ours.seal(Binding::Request(&[1; 24]), &7u8, [2; 12]).expect("seals");
+        let answer = ours.seal(Binding::Answer(&request), &8u8, [3; 12]).expect("seals");
+        let [request, answer] =
+            [request, answer].map(|sealed| hex(&codec::encode(&sealed).expect("encodes")));
+        assert_eq!(
+            [&*ours.default_domain_secret(), &hex(&ours.check_value()), &request, &answer],
+            [
+                "4dd7b78e141f4ce3c2b9549f8cea62ec8527defdbb3e19e5fd88c02b8025d289",
+                "efe8b547",
+                "0102020202020202020202020212cbcbd58c935fc5ce5be1b97ccda7148d9c8f",
+                "0103030303030303030303030312ce3df3f3c60e1b34ccdbbc379ef97fa64128"
+            ]
+        );
+    }
+
     #[test]
     fn editors_do_not_change_a_secret() {
         let saved = format!("\u{feff}{SECRET} \r\n\r\n");

@@ -249,6 +249,18 @@ pub(crate) mod tests {
         Command::SetWeight { member: MemberId(1), weight }
     }
 
+    /// Members of different releases would otherwise report a conflict.
+    #[test]
+    fn digests_are_those_of_release_0_3_0() {
+        let mut state = group();
+        commit(&mut state, 1, weight(2));
+        let (last, mark) = state.position().digests.expect("has digests");
+        assert_eq!(
+            [last, mark].map(|digest| data_encoding::HEXLOWER.encode(&digest.0)),
+            ["a8ffdbbbec1db3cd852a8569480e5c64", "574970f236ab22bc17027fa3607327ab"]
+        );
+    }
+
     #[test]
     fn other_entry_with_the_same_term_and_index_is_found_also_after_a_checkpoint() {
         let (before, mut one, mut other) = (group(), group(), group());

@@ -73,6 +73,18 @@ mod tests {
     use keyraft_core::domain::ObjectClass;
 
     #[test]
+    fn bytes_are_those_of_release_0_3_0() {
+        let tombstone = Tombstone {
+            class: ObjectClass::Data,
+            is_opaque: false,
+            was_compromised: true,
+            at: UnixMillis(9),
+        };
+        let one = Tombstones(OrdMap::unit((PartitionId(2), LogIndex(3)), (ObjectId(7), tombstone)));
+        assert_eq!(keyraft_core::codec::encode(&one), Ok(vec![1, 1, 2, 3, 7, 0, 0, 1, 9]));
+    }
+
+    #[test]
     fn full_group_forgets_the_oldest_of_its_largest_partition() {
         let row = (
             ObjectId(1),
