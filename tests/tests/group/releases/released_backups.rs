@@ -8,13 +8,16 @@ use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::backups::{new_key, restore};
 use keyraft_tests::clients::{PIN, module, set_user_pin};
+use keyraft_tests::commands::{self, run_json};
 use keyraft_tests::locked::{self, PRIVATE_KEY, ROTATE};
 use keyraft_tests::releases::{recorded, recording};
 use keyraft_tests::test_application::{self, TestApplication};
+use serde_json::json;
 use std::path::Path;
 
 const ARCHIVE: &str = "backup.tar.gz";
 const LOCKED_ARCHIVE: &str = "locked.tar.gz";
+const RULES_ARCHIVE: &str = "values-and-rules.tar.gz";
 
 async fn run_lines(group: &Group, lines: &str) {
     for line in lines.lines() {
@@ -157,7 +160,7 @@ async fn locked_groups_of_all_releases_open_and_are_restored() {
     if let Some(archive) = recording(LOCKED_ARCHIVE) {
         record_locked(&archive).await;
     }
-    let counts = serde_json::json!({"locked": 1, "was_unlocked": 1, "unlocked": 1});
+    let counts = json!({"locked": 1, "was_unlocked": 1, "unlocked": 1});
     for archive in recorded(LOCKED_ARCHIVE) {
         let mut group = Group::prepare(&[Embedded]);
         tar(&group, "--extract", &archive, &[]);
@@ -172,5 +175,87 @@ async fn locked_groups_of_all_releases_open_and_are_restored() {
         run(&group, &[&restore("keys.backup", "vault/share-1")[..], &more].concat()).await;
         start_and_check_keys(&mut group).await;
         assert_eq!(locked::status(&group, 0).await["keys"], counts);
+    }
+}
+
+/// A checkpoint and a backup with values, a limited operator, recorded uses, changed recovery keys and a request for
+/// approval, and the log entry of a further value.
+async fn record_values_and_rules(archive: &Path) {
+    let mut group = Group::prepare(&[Embedded]);
+    let [(first, _), _, _] = ["first", "recovery", "second"].map(|name| new_key(&group, name));
+    group.create_group_with(&["--recovery-key", &first]).await;
+    let listed = run_json(&group, "recovery-key list").await;
+    let first = listed["keys"][0]["fingerprint"].as_str().expect("has a fingerprint");
+    std::fs::write(group.path("content"), "a password").expect("is written");
+    let lines = format!(
+        "key create ec:p256 --label kept
+        value put db/password --in content
+        value put gone --in content
+        value delete gone
+        recovery-key replace {first} recovery.pem
+        recovery-key add second.pem
+        audit set --key kept --uses true
+        operator add ann --out ann
+        operator set ann --partition default"
+    );
+    run_lines(&group, &lines).await;
+    run(&group, SIGN).await;
+    run_lines(&group, "approval set --required 1 --approvers ann --partition default").await;
+    commands::run(&group, 0, "key delete kept", Exit::NeedsApproval).await;
+    // As in `stores::write_checkpoints`, but these changes need an approval now.
+    for value in ["fence", "serve"] {
+        let set = ["--json", "option", "set", "isolated_service", value];
+        let waiting: serde_json::Value =
+            serde_json::from_str(&group.run(0, &set).await.stdout).expect("is JSON");
+        run_lines(&group, &format!("approval approve {} --operator ann", waiting["request"])).await;
+        run(&group, &set).await;
+    }
+    run_lines(&group, "value put last --in content\nbackup create keys.backup").await;
+    group.kill(0);
+    tar(&group, "--create", archive, &["a/data", "keys.backup", "recovery.key", "second.key", "kept.sig"]);
+}
+
+async fn start_and_check_values_and_rules(group: &mut Group) {
+    group.start(0).await;
+    group.wait_in_sync().await;
+    run(group, VERIFY).await;
+    let values = run_json(group, "value list").await;
+    let names = Vec::from_iter(values["values"].as_array().expect("is a list").iter().map(|it| &it["name"]));
+    assert_eq!(names, ["db/password", "last"]);
+    for name in ["db/password", "last"] {
+        assert_eq!(
+            commands::run(group, 0, &format!("value get {name}"), Exit::Done).await.trim(),
+            "a password"
+        );
+    }
+    assert_eq!(run_json(group, "operator list").await["operators"][0]["partitions"], json!(["default"]));
+    assert_eq!(run_json(group, "recovery-key list").await["keys"].as_array().map(Vec::len), Some(3));
+    let recorded_uses = commands::run(group, 0, "audit show", Exit::Done).await;
+    assert!(recorded_uses.contains("kept"), "{recorded_uses}");
+    run_lines(group, "audit verify").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_and_rules_of_all_releases_open_and_are_restored() {
+    if let Some(archive) = recording(RULES_ARCHIVE) {
+        record_values_and_rules(&archive).await;
+    }
+    for archive in recorded(RULES_ARCHIVE) {
+        let mut group = Group::prepare(&[Embedded]);
+        tar(&group, "--extract", &archive, &[]);
+        // The recorded request has expired, as it will have whenever this test runs.
+        group.members[0].clock = Some("+400d");
+        start_and_check_values_and_rules(&mut group).await;
+        commands::run(&group, 0, "key delete kept", Exit::NeedsApproval).await;
+        // Without the recovery key, this checks the signature.
+        run_lines(&group, "backup verify keys.backup\nbackup verify keys.backup --recovery-key second.key")
+            .await;
+
+        group.stop(0).await;
+        std::fs::remove_dir_all(group.members[0].data()).expect("is removed");
+        run(&group, &restore("keys.backup", "recovery.key")).await;
+        start_and_check_values_and_rules(&mut group).await;
+        let status = group.run(0, &["status"]).await.text();
+        assert!(status.contains("suspended"), "{status}");
     }
 }
