@@ -11,7 +11,7 @@ use keyraft_launcher::{MemberFiles, MemberProcess, TokenLibrary, select_member};
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::Exit;
 use keyraft_node::member_client::{request, status};
-use keyraft_protocol::{Answer, ClientRequest, GroupStatus};
+use keyraft_protocol::{Answer, ClientRequest, GroupStatus, MemberHealth};
 use serde_json::Value;
 use std::cell::Cell;
 use std::fs;
@@ -518,18 +518,33 @@ impl Group {
     }
 
     /// Waits until each of these members reports this number of members in sync, no pending object, and a
-    /// primary.
+    /// primary. If it is in sync itself, it must also be ready to use keys.
     pub async fn wait_members_report(&self, indexes: &[usize], count: usize) {
         for index in indexes.iter().copied() {
             eventually(async || {
                 let status = self.status_at_read_index(index).await?;
                 let in_sync = status.members.iter().filter(|m| m.in_sync).count();
                 if in_sync == count && status.pending == 0 && status.primary.is_some() {
-                    return Ok(());
+                    return self.check_ready_if_in_sync(index, &status).await;
                 }
                 Err(format!("member {} sees {status:#?}", self.members[index].name))
             })
             .await;
+        }
+    }
+
+    /// A member that restarts stays in sync, but uses no key until it has heard from a quorum or has a new lease.
+    async fn check_ready_if_in_sync(&self, index: usize, status: &GroupStatus) -> Result<(), String> {
+        let me = status.answered_by;
+        if !status.members.iter().any(|row| row.member == me && row.in_sync) {
+            return Ok(());
+        }
+        let is_ready = |row: &MemberHealth| {
+            row.member == me && row.report.as_ref().is_some_and(|report| report.refuses.is_none())
+        };
+        match request(&self.members[index].socket, STEP_LIMIT, ClientRequest::HealthReports).await {
+            Ok(Answer::HealthReports(rows)) if rows.iter().any(is_ready) => Ok(()),
+            other => Err(format!("{me} is in sync, but uses no keys: {other:#?}")),
         }
     }
 }
