@@ -6,11 +6,12 @@ use crate::objects::{Objects, set_token_attributes};
 use crate::virtual_slot::template::{self, ImportedObject};
 use futures::FutureExt;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ContentKey, EnvelopeContent, Generation, ObjectClass, Revision,
-    ValueOutcome, Version,
+    AttributeType as A, AttributeValue as V, ContentKey, EnvelopeContent, Generation, ObjectClass,
+    PartitionId, Revision, ValueOutcome, Version,
 };
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
+use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_policy::key_uses::may_touch;
 use keyraft_policy::{ObjectFlags, Permit};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, SecretBytes, ValueCondition};
@@ -85,10 +86,7 @@ impl Objects {
             Some(_) => self.keyring.writable_generation().await?,
             None => self.keyring.wait_for_generation(State::generation).await?,
         };
-        // The bucket is in the log, where a plain hash would confirm a guessed name.
-        let fields = [&partition.0.to_be_bytes(), write.name.as_bytes()];
-        let hash = self.keyring.envelope_key(generation)?.mac(b"keyraft value bucket", &fields);
-        let bucket = u16::from_be_bytes([hash[0], hash[1]]) % limits::VALUE_BUCKETS;
+        let bucket = bucket_of(&self.keyring.envelope_key(generation)?, partition, write.name);
         let turn = self.values.turns[usize::from(bucket)].lock().await;
         let (holders, live) = self
             .read_view(partition, |view, live| {
@@ -179,5 +177,25 @@ impl Objects {
             self.quotas.assign_owner(std::slice::from_mut(&mut new), &permit.author())?;
         }
         Ok(new)
+    }
+}
+
+/// The bucket is in the log, where a plain hash would confirm a guessed name.
+fn bucket_of(key: &EnvelopeKey, partition: PartitionId, name: &str) -> u16 {
+    let hash = key.mac(b"keyraft value bucket", &[&partition.0.to_be_bytes(), name.as_bytes()]);
+    u16::from_be_bytes([hash[0], hash[1]]) % limits::VALUE_BUCKETS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// If the primaries of two releases disagreed, their concurrent writes of one name would both be applied.
+    #[test]
+    fn names_keep_their_buckets() {
+        let key = EnvelopeKey::from_bytes([0x42; 32]);
+        for (partition, name, bucket) in [(0, "a", 1515), (1, "a", 2393), (0, "größe", 689)] {
+            assert_eq!(bucket_of(&key, PartitionId(partition), name), bucket, "{partition} {name}");
+        }
     }
 }
