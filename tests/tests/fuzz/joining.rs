@@ -1,7 +1,7 @@
 //! Admission: invitations, the messages of the handshake, certificates, and the stored identity.
 
 use crate::run::fuzz;
-use crate::samples::bytes;
+use crate::samples::{bytes, topology};
 use data_encoding::BASE32_NOPAD;
 use keyraft_core::domain::{
     ClusterEpoch, Envelope, Fingerprint, Generation, GroupId, InviteId, MemberId, ServingRole,
@@ -246,7 +246,10 @@ fn messages_of_peers() {
         "0103000161050505050505050505050505050505050505050505050505050505050505050501640304010101016c01010901\
          010707070707070707020402036a6f62010601020700016101016201016c010109010101080102010401630501640601650703"
     );
-    fuzz(vec![encoded], |input| {
+    // The recordings have the topology in other answers. Each encoding begins with the codec's version.
+    let enrolled = PeerAnswer::Enrolled(vec![6], Box::new(topology()));
+    assert_eq!(bytes(&enrolled), [&[1, 3, 1, 6], &bytes(&topology())[1..]].concat());
+    fuzz(vec![encoded, bytes(&(Vec::<PeerRequest>::new(), vec![enrolled]))], |input| {
         codec::decode::<(Vec<PeerRequest>, Vec<PeerAnswer>)>(input, limits::FRAME_UNPROVEN_MAX_BYTES).is_ok()
     });
 }
