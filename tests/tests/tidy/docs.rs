@@ -9,12 +9,16 @@ fn documents() -> Vec<String> {
     files(&[".md"])
 }
 
-/// The anchors of a page's headings, as GitHub forms them.
-fn anchors(page: &str) -> Vec<String> {
+/// The anchor of a heading, as GitHub forms it.
+pub fn anchor(heading: &str) -> String {
+    let is_dropped = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
+    heading.to_lowercase().replace(' ', "-").replace(is_dropped, "")
+}
+
+pub fn anchors(page: &str) -> Vec<String> {
     let (prose, _) = split_fences(page);
     let titles = prose.lines().filter_map(|line| Some(line.strip_prefix('#')?.trim_matches(['#', ' '])));
-    let is_dropped = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
-    titles.map(|title| title.to_lowercase().replace(' ', "-").replace(is_dropped, "")).collect()
+    titles.map(anchor).collect()
 }
 
 #[test]

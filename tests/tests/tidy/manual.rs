@@ -1,6 +1,9 @@
 //! The structure of the manual.
 
-use super::source::{assert_none, files, production, text};
+use super::docs::{anchor, anchors};
+use super::source::{assert_none, files, production, root, text};
+use keyraft_tests::releases::{recorded, recording};
+use std::collections::BTreeSet;
 
 /// What release 0.2.0 names in its messages, its dashboard and its packages: each page, with the headings on it.
 const RELEASED_LINKS: [(&str, &[&str]); 14] = [
@@ -70,6 +73,52 @@ fn messages_name_existing_headings() {
         }
     }
     assert!(count >= 4, "{count}");
+}
+
+/// The pages that messages, the dashboard and systemd's units name, as paths below `docs` with an optional anchor.
+fn links_of_the_product() -> BTreeSet<String> {
+    let units = files(&[".service", ".timer"]).into_iter().map(|path| text(&path));
+    let programs = production(&["engine/", "storage/", "node/", "pkcs11/"]).into_iter().map(|(_, code)| code);
+    let mut links = BTreeSet::new();
+    for code in programs.chain(units) {
+        let code = code.replace("\\\n", " ").split_whitespace().collect::<Vec<_>>().join(" ");
+        for (at, folder) in code.match_indices("docs/") {
+            let mut path =
+                code[at + folder.len()..].split(|c: char| !c.is_alphanumeric() && !"/-_.".contains(c));
+            let Some((page, _)) = path.next().and_then(|path| path.split_once(".md")) else { continue };
+            let heading = code[..at].strip_suffix("' in ").and_then(|before| before.rsplit('\'').next());
+            links.insert(
+                heading.map_or(format!("{page}.md"), |heading| format!("{page}.md#{}", anchor(heading))),
+            );
+        }
+    }
+    // The dashboard shows the rows of the events.
+    for row in text("docs/reference/events.md").lines().filter(|line| line.starts_with("| KR")) {
+        let targets = row.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        links
+            .extend(targets.map(|it| it.strip_prefix("../").map_or(format!("reference/{it}"), String::from)));
+    }
+    links
+}
+
+#[test]
+fn links_of_the_product_and_of_all_releases_exist() {
+    let present = links_of_the_product();
+    assert!(present.contains("how-to/install.md#remove-a-member"), "{present:?}");
+    let mut links: String = present.iter().flat_map(|link| [link, "\n"]).collect();
+    if let Some(path) = recording("manual-links.txt") {
+        std::fs::write(path, &links).expect("is written");
+    }
+    for path in recorded("manual-links.txt") {
+        links += &std::fs::read_to_string(path).expect("is there");
+    }
+    let is_missing = |link: &&str| {
+        let (page, heading) = link.split_once('#').unwrap_or((link, ""));
+        let Ok(page) = std::fs::read_to_string(root().join("docs").join(page)) else { return true };
+        !heading.is_empty() && !anchors(&page).iter().any(|known| known == heading)
+    };
+    let missing = Vec::from_iter(links.lines().filter(is_missing).map(String::from));
+    assert_none(&missing, "keep these pages and headings, at least with a link to their new place:");
 }
 
 #[test]
