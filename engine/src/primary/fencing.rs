@@ -51,20 +51,18 @@ impl Primary {
         Ok(term)
     }
 
-    /// At the primary: waits until no member other than those that changes wait for can have a valid lease.
-    /// Returns immediately if fencing is disabled.
-    pub(super) async fn wait_until_leases_expire(&self) -> ApiResult<()> {
+    /// At the primary: waits until only members that have reached an index can have a valid lease. Returns
+    /// immediately if fencing is disabled.
+    pub(super) async fn wait_until_leases_expire(&self, index: LogIndex) -> ApiResult<()> {
         loop {
             let now = self.cx.clock.now();
             let (is_fenced, expired, term) = self.cx.state.read(|state| {
                 let reports = self.reports.lock();
-                let expired = lease::may_acknowledge_deletion(
-                    state,
-                    &reports.grants,
-                    reports.since,
-                    &state.required(),
-                    now,
-                );
+                // A member that is readmitted during this wait lacks the entry, and may still have its old lease.
+                let mut applied_by = state.required();
+                applied_by.retain(|member| self.has_reached(&reports, *member, index));
+                let expired =
+                    lease::may_acknowledge_deletion(state, &reports.grants, reports.since, &applied_by, now);
                 (state.fence().is_some(), expired, reports.term)
             });
             // The known leases belong to one term. Another primary may have granted others in between.

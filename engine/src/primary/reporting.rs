@@ -1,7 +1,7 @@
 //! Every member reports its progress and its fitness to the primary.
 
 use super::Primary;
-use super::member_reports::LastReport;
+use super::member_reports::{LastReport, MemberReports};
 use crate::context::ticks;
 use crate::reconciler::Reporter;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
@@ -126,7 +126,7 @@ impl Primary {
             let text = "the change is committed, but not every member in sync has applied it: repeat it";
             ApiError::new(FailureKind::Deadline, text)
         })??;
-        tokio::time::timeout(limits::OVERALL, self.wait_until_leases_expire()).await.map_err(|_| {
+        tokio::time::timeout(limits::OVERALL, self.wait_until_leases_expire(index)).await.map_err(|_| {
             let text = "the change is committed, but an isolated member may not have applied it: repeat it";
             ApiError::new(FailureKind::Deadline, text)
         })?
@@ -140,12 +140,15 @@ impl Primary {
             None => state.in_sync(),
         });
         let reports = self.reports.lock();
-        members.into_iter().all(|member| {
-            if member == self.cx.me {
-                return self.progress.reached() >= index;
-            }
-            reports.latest.get(&member).is_some_and(|report| report.reached >= index)
-        })
+        members.into_iter().all(|member| self.has_reached(&reports, member, index))
+    }
+
+    /// True if a member is known to have applied everything up to an index.
+    pub(super) fn has_reached(&self, reports: &MemberReports, member: MemberId, index: LogIndex) -> bool {
+        if member == self.cx.me {
+            return self.progress.reached() >= index;
+        }
+        reports.latest.get(&member).is_some_and(|report| report.reached >= index)
     }
 }
 

@@ -4,10 +4,10 @@ use crate::harness::*;
 use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT};
 use keyraft_core::domain::PartitionChange::{self, Create, Grant, Move, Protect, Revoke, Unprotect};
 use keyraft_core::domain::{
-    ClientRole, DirectChanges, GroupOption, IsolatedService, PartitionId, PartitionSettings, Principal,
-    Resource,
+    AutoRecovery, ClientRole, DirectChanges, GroupOption, IsolatedService, PartitionId, PartitionSettings,
+    Principal, Resource,
 };
-use keyraft_core::limits::MEMBER_HEARTBEAT;
+use keyraft_core::limits::{IMPORT, MEMBER_HEARTBEAT, REPLACED_PAUSE, RETRY_PAUSE};
 use keyraft_jepsen_lite::sim::parts::PIN;
 use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotName, SlotRequest};
 use std::time::Duration;
@@ -45,6 +45,36 @@ fn answered_grants_and_revocations_hold_at_every_member_that_serves() {
         group.isolate(2);
         change(group, "ca", Revoke(Principal::of_user(0)));
         assert_eq!([2, 1, 0].map(|at| call(group, at, 1)), [missed, REFUSED, REFUSED]);
+    });
+}
+
+#[test]
+fn revocation_waits_for_the_lease_of_a_member_that_is_readmitted_meanwhile() {
+    scenario(3, |group| {
+        group.set(GroupOption::IsolatedService(IsolatedService::Fence));
+        group.set(GroupOption::AutoRecovery(AutoRecovery { retries: 0, interval_seconds: 1 }));
+        change(group, "ca", Create(PartitionSettings::default()));
+        change(group, "ca", Grant(Principal::of_user(0), ClientRole::User));
+
+        // It leaves the in-sync set for an overdue key, unaware of that, with a fresh lease and a recent report.
+        group.machine(2).token.set_hung(true);
+        let creation = group.spawn(group.socket(0).create("overdue".into()));
+        group.advance(IMPORT - RETRY_PAUSE);
+        group.isolate(2);
+        group.machine(2).token.set_hung(false);
+        group.finish(creation).expect("is created");
+
+        let (objects, name) = (group.socket(0).objects(), "ca".parse().expect("is a name"));
+        let revocation =
+            group.spawn(async move { objects.change_partition(&name, Revoke(Principal::of_user(0))).await });
+        group.wait_until(|group| call(group, 0, 1) == REFUSED);
+        group.advance(2 * REPLACED_PAUSE);
+        let admissions = group.logged("EnterInSync");
+        let _recovery = group.spawn(group.socket(0).call(ClientRequest::RecoverMember(group.id(2))));
+        group.wait_until(|group| group.logged("EnterInSync") > admissions);
+        assert_eq!(call(group, 2, 1), Ok(()), "it still has the lease from before it left");
+        group.finish(revocation).expect("is revoked");
+        assert_eq!(call(group, 2, 1), Err(FailureKind::NotInSync));
     });
 }
 
