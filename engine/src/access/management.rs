@@ -180,6 +180,7 @@ impl Access {
                 | ManagementChange::RevokeOldKeys(_)
                 | ManagementChange::SetApprovalRule(..)
                 | ManagementChange::Client(..)
+                | ManagementChange::SetLogin { .. }
         );
         // A quorum confirms an operator for each request anyway. After a timeout here, an operator that has replaced its
         // own key would have no certificate, and no key with which to ask again.
@@ -192,7 +193,10 @@ impl Access {
             }
             CommandResult::Request(RequestState::Applied) => Ok(Answer::Done),
             CommandResult::Request(RequestState::Rejected(rejection))
-            | CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
+            | CommandResult::Rejected(rejection) => {
+                let rejected = Err(rejection_failure(&rejection));
+                if waits { self.primary.wait_until_final(rejected).await } else { rejected }
+            }
             other => Err(unexpected(&other)),
         }
     }

@@ -199,15 +199,16 @@ impl Objects {
     /// `until` is the time at which the caller stops waiting.
     pub async fn slot_answer(&self, call: &SlotCall, permit: &Permit<'_>, until: Instant) -> SlotResult {
         match &call.request {
-            SlotRequest::Login { .. }
-            | SlotRequest::Renew
-            | SlotRequest::SetPin { .. }
-            | SlotRequest::InitPin { .. } => return self.logins.slot_login(call).await,
+            SlotRequest::Login { .. } | SlotRequest::Renew => return self.logins.slot_login(call).await,
+            SlotRequest::SetPin { .. } | SlotRequest::InitPin { .. } => {
+                let set = self.logins.slot_login(call).await;
+                return Box::pin(self.primary.wait_until_final(set)).await;
+            }
             SlotRequest::InitToken { change, pin } => {
-                return self
-                    .logins
-                    .slot_init_token(call, *change, pin, self.delete_everything(permit).boxed())
-                    .await;
+                let delete = self.delete_everything(permit).boxed();
+                let emptied = self.logins.slot_init_token(call, *change, pin, delete).await;
+                // This also covers deletions that were in progress.
+                return Box::pin(self.primary.wait_until_final(emptied)).await;
             }
             SlotRequest::Info => return self.slot_info(permit, permit.partition()).map(SlotAnswer::Info),
             _ => {}

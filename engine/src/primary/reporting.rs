@@ -132,6 +132,26 @@ impl Primary {
         })?
     }
 
+    /// The result of a request that takes access away. With fencing, it is returned only when no member can allow
+    /// that access any more. "Not found" waits too, because an earlier attempt may have made the change.
+    pub async fn wait_until_final<T>(&self, result: ApiResult<T>) -> ApiResult<T> {
+        let Some(index) = self.cx.state.read(|state| state.fence().map(|_| state.applied())) else {
+            return result;
+        };
+        match &result {
+            Ok(_) => Box::pin(self.wait_until_reached(index)).await?,
+            Err(missing) if missing.kind == FailureKind::NotFound => {
+                Box::pin(self.wait_until_reached(index)).await.map_err(|failure| {
+                    let text =
+                        format!("{}. An isolated member may not know that yet: try again", missing.message);
+                    ApiError::new(failure.kind, text)
+                })?;
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
     /// True if every in-sync member has applied everything up to an index.
     fn reached_by_all(&self, index: LogIndex) -> bool {
         let members = self.cx.state.read(|state| match state.fence() {

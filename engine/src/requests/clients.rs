@@ -172,15 +172,21 @@ impl Dispatcher {
             ClientRequest::SetPin { partition, role, pin, keep_old_seconds: 0 }
                 if partition.to_string() == PartitionId::DEFAULT_NAME =>
             {
-                self.logins.set_pin((PartitionId::DEFAULT, role), &pin).await
+                let set = self.logins.set_pin((PartitionId::DEFAULT, role), &pin).await;
+                self.primary.wait_until_final(set).await
             }
             ClientRequest::SetPin { partition, role, pin, keep_old_seconds } => {
-                Box::pin(self.logins.set_partition_pin(&partition, role, &pin, keep_old_seconds)).await
+                let set =
+                    Box::pin(self.logins.set_partition_pin(&partition, role, &pin, keep_old_seconds)).await;
+                self.primary.wait_until_final(set).await
             }
             ClientRequest::AddClient { name, signing_request, host_config } => {
                 self.access.add_client(name, &signing_request, host_config).await
             }
-            ClientRequest::RemoveClient(name) => self.cx.propose_simple(Command::RemoveClient { name }).await,
+            ClientRequest::RemoveClient(name) => {
+                let removed = self.cx.propose_simple(Command::RemoveClient { name }).await;
+                self.primary.wait_until_final(removed).await
+            }
             ClientRequest::Management(request) => self.access.execute_management(*request).await,
             ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,
             ClientRequest::Clients => self.access.clients().await,

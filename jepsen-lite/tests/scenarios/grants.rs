@@ -4,12 +4,15 @@ use crate::harness::*;
 use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT};
 use keyraft_core::domain::PartitionChange::{self, Create, Grant, Move, Protect, Revoke, Unprotect};
 use keyraft_core::domain::{
-    AutoRecovery, ClientRole, DirectChanges, GroupOption, IsolatedService, PartitionId, PartitionSettings,
-    Principal, Resource,
+    AutoRecovery, ClientRole, DirectChanges, GroupOption, IsolatedService, LoginMethod, ManagementChange,
+    Name, PartitionId, PartitionSettings, Principal, Resource,
 };
 use keyraft_core::limits::{IMPORT, MEMBER_HEARTBEAT, REPLACED_PAUSE, RETRY_PAUSE};
+use keyraft_engine::transport::pki;
 use keyraft_jepsen_lite::sim::parts::PIN;
-use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotName, SlotRequest};
+use keyraft_protocol::{
+    ClientRequest, FailureKind, ManagementRequest, Role, SlotCall, SlotName, SlotRequest, Ticket,
+};
 use std::time::Duration;
 
 const REFUSED: Result<(), FailureKind> = Err(FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
@@ -75,6 +78,109 @@ fn revocation_waits_for_the_lease_of_a_member_that_is_readmitted_meanwhile() {
         assert_eq!(call(group, 2, 1), Ok(()), "it still has the lease from before it left");
         group.finish(revocation).expect("is revoked");
         assert_eq!(call(group, 2, 1), Err(FailureKind::NotInSync));
+    });
+}
+
+/// With fencing: `request` is answered with `expected` only when an isolated member has stopped serving. If there is an
+/// `earlier` request, that one has made the change, and is still waiting.
+#[track_caller]
+fn assert_final(
+    group: &mut Group,
+    earlier: Option<ClientRequest>,
+    request: ClientRequest,
+    expected: Result<(), FailureKind>,
+) {
+    group.heal();
+    group.wait_in_sync();
+    group.wait_until(|group| call(group, 2, 0).is_ok());
+    group.isolate(2);
+    let _waiting = earlier.map(|earlier| {
+        let waiting = group.spawn(group.socket(0).call(earlier));
+        group.advance(MEMBER_HEARTBEAT);
+        waiting
+    });
+    assert_eq!(call(group, 2, 0), Ok(()), "it still has its lease");
+    assert_eq!(group.call(0, request).map(drop).map_err(|failure| failure.kind), expected);
+    assert_eq!(call(group, 2, 0), Err(FailureKind::NotInSync));
+}
+
+fn fenced_scenario(script: impl FnOnce(&mut Group) + Send) {
+    scenario(3, |group| {
+        group.set(GroupOption::IsolatedService(IsolatedService::Fence));
+        script(group);
+    });
+}
+
+fn add_client(group: &mut Group, name: &str) -> Name {
+    let name: Name = name.parse().expect("is a name");
+    let signing_request = pki::signing_request(&pki::new_tls_key().expect("is made")).expect("is made");
+    group.change(ClientRequest::AddClient { name: name.clone(), signing_request, host_config: None });
+    name
+}
+
+fn manage(sequence: u64, change: ManagementChange) -> ClientRequest {
+    ClientRequest::Management(Box::new(ManagementRequest::Change { id: change_id(sequence), change }))
+}
+
+fn slot_request(ticket: Option<&Ticket>, request: SlotRequest) -> ClientRequest {
+    ClientRequest::Slot(Box::new(first_attempt(ticket, request)))
+}
+
+#[test]
+fn removal_of_a_client_is_final_with_fencing() {
+    fenced_scenario(|group| {
+        let [web, shop] = ["web", "shop"].map(|name| ClientRequest::RemoveClient(add_client(group, name)));
+        assert_final(group, None, web, Ok(()));
+        assert_final(group, Some(shop.clone()), shop, Err(FailureKind::NotFound));
+    });
+}
+
+#[test]
+fn repeated_revocation_is_final_with_fencing() {
+    fenced_scenario(|group| {
+        let client = Principal::of_user(7);
+        change(group, "ca", Create(PartitionSettings::default()));
+        change(group, "ca", Grant(client.clone(), ClientRole::User));
+        let revoke = ManagementChange::Partition("ca".parse().expect("is a name"), Revoke(client));
+        assert_final(group, Some(manage(1, revoke.clone())), manage(2, revoke), Err(FailureKind::NotFound));
+    });
+}
+
+#[test]
+fn end_of_logins_by_certificate_is_final_with_fencing() {
+    fenced_scenario(|group| {
+        let web = add_client(group, "web");
+        let set = |method| ManagementChange::SetLogin { client: web.clone(), method };
+        group.change(manage(1, set(LoginMethod::Certificate)));
+        assert_final(group, None, manage(2, set(LoginMethod::Pin)), Ok(()));
+    });
+}
+
+#[test]
+fn new_pin_is_final_with_fencing() {
+    fenced_scenario(|group| {
+        let set = SlotRequest::SetPin { change: change_id(1), old: secret(PIN), new: secret("second") };
+        assert_final(group, None, slot_request(None, set), Ok(()));
+        assert_final(
+            group,
+            None,
+            ClientRequest::set_default_pin(Role::SecurityOfficer, secret("officer")),
+            Ok(()),
+        );
+        let officer = group.run(group.socket(0).login(Role::SecurityOfficer, "officer", 2)).expect("logs in");
+        let init = SlotRequest::InitPin { change: change_id(3), pin: secret("third") };
+        assert_final(group, None, slot_request(Some(&officer), init), Ok(()));
+    });
+}
+
+#[test]
+fn initialization_of_the_token_waits_for_deletions_in_progress() {
+    fenced_scenario(|group| {
+        group.set(GroupOption::AllowInitToken(true));
+        group.change(ClientRequest::set_default_pin(Role::SecurityOfficer, secret("officer")));
+        let destroy = SlotRequest::Destroy { change: change_id(1), object: group.create(0, "key") };
+        let init = SlotRequest::InitToken { change: change_id(2), pin: secret("officer") };
+        assert_final(group, Some(operator_call(destroy)), slot_request(None, init), Ok(()));
     });
 }
 
