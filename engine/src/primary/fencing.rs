@@ -65,10 +65,12 @@ impl Primary {
                     lease::may_acknowledge_deletion(state, &reports.grants, reports.since, &applied_by, now);
                 (state.fence().is_some(), expired, reports.term)
             });
-            // The known leases belong to one term. Another primary may have granted others in between.
-            if !is_fenced || (expired && self.confirm_leadership().await? == term) {
+            // The known leases belong to one term. Another primary may have granted others in between. The error of a
+            // failed confirmation is not returned, because it would say that nothing was changed.
+            if !is_fenced || (expired && self.confirm_leadership().await.is_ok_and(|now| now == term)) {
                 return Ok(());
             }
+            self.check_still_primary()?;
             tokio::time::sleep(limits::RETRY_PAUSE).await;
         }
     }

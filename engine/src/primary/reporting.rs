@@ -112,15 +112,10 @@ impl Primary {
     pub async fn wait_until_reached(&self, index: LogIndex) -> ApiResult<()> {
         let applied = async {
             while !self.reached_by_all(index) {
-                // The reports go to the next primary, at which the request is repeated.
-                if !self.cx.consensus.current_leadership().is_me {
-                    let text =
-                        "the change is committed, but the primary was replaced before it answered: repeat it";
-                    return Err(ApiError::new(FailureKind::Deadline, text));
-                }
+                self.check_still_primary()?;
                 tokio::time::sleep(limits::REPLACED_PAUSE).await;
             }
-            Ok(())
+            ApiResult::Ok(())
         };
         tokio::time::timeout(limits::OVERALL, applied).await.map_err(|_| {
             let text = "the change is committed, but not every member in sync has applied it: repeat it";
@@ -150,6 +145,16 @@ impl Primary {
             Err(_) => {}
         }
         result
+    }
+
+    /// Ends the wait for a committed change. Reports and requests for leases go to the next primary, at which the
+    /// request is repeated.
+    pub(super) fn check_still_primary(&self) -> ApiResult<()> {
+        if self.cx.consensus.current_leadership().is_me {
+            return Ok(());
+        }
+        let text = "the change is committed, but the primary was replaced before it answered: repeat it";
+        Err(ApiError::new(FailureKind::Deadline, text))
     }
 
     /// True if every in-sync member has applied everything up to an index.

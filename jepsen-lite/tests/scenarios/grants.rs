@@ -7,7 +7,7 @@ use keyraft_core::domain::{
     AutoRecovery, ClientRole, DirectChanges, GroupOption, IsolatedService, LoginMethod, ManagementChange,
     Name, PartitionId, PartitionSettings, Principal, Resource,
 };
-use keyraft_core::limits::{IMPORT, MEMBER_HEARTBEAT, REPLACED_PAUSE, RETRY_PAUSE};
+use keyraft_core::limits::{IMPORT, LEASE, MEMBER_HEARTBEAT, REPLACED_PAUSE, RETRY_PAUSE};
 use keyraft_engine::transport::pki;
 use keyraft_jepsen_lite::sim::parts::PIN;
 use keyraft_protocol::{
@@ -132,6 +132,21 @@ fn removal_of_a_client_is_final_with_fencing() {
         let [web, shop] = ["web", "shop"].map(|name| ClientRequest::RemoveClient(add_client(group, name)));
         assert_final(group, None, web, Ok(()));
         assert_final(group, Some(shop.clone()), shop, Err(FailureKind::NotFound));
+    });
+}
+
+#[test]
+fn removal_of_a_client_succeeds_if_the_primary_is_replaced_while_it_waits_for_a_lease() {
+    fenced_scenario(|group| {
+        let web = add_client(group, "web");
+        // A new primary waits for the leases of its predecessor.
+        group.make_primary(1);
+        let removal = group.spawn(group.socket(1).call(ClientRequest::RemoveClient(web)));
+        group.advance(3 * MEMBER_HEARTBEAT);
+        group.make_primary(0);
+        let (removed, time) = group.timed(|group| group.finish(removal));
+        assert_eq!(removed.map(drop), Ok(()));
+        assert_within(time, LEASE / 2..=2 * LEASE);
     });
 }
 
