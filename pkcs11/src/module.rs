@@ -215,14 +215,7 @@ pub(crate) fn set_pin(session: &Session, old: &[u8], new: &[u8]) -> Result<()> {
     if !session.read_write {
         return Err(Rv(CKR_SESSION_READ_ONLY));
     }
-    let (old, new) = (secret(old), secret(new));
-    let answer =
-        session.slot.change(|change| SlotRequest::SetPin { change, old: old.clone(), new: new.clone() })?;
-    // The old ticket became invalid with the old PIN. The login continues with the new one.
-    if let Ok(ticket) = answer.ticket() {
-        session.slot.client.replace_ticket(ticket);
-    }
-    Ok(())
+    session.slot.set_pin(&secret(old), &secret(new))
 }
 
 /// C_WrapKey.

@@ -15,13 +15,13 @@ use keyraft_client::domain::{AttributeRecord, ClientId, LoginMethod, MechanismIn
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{
-    Answer, ApiError, ApiResult, Change, ClientRequest, KeyRef, Role, SlotAnswer, SlotCall, SlotInfo,
-    SlotName, SlotRequest,
+    Answer, ApiError, ApiResult, Change, ClientRequest, KeyRef, Role, SecretBytes, SlotAnswer, SlotCall,
+    SlotInfo, SlotName, SlotRequest,
 };
 use keyraft_client::run_blocking;
 use keyraft_client::session::{CallResult, Reply, SendRequest, Session};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, ReentrantMutex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,6 +61,8 @@ pub(crate) struct Slot {
     is_refused: AtomicBool,
     /// The request ids and the login, which all PKCS#11 sessions of the slot share.
     pub client: Session,
+    /// Held during C_SetPIN. It is reentrant because the group may reject the ticket of that call too.
+    pin_change: ReentrantMutex<()>,
     state: Mutex<State>,
     /// The cached attributes of the group's objects.
     pub attribute_cache: AttributeCache,
@@ -176,6 +178,7 @@ impl Slot {
             info_waited: Arc::default(),
             is_refused: AtomicBool::new(false),
             client: Session::default(),
+            pin_change: ReentrantMutex::default(),
             state: Mutex::default(),
             attribute_cache: AttributeCache::default(),
         }
@@ -253,6 +256,18 @@ impl Slot {
         request: impl Fn(Change, Vec<KeyRef>) -> SlotRequest,
     ) -> Result<Reply> {
         self.with_key_refs(keys, |keys| self.change(|change| request(change, keys.clone())))
+    }
+
+    /// Changes the PIN of the role that is logged in, or that of the user.
+    pub fn set_pin(&self, old: &SecretBytes, new: &SecretBytes) -> Result<()> {
+        let _changing = self.pin_change.lock();
+        let answer =
+            self.change(|change| SlotRequest::SetPin { change, old: old.clone(), new: new.clone() })?;
+        // The old ticket became invalid with the old PIN. The login continues with the new one.
+        if let Ok(ticket) = answer.ticket() {
+            self.client.replace_ticket(ticket);
+        }
+        Ok(())
     }
 
     /// Information about the group, which is requested once.
@@ -491,5 +506,9 @@ impl SendRequest for Slot {
     fn login_ended(&self) {
         self.attribute_cache.clear(Clock.now());
         self.session_objects.remove_private();
+    }
+
+    fn wait_for_pin_change(&self) {
+        drop(self.pin_change.lock());
     }
 }

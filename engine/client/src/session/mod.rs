@@ -48,6 +48,9 @@ pub trait SendRequest: Sync {
 
     /// Drops what only a logged-in user may see.
     fn login_ended(&self) {}
+
+    /// Waits while another thread changes the PIN. The group rejects the old ticket before that thread has the new one.
+    fn wait_for_pin_change(&self) {}
 }
 
 /// One client of the virtual slot. Several threads may use it at the same time.
@@ -269,6 +272,7 @@ impl Session {
             Err(error) if is_not_logged_in(&error) => error,
             Err(error) => return Err(error),
         };
+        group.wait_for_pin_change();
         if self.ticket() == used {
             match &used {
                 Some(ticket) if ticket.role == Role::User => self.end_login(group, ticket),
@@ -353,6 +357,7 @@ impl Session {
         if let Some(ticket) = self.ticket()
             && self.renew(group, &ticket).await.is_err_and(|error| is_not_logged_in(&error))
         {
+            group.wait_for_pin_change();
             self.end_login(group, &ticket);
         }
     }

@@ -1,6 +1,6 @@
 //! A PKCS#11 application for the tests.
 //!
-//! `pkcs11-client MODULE LABEL PIN MODE`: "steps" and "rounds" use the cryptoki crate. "commands"
+//! `pkcs11-client MODULE LABEL PIN MODE`: "steps", "rounds" and "set-pin" use the cryptoki crate. "commands"
 //! executes the functions that it reads from standard input. "edge-cases" tests special cases of PKCS#11.
 
 mod commands; // executes calls from standard input
@@ -18,7 +18,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [module, label, pin, mode] = arguments.as_slice() else {
-        eprintln!("usage: pkcs11-client MODULE LABEL PIN steps|rounds|commands|edge-cases");
+        eprintln!("usage: pkcs11-client MODULE LABEL PIN steps|rounds|set-pin|commands|edge-cases");
         return ExitCode::from(2);
     };
     let outcome = match mode.as_str() {
@@ -26,6 +26,7 @@ fn main() -> ExitCode {
         "edge-cases" => edge_cases::run_edge_cases(module, label, pin),
         "commands" => commands::run_commands(module, label, pin),
         "rounds" => steps::rounds(module, label, pin),
+        "set-pin" => steps::set_pin(module, label, pin),
         _ => Err(format!("unknown mode '{mode}'")),
     };
     match outcome {

@@ -11,6 +11,8 @@ use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHan
 use cryptoki::session::{Session, UserType};
 use cryptoki::types::AuthPin;
 use std::path::Path;
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 const P384: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
@@ -115,6 +117,33 @@ pub fn rounds(module: &str, label: &str, pin: &str) -> Outcome {
     }
     println!("{rounds} rounds");
     Ok(())
+}
+
+/// Changes the PIN a few times, while another thread uses a private session key.
+pub fn set_pin(module: &str, label: &str, pin: &str) -> Outcome {
+    let Token { library, session } = open(module, label, pin).map_err(describe_error)?;
+    let slot = session.get_session_info().map_err(describe_error)?.slot_id();
+    let template = [Attribute::Private(true), Attribute::ValueLen(32.into()), Attribute::Encrypt(true)];
+    let key = session.generate_key(&Mechanism::AesKeyGen, &template).map_err(describe_error)?;
+    let (started, is_changed) = (Barrier::new(2), AtomicBool::new(false));
+    let encrypt = || {
+        started.wait();
+        let session = library.open_ro_session(slot)?;
+        while !is_changed.load(Ordering::Relaxed) {
+            session.encrypt(&Mechanism::AesEcb, key, &HASH)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let other = scope.spawn(encrypt);
+        started.wait();
+        let pins = [pin, "second-pin", "third-pin", pin].map(|pin| AuthPin::new(pin.into()));
+        let changed = pins.windows(2).try_for_each(|pair| session.set_pin(&pair[0], &pair[1]));
+        is_changed.store(true, Ordering::Relaxed);
+        other.join().expect("does not panic").map_err(|error: Error| format!("the other thread: {error}"))?;
+        changed.map_err(describe_error)
+    })?;
+    session.encrypt(&Mechanism::AesEcb, key, &HASH).map(drop).map_err(describe_error)
 }
 
 fn ec(token: &Token, curve: &[u8], stored: bool, label: &str) -> Result<(ObjectHandle, ObjectHandle), Error> {
