@@ -28,7 +28,7 @@ soak_upgrade() {
     local release source
     dev/deps.sh git
     build
-    for release in 25d98fc3 fdd1f670 9e4e5f06; do
+    for release in 25d98fc3 fdd1f670 e5b0a4b6; do
         source=$(dev/previous-release.sh "$release")
         step env KEYRAFT_PREVIOUS_RELEASE="$source/target/debug" cargo test --workspace --test group -- upgrade::rolling --nocapture
     done
