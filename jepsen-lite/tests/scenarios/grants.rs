@@ -10,9 +10,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits::{IMPORT, LEASE, MEMBER_HEARTBEAT, REPLACED_PAUSE, RETRY_PAUSE};
 use keyraft_engine::transport::pki;
 use keyraft_jepsen_lite::sim::parts::PIN;
-use keyraft_protocol::{
-    ClientRequest, FailureKind, ManagementRequest, Role, SlotCall, SlotName, SlotRequest, Ticket,
-};
+use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotName, SlotRequest, Ticket, typed};
 use std::time::Duration;
 
 const REFUSED: Result<(), FailureKind> = Err(FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
@@ -53,8 +51,7 @@ fn answered_grants_and_revocations_hold_at_every_member_that_serves() {
 
 #[test]
 fn revocation_waits_for_the_lease_of_a_member_that_is_readmitted_meanwhile() {
-    scenario(3, |group| {
-        group.set(GroupOption::IsolatedService(IsolatedService::Fence));
+    fenced_scenario(|group| {
         group.set(GroupOption::AutoRecovery(AutoRecovery { retries: 0, interval_seconds: 1 }));
         change(group, "ca", Create(PartitionSettings::default()));
         change(group, "ca", Grant(Principal::of_user(0), ClientRole::User));
@@ -119,7 +116,7 @@ fn add_client(group: &mut Group, name: &str) -> Name {
 }
 
 fn manage(sequence: u64, change: ManagementChange) -> ClientRequest {
-    ClientRequest::Management(Box::new(ManagementRequest::Change { id: change_id(sequence), change }))
+    typed::manage(change_id(sequence), change).request
 }
 
 fn slot_request(ticket: Option<&Ticket>, request: SlotRequest) -> ClientRequest {

@@ -13,7 +13,7 @@ use keyraft_core::limits::*;
 use keyraft_engine::member::InitGroup;
 use keyraft_jepsen_lite::sim::parts::PIN;
 use keyraft_protocol::{
-    ClientRequest, FailureKind, ManagementRequest, Principal, Role, SlotAnswer, SlotCall, SlotRequest, Ticket,
+    ClientRequest, FailureKind, Principal, Role, SlotAnswer, SlotCall, SlotRequest, Ticket, typed,
 };
 use std::time::Duration;
 
@@ -156,8 +156,7 @@ fn each_partition_has_its_own_pins_counters_and_logins() {
         let grant = PartitionChange::Grant(Principal::of_user(0), ClientRole::Officer);
         for (sequence, change) in [(1, PartitionChange::Create(PartitionSettings::default())), (2, grant)] {
             let change = ManagementChange::Partition("ca".parse().expect("is a name"), change);
-            let request = ManagementRequest::Change { id: change_id(sequence), change };
-            group.call(0, ClientRequest::Management(Box::new(request))).expect("is changed");
+            group.call(0, typed::manage(change_id(sequence), change).request).expect("is changed");
         }
         let in_ca = |group: &mut Group, call| {
             group.slot(0, SlotCall { slot: PartitionId(1).into(), ..call }).map_err(|failure| failure.ckr())
