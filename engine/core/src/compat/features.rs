@@ -77,6 +77,8 @@ pub enum Feature {
     Values,
     /// Requests with a join secret.
     Formation,
+    /// The group records which revocations all members have applied, and keeps deleted keys by default.
+    Finality,
 }
 
 impl Feature {
@@ -105,6 +107,7 @@ impl Feature {
             | Self::Tombstones
             | Self::Values
             | Self::Formation => 8,
+            Self::Finality => 9,
         })
     }
 }
