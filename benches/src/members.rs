@@ -205,7 +205,7 @@ impl Group {
     /// Executes a command of a member, and returns its JSON output.
     pub async fn run(&self, index: usize, arguments: &[&str]) -> Result<serde_json::Value, CommandError> {
         let mut command = self.command(&[], index);
-        command.arg("--json").args(arguments);
+        command.arg("--json").args(arguments).env("KEYRAFT_NO_RECOVERY_KEY", "true");
         if arguments.contains(&"--create-token") {
             command.arg("--so-pin-file").arg(self.dir.path().join("so-pin"));
         }

@@ -260,6 +260,7 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
     }
     drop(open_store);
     findings.errors.extend(config.read_formation().err().map(|problem| problem.message));
+    findings.errors.extend(member::private_key_finding(&crate::recovery_key::files::beside(&config.path)));
     findings.errors.splice(0..0, store_error);
     Ok(findings)
 }
@@ -290,7 +291,9 @@ impl RunningMember {
         again: bool,
     ) -> Result<Self> {
         let member = member_config(config)?;
-        let started = Engine::start_after_check(member, formation, token, storage.log, storage.store).await;
+        let key_file = Some(crate::recovery_key::files::beside(&config.path));
+        let started =
+            Engine::start_after_check(member, formation, token, key_file, storage.log, storage.store).await;
         started.map(Self).map_err(|error| match error {
             // The library has worked before.
             StartError::Token(TokenError::Module { .. }) if again => wait_for_token(&error.to_string()),

@@ -127,6 +127,7 @@ pub(crate) mod tests {
             serving_role: if in_sync { ServingRole::Active } else { ServingRole::Standby },
             awaits_operator: false,
             has_sealed_pin: false,
+            has_private_recovery_key: false,
             priority: PRIORITY_DEFAULT,
             weight: 1,
             release: Release { version: [0, 1, 0], ..Release::BUILT },

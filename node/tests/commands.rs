@@ -28,6 +28,8 @@ mod ports;
 #[cfg(feature = "post-quantum")]
 #[path = "commands/post_quantum.rs"]
 mod post_quantum;
+#[path = "commands/recovery_key.rs"]
+mod recovery_key;
 #[path = "../../tests/src/root.rs"]
 mod root;
 #[path = "commands/service.rs"]
@@ -94,6 +96,7 @@ impl Member {
         command.current_dir(self.dir.path()).args(line.split_whitespace());
         command
             .env("KEYRAFT_MEMBER_CONFIG", "keyraft.toml")
+            .env("KEYRAFT_NO_RECOVERY_KEY", "true")
             .env_remove("KEYRAFT_OPERATOR")
             .env_remove("KEYRAFT_SOCKET")
             .env_remove("NOTIFY_SOCKET");

@@ -175,27 +175,27 @@ groups:
         expr: |
           max by (job) (
             keyraft_backup_newer_keys > 0 and time() - keyraft_backup_timestamp_seconds > 86400
-              and keyraft_backup_possible == 1 and keyraft_is_primary == 1
+              and keyraft_is_primary == 1
           )
         for: 2h
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has had no backup for a day, and {{ $value }} keys are in none"
-          description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
+          description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
 
       - alert: KeyraftValuesNotBackedUp
         expr: |
           max by (job) (
             keyraft_backup_newer_values == 1 and time() - keyraft_backup_timestamp_seconds > 86400
-              and keyraft_backup_possible == 1 and keyraft_is_primary == 1
+              and keyraft_is_primary == 1
           )
         for: 2h
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has had no backup for a day, and its values have changed"
-          description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
+          description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
 
       - alert: KeyraftCeremonyDue
         expr: max by (job) (keyraft_ceremony_due == 1 and keyraft_is_primary == 1)

@@ -22,7 +22,7 @@ rpms_install_upgrade_and_keep_the_keys() {
     cp "$packages"/*.rpm "${work:?}/b/root/root/"
     on b 'apt install -y --no-install-recommends rpm && rm -r /etc/keyraft /var/lib/keyraft && userdel keyraft && groupdel keyraft-pkcs11'
     prints "run 'keyraft setup'" on b "$rpm --install ./*.rpm"
-    on b "$rpm --verify keyraft keyraft-pkcs11 && keyraft setup --new-group && keyraft key create ec:p256 --label web"
+    on b "$rpm --verify keyraft keyraft-pkcs11 && keyraft setup --new-group --no-recovery-key && keyraft key create ec:p256 --label web"
     on b keyraft key show web --pem >"$work/web.pem"
     before=$(on b "$main_pid")
     # This runs the scripts with the arguments of an upgrade.
@@ -40,7 +40,7 @@ archives_install_as_the_manual_says() {
     cp "$packages"/*-glibc.tar.gz "$work/b/root/root/"
     on b 'rm -r /etc/keyraft /var/lib/keyraft && userdel keyraft && groupdel keyraft-pkcs11'
     on b "$(sed -n '/^for archive/,/^systemd-sysusers/p' docs/how-to/install-by-hand.md)"
-    on b 'keyraft setup --new-group && keyraft key create ec:p256 --label web'
+    on b 'keyraft setup --new-group --no-recovery-key && keyraft key create ec:p256 --label web'
     on b keyraft key show web --pem >"$work/web.pem"
     sign b
     shut_down b

@@ -90,7 +90,7 @@ is_ready_after() {
 
 containers_form_a_group() {
     local invitation
-    start_container one KEYRAFT_NEW_GROUP=true KEYRAFT_NAME=first KEYRAFT_LABEL=containers
+    start_container one KEYRAFT_NEW_GROUP=true KEYRAFT_NO_RECOVERY_KEY=true KEYRAFT_NAME=first KEYRAFT_LABEL=containers
     eventually is_ready_after one "'first' is set up as m1 of group 'containers' at $(address one):7400"
     invitation=$(in_container one invite --with-secrets)
     start_container two "KEYRAFT_INVITATION=$invitation" KEYRAFT_NAME=second "KEYRAFT_ADVERTISE=$(address two):7500"
@@ -101,7 +101,7 @@ containers_form_a_group() {
     # New containers with the same variables continue with their volumes.
     stop_container two
     stop_container one
-    start_container one KEYRAFT_NEW_GROUP=true KEYRAFT_NAME=first KEYRAFT_LABEL=containers
+    start_container one KEYRAFT_NEW_GROUP=true KEYRAFT_NO_RECOVERY_KEY=true KEYRAFT_NAME=first KEYRAFT_LABEL=containers
     start_container two "KEYRAFT_INVITATION=$invitation" KEYRAFT_NAME=second "KEYRAFT_ADVERTISE=$(address two):7500"
     eventually is_ready_after one ''
     eventually is_ready_after two ''

@@ -34,7 +34,6 @@ manual_restores_a_backup() {
     local number
     on b systemctl stop keyraft
     on c systemctl stop keyraft
-    on a mv /etc/keyraft/recovery.key .
     on a install -m 600 /etc/keyraft/user-pin user-pin
     for number in 1 2; do on a "$(block how-to/restore-group.md '## Restore with the packages' $number)"; done
     eventually sign a

@@ -91,7 +91,8 @@ readme_leads_to_a_signature() {
         commands=${commands/pkcs11-provider p11-kit-modules/libengine-pkcs11-openssl}
         commands=${commands/-provider pkcs11 -provider default/-engine pkcs11 -keyform engine}
     fi
-    on a "$commands"
+    on a "$commands" | tee "$work/readme.log"
+    sed -n '/BEGIN PRIVATE KEY/,/END PRIVATE KEY/p' "$work/readme.log" | on a 'umask 077; cat >recovery.key'
     # The time is not asserted, because it depends on the load of this machine.
     echo "the five commands of the README took $((${EPOCHREALTIME%[.,]*} - ${begun%[.,]*})) s" >&3
     on c keyraft key show web --pem | sed -n '/BEGIN PUBLIC KEY/,/END PUBLIC KEY/p' >"$work/web.pem"
@@ -99,7 +100,7 @@ readme_leads_to_a_signature() {
     eventually has_members_in_sync a 3
     on a apt install -y libengine-pkcs11-openssl
     # Only a group with a recovery key has backups.
-    on a 'keyraft backup create keys.backup && openssl pkey -in /etc/keyraft/recovery.key -pubout | cmp - /etc/keyraft/recovery.pem'
+    on a 'keyraft backup create keys.backup && openssl pkey -in recovery.key -pubout | cmp - /etc/keyraft/recovery.pem'
 }
 
 member_is_confined() {
@@ -119,7 +120,6 @@ member_is_confined() {
 ./client/key.pem root:keyraft-pkcs11 640
 ./domain-secret keyraft:keyraft 600
 ./keyraft.toml root:root 644
-./recovery.key root:root 600
 ./recovery.pem root:root 644
 ./setup-options root:root 600
 ./so-pin root:root 600
@@ -133,7 +133,10 @@ END
 }
 
 timer_writes_and_prunes_backups() {
-    refuses 1 '^disabled$' on a systemctl is-enabled keyraft-backup.timer
+    local host
+    for host in "${hosts[@]}"; do
+        on "$host" 'systemctl is-enabled keyraft-backup.timer && systemctl is-active keyraft-backup.timer'
+    done
     on a systemd-analyze verify --man=no keyraft-backup.timer keyraft-backup.service
     on a 'echo BACKUP_KEEP=2 >/etc/keyraft/backup.env'
     for _ in 1 2 3; do on a systemctl start keyraft-backup.service; done
@@ -184,7 +187,7 @@ purge_keeps_the_keys() {
 
 # Removes the member of a machine from its group, and deletes its files, as docs/how-to/install.md describes.
 remove_member() {
-    on "$1" systemctl disable --now keyraft
+    on "$1" systemctl disable --now keyraft keyraft-backup.timer
     eventually on a keyraft member remove "$2"
     on a keyraft client remove "$1-$2"
     on "$1" 'rm -r /etc/keyraft /var/lib/keyraft'
@@ -228,13 +231,13 @@ setup_takes_existing_secrets() {
     local keyraft='keyraft --config /srv/own/keyraft.toml'
     on c 'umask 077; echo token-1234 >token-pin; echo group-1234 >group-pin; openssl genrsa 2048 | openssl rsa -pubout >mine.pem
         setpriv --reuid keyraft --regid keyraft --init-groups softhsm2-util --init-token --free --label own --pin token-1234 --so-pin 5678'
-    # An attempt with the wrong PIN leaves a recovery key, which the next one must neither use nor delete.
-    on c "! $keyraft setup --new-group --data /srv/nested/data --listen 127.0.0.1:7500 \
-        --module /usr/lib/softhsm/libsofthsm2.so --token-label own --token-pin-file group-pin && cp /srv/own/recovery.key first.key"
+    # An attempt with the wrong PIN writes a recovery key, which the next one must neither use nor delete.
+    on c "! $keyraft setup --new-group --recovery-key-out first.key --data /srv/nested/data --listen 127.0.0.1:7500 \
+        --module /usr/lib/softhsm/libsofthsm2.so --token-label own --token-pin-file group-pin"
     on c "$keyraft setup --new-group --data /srv/nested/data --listen 127.0.0.1:7500 --metrics 127.0.0.1:9464 --recovery-key mine.pem \
         --module /usr/lib/softhsm/libsofthsm2.so --token-label own --token-pin-file token-pin --group-pin-file group-pin"
     on c 'cmp mine.pem /srv/own/recovery.pem && test ! -e /srv/own/recovery.key -a ! -e /srv/own/token-so-pin'
-    on c cmp first.key /srv/own/recovery.key.unused-1
+    on c test -s first.key
     prints '^group-1234$' on c cat /srv/own/user-pin
     prints '^metrics = "127.0.0.1:9464"$' on c grep ^metrics /srv/own/keyraft.toml
     on c "systemd-run --unit own --setenv KEYRAFT_NEW_GROUP= --setenv KEYRAFT_JOIN= $keyraft setup --serve"
@@ -260,7 +263,7 @@ setup_asks_on_a_terminal() {
 
 # A new group on the machine c, with SoftHSM's files in a home directory, which the unit hides.
 setup_opens_the_sandbox_for_the_token() {
-    local slot setup='keyraft setup --new-group --module /usr/lib/softhsm/libsofthsm2.so' variable=SOFTHSM2_CONF=/home/hsm/conf
+    local slot setup='keyraft setup --new-group --no-recovery-key --module /usr/lib/softhsm/libsofthsm2.so' variable=SOFTHSM2_CONF=/home/hsm/conf
     local reset='systemctl stop keyraft && rm -rf /etc/keyraft /var/lib/keyraft'
     on c "$reset && install -d /home/hsm && install -d -o keyraft '/home/hsm/my tokens' /home/hsm/unused
         echo 'directories.tokendir = /home/hsm/my tokens' | install -m 644 /dev/stdin /home/hsm/conf
@@ -290,7 +293,7 @@ END
     on c keyraft key create ec:p256 --label web
     prints '^$' on c 'systemctl list-units --all --no-legend "keyraft-*"; find /run/systemd/system -name "keyraft*"'
     # The next member does not inherit the permissions.
-    on c "$reset && keyraft setup --new-group"
+    on c "$reset && keyraft setup --new-group --no-recovery-key"
     prints '^yes$' on c systemctl show --property ProtectHome --value keyraft
 }
 
@@ -328,7 +331,8 @@ upgrade_restarts_the_member() {
     on b 'apt purge -y keyraft keyraft-pkcs11 && rm -r /etc/keyraft /var/lib/keyraft && mkdir earlier'
     cp "$earlier"/keyraft*.deb "$work/b/root/root/earlier/"
     prints "run 'keyraft setup'" on b 'apt install -y ./earlier/*.deb libengine-pkcs11-openssl openssl'
-    prints 'Move the recovery key.*Add members' on b keyraft setup --new-group --label $label
+    on b keyraft recovery-key create --out vault
+    prints 'Add members' on b keyraft setup --new-group --recovery-key vault/recovery.pem --label $label
     on b keyraft key create ec:p256 --label web
     on b keyraft key show web --pem | sed -n '/BEGIN PUBLIC KEY/,/END PUBLIC KEY/p' >"$work/web.pem"
     sign b

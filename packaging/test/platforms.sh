@@ -130,7 +130,7 @@ wait_for_all() {
 }
 
 architectures_form_one_group() {
-    start 1 --new-group
+    start 1 --new-group --no-recovery-key
     for number in 1 2 3; do
         eventually prints 'is set up as.*KR1702' cat "$work/m$number/log"
         ((number < 3)) || break

@@ -7,6 +7,7 @@ use keyraft::{Error, KeySpec, MemberOptions};
 async fn main() -> Result<(), Error> {
     let arguments: Vec<String> = std::env::args().collect();
     let options = MemberOptions::new(&arguments[1], &arguments[2])
+        .without_recovery_key()
         .token_pin("1234-token")
         .domain("outside", "a secret that all members share");
     let refusal = options.create_group("outside").await.err();

@@ -11,6 +11,7 @@ async fn main() -> Result<(), Error> {
     tracing_subscriber::fmt().init();
     let arguments: Vec<String> = std::env::args().collect();
     let options = MemberOptions::new(&arguments[1], &arguments[2])
+        .without_recovery_key()
         .token_pin("1234-token")
         .domain("outside", "a secret that all members share");
     let member =

@@ -374,6 +374,10 @@ impl Group {
     pub async fn run(&self, index: usize, arguments: &[&str]) -> CommandOutput {
         let mut command = self.command(index);
         command.args(arguments);
+        if arguments.contains(&"init") {
+            // Earlier releases would refuse the option, and ignore its variable.
+            command.env("KEYRAFT_NO_RECOVERY_KEY", "true");
+        }
         if arguments.contains(&"init") && !arguments.contains(&"--replication") {
             command.args(["--replication", &replication().to_string()]);
         }

@@ -8,9 +8,10 @@ async fn main() -> Result<(), Error> {
     let address = std::env::args().nth(2).unwrap_or("127.0.0.1:7400".into());
     let options = MemberOptions::new(dir, address)
         .token_pin("1234-token")
-        .domain("example", "a secret that all members share");
-    // The first run creates the group. Later runs start the same member. For keys that cannot be replaced, add
-    // `recovery_key` to the options: without it, the group has no backups.
+        .domain("example", "a secret that all members share")
+        .without_recovery_key();
+    // The first run creates the group. Later runs start the same member. For keys that cannot be replaced, give
+    // the options a `recovery_key`, so that the group has backups.
     let member =
         if options.exists() { options.start().await? } else { options.create_group("example").await? };
 

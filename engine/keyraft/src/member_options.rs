@@ -35,6 +35,7 @@ pub struct MemberOptions {
     pin: Zeroizing<String>,
     domain: (String, Zeroizing<String>),
     recovery_key: Option<Vec<u8>>,
+    may_lack_recovery_key: bool,
     user_pin: Option<Zeroizing<String>>,
     is_locked: bool,
     pub(crate) accepted_tokens: Vec<String>,
@@ -79,6 +80,7 @@ impl MemberOptions {
             pin: Zeroizing::default(),
             domain: (String::new(), Zeroizing::default()),
             recovery_key: None,
+            may_lack_recovery_key: false,
             user_pin: None,
             is_locked: false,
             accepted_tokens: Vec::new(),
@@ -194,6 +196,19 @@ impl MemberOptions {
     #[must_use]
     pub fn recovery_key(self, public_key: impl Into<Vec<u8>>) -> Self {
         Self { recovery_key: Some(public_key.into()), ..self }
+    }
+
+    /// Allows a new group although no [`MemberOptions::recovery_key`] is set. It has no backups, and its keys are lost
+    /// with its tokens.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |options| {
+    /// assert!(!options.without_recovery_key().create_group("trial").await?.has_recovery_key().await?);
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn without_recovery_key(self) -> Self {
+        Self { may_lack_recovery_key: true, ..self }
     }
 
     /// Sets the user PIN of a new group's partition `default`, with which clients [log in](crate::ConnectOptions::pin).
@@ -371,9 +386,7 @@ impl MemberOptions {
     }
 
     /// Creates a group with this member, starts it, and waits until it serves.
-    ///
-    /// **Without a [`MemberOptions::recovery_key`], the group has no backups**, and its keys are lost with its
-    /// tokens. This is logged as the warning KR2306.
+    /// It needs a [`MemberOptions::recovery_key`], or else [`MemberOptions::without_recovery_key`].
     ///
     /// ```
     /// # doc_group::with_options(async |options| {
@@ -389,17 +402,14 @@ impl MemberOptions {
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
-        let (member, created) = spawn(async move {
-            let created = new_group::create(&config, token.as_ref(), group).await?;
+        self.check_recovery_choice()?;
+        spawn(async move {
+            new_group::create(&config, token.as_ref(), group).await?;
             let member = start(config, None, timeout, false).await?;
             member.wait_for_new_group().await;
-            Ok::<_, Error>((member, created))
+            Ok(member)
         })
-        .await?;
-        if !created.recoverable {
-            recovery_key::warn_of_absence();
-        }
-        Ok(member)
+        .await
     }
 
     /// Joins the group of [`Member::invite`] or `keyraft invite`, and starts this member.
@@ -477,6 +487,14 @@ impl MemberOptions {
             accepted_tokens: self.accepted_tokens.clone(),
             ..InitGroup::default()
         })
+    }
+
+    /// Refuses a new group whose lack of backups nobody has chosen.
+    pub(crate) fn check_recovery_choice(&self) -> Result<(), Error> {
+        if self.recovery_key.is_some() || self.may_lack_recovery_key {
+            return Ok(());
+        }
+        Err(recovery_key::missing())
     }
 
     pub(crate) fn call_timeout(&self) -> Duration {

@@ -3,7 +3,7 @@
 use crate::member::{Member, start};
 use crate::member_runtime::{spawn, spawn_blocking, spawn_cancellable};
 use crate::operations::formation;
-use crate::{Error, MemberOptions, recovery_key, setup};
+use crate::{Error, MemberOptions, setup};
 use keyraft_custody::admission::JoinSecret;
 use keyraft_engine::formation::{Formation, check_peers};
 use std::fmt;
@@ -87,6 +87,7 @@ impl MemberOptions {
     ///
     /// let peers = Peers::new([&a, &b], "a long random secret that all peers share");
     /// let [one, two] = [("one", a), ("two", b)].map(|(dir, own)| MemberOptions::new(dir, own).token_pin("1234-token"));
+    /// let [one, two] = [one, two].map(MemberOptions::without_recovery_key);
     /// let (one, two) = tokio::try_join!(one.form_group("shop", &peers), two.form_group("shop", &peers))?;
     /// one.group().generate(keyraft::KeySpec::aes(256).label("orders")).await?;
     /// assert!(two.group().find("orders").await.is_ok());
@@ -105,15 +106,16 @@ impl MemberOptions {
         let peers = peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?;
         let formation = Formation { peers, secret, rejoin, only_join, operators: Vec::new() };
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
+        if !only_join && !self.exists() {
+            self.check_recovery_choice()?;
+        }
         let expects_recovery_key = group.recovery_key.is_some();
         spawn_cancellable(async move {
             let new_group = formation::find(&config, token.as_ref(), &formation, Some(group)).await?;
             // These steps start tasks of their own, so they are not cancelled.
             let member = spawn(async move {
-                if let Some(group) = new_group
-                    && !setup::create_group(&config, token.as_ref(), group).await?.recoverable
-                {
-                    recovery_key::warn_of_absence();
+                if let Some(group) = new_group {
+                    setup::create_group(&config, token.as_ref(), group).await?;
                 }
                 start(config, Some(formation), timeout, expects_recovery_key).await
             })

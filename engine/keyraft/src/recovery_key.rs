@@ -21,6 +21,14 @@ pub(crate) fn parse(file: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(spki)
 }
 
+pub(crate) fn missing() -> Error {
+    Error::Refused(
+        "a new group needs MemberOptions::recovery_key for its backups: 'keyraft recovery-key create' makes one. With \
+         MemberOptions::without_recovery_key, the group has no backups"
+            .into(),
+    )
+}
+
 pub(crate) fn warn_of_absence() {
     tracing::warn!(
         code = Event::NoRecoveryKey.code(),

@@ -41,7 +41,7 @@ fn start_once(
     Box::pin(async move {
         let storage = storage_call(Storage::open, &config.dir).await?;
         Ok((
-            Engine::start_after_check(config, formation, None, storage.log, storage.store).await?,
+            Engine::start_after_check(config, formation, None, None, storage.log, storage.store).await?,
             storage.disk_full,
         ))
     })

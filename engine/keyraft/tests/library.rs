@@ -56,6 +56,7 @@ use std::time::Duration;
 fn options(dir: &Path, name: &str) -> MemberOptions {
     let port = ports::free_port();
     MemberOptions::new(dir.join(name), format!("127.0.0.1:{port}"))
+        .without_recovery_key()
         .name(name)
         .token_pin("1234-token")
         .domain("tests", "a secret that all members share")
@@ -463,6 +464,7 @@ async fn host_configuration_is_changed_and_read() -> Result<(), Error> {
 async fn member_with_a_host_name_listens_on_ipv4_and_ipv6() {
     let (dir, port) = (tempfile::tempdir().expect("creates a directory"), ports::free_port());
     let options = MemberOptions::new(dir.path().join("a"), format!("localhost:{port}"))
+        .without_recovery_key()
         .token_pin("1234-token")
         .domain("tests", "a secret that all members share");
     let _member = options.create_group("test").await.expect("creates a group");

@@ -83,7 +83,10 @@ impl Admitted<'_> {
             | Caller::Unproven => restrict_to_grants(state, &self.who, status),
         }
         status.recovery.clear();
-        status.members.iter_mut().for_each(|member| member.domains.clear());
+        for member in &mut status.members {
+            member.domains.clear();
+            member.has_private_recovery_key = false;
+        }
     }
 
     /// A read-only operator gets no value of a secret key, a private key or a data object.

@@ -87,4 +87,6 @@ pub struct MemberStatus {
     pub release: Release,
     /// True if a device seals its token's PIN.
     pub has_sealed_pin: bool,
+    /// True if its machine has the private half of a present recovery key. False for callers that are not operators.
+    pub has_private_recovery_key: bool,
 }

@@ -1,19 +1,21 @@
 //! Keeps the members' entries in the member list up to date.
 
-use super::Admission;
+use super::{Admission, private_key};
 use crate::context::{calls, rejection_failure};
 use keyraft_core::domain::{MemberId, MemberInfo};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Command, Rejection};
+use std::path::PathBuf;
 use std::sync::Arc;
 use tracing::warn;
 
 impl Admission {
     /// Reports this member's current data to the primary: its address or its token's capabilities may have changed
-    /// since its last start, and its cloning domains and the group's level can change at any time.
-    pub async fn announce_loop(self: Arc<Self>, mut info: MemberInfo) {
+    /// since its last start, and its cloning domains and the group's level can change at any time. So can the file `key_file`
+    /// with a private recovery key.
+    pub async fn announce_loop(self: Arc<Self>, mut info: MemberInfo, key_file: Option<PathBuf>) {
         let mut domains = self.domains.subscribe();
         let (advertised, mut reached) = (info.address.clone(), self.discovery.reached.subscribe());
         let mut warned_of = None;
@@ -39,7 +41,13 @@ impl Admission {
             let level = self.cx.level_to_announce(&info.profile);
             // The identity may say that the PIN is sealed, which the token does not know.
             let identity = std::mem::take(&mut info.profile.identity);
-            info.profile = self.token.profile().at_level(level);
+            info.profile = self.token.profile().clone();
+            let has_key_file = key_file.as_ref().is_some_and(|file| file.exists());
+            if has_key_file {
+                info.profile.private_recovery_keys =
+                    self.cx.state.read(|state| private_key::keys_to_report(state, self.cx.me));
+            }
+            info.profile = info.profile.at_level(level);
             info.profile.identity = identity;
             // A state that no quorum has confirmed may lack the entry of a `recover`, which has replaced the data.
             let is_confirmed = self.quorum.is_confirmed();
@@ -49,6 +57,7 @@ impl Admission {
                 () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if !is_announced => {}
                 Ok(()) = domains.changed() => {}
                 Ok(()) = reached.changed() => {}
+                () = private_key::wait_for_change(key_file.as_deref(), has_key_file) => {}
                 _ = self.cx.level_above(level) => {}
             }
         }

@@ -114,7 +114,9 @@ impl Approvals {
 
     pub async fn execute(&self, call: ApprovalCall) -> ApiResult<Answer> {
         let change = match call {
-            ApprovalCall::CheckRemoval(_) => return Ok(Answer::Done),
+            ApprovalCall::CheckRemoval(member) => {
+                return self.cx.check_takes_no_recovery_key(member).map(|()| Answer::Done);
+            }
             ApprovalCall::Rules => {
                 let rules = self.cx.state.read(|state| state.approval_rules().clone());
                 return Ok(Answer::Approval(ApprovalAnswer::Rules(rules)));

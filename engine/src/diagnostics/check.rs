@@ -1,6 +1,7 @@
 //! `check` and `recover`: what a running member finds wrong.
 
 use super::Diagnostics;
+use crate::admission::private_key::private_key_finding;
 use crate::blocking::spawn_blocking;
 use crate::context::internal;
 use crate::keyring::check_rewrappable;
@@ -39,6 +40,7 @@ impl Diagnostics {
         if self.cx.state.read(|state| state.lacks_locked_smk(self.cx.me)) {
             findings.push("the token lacks the locked SMK: 'keyraft ceremony request' asks for it".into());
         }
+        findings.extend(self.key_file.as_deref().and_then(private_key_finding));
         findings.extend(self.primary.disk_finding());
         findings.extend(self.audit.audit_finding());
         findings.extend(self.addresses.address_findings());

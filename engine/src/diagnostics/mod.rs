@@ -81,4 +81,6 @@ pub(crate) struct Diagnostics {
     shared_socket: Option<PathBuf>,
     /// What its KMIP port presents, if it has one.
     kmip_port: Option<Arc<KmipCertificate>>,
+    /// Where a private recovery key would be on this machine.
+    key_file: Option<PathBuf>,
 }

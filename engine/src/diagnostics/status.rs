@@ -73,6 +73,7 @@ impl Diagnostics {
                     weight: state.access().weight(member),
                     release: row.info.release,
                     has_sealed_pin: row.info.profile.identity.model.ends_with(SEALED_PIN_MARK),
+                    has_private_recovery_key: !state.exposed_recovery_keys(member).is_empty(),
                 })
                 .collect();
             let active = state.active_count();

@@ -53,6 +53,7 @@ pub(super) struct Parts {
     pub certificate: Arc<OwnCertificate>,
     pub kmip_port: Option<Arc<KmipCertificate>>,
     pub state_at_start: State,
+    pub key_file: Option<std::path::PathBuf>,
     pub responder: Option<crate::formation::Responder>,
 }
 
@@ -149,7 +150,8 @@ pub(super) fn assemble(
         operation_log,
         scrubber,
         shared_socket,
-        parts.kmip_port
+        parts.kmip_port,
+        parts.key_file
     );
     let objects = feature!(
         Objects,

@@ -37,6 +37,7 @@ use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_token::Token;
 use openraft::storage::RaftLogStorage;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixListener;
@@ -151,14 +152,16 @@ impl Engine {
         log: L,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
-        Self::start_after_check(config, None, None, log, store).await
+        Self::start_after_check(config, None, None, None, log, store).await
     }
 
-    /// Like [`Engine::start`], with peers, and with the token that [`examine`](super::examine) has left open.
+    /// Like [`Engine::start`], with peers, and with the token that [`examine`](super::examine) has left open. The
+    /// member tells its group while `key_file`, the place of a private recovery key, exists.
     pub async fn start_after_check<L: RaftLogStorage<TypeConfig>>(
         config: MemberConfig,
         formation: Option<Formation>,
         token: Option<Token>,
+        key_file: Option<PathBuf>,
         log: L,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
@@ -168,7 +171,8 @@ impl Engine {
             None => open_token(&config).await?,
         };
         let started =
-            Self::start_with_token(config, formation, identity, token.clone(), (log, store), None).await;
+            Self::start_with_token(config, formation, identity, token.clone(), key_file, (log, store), None)
+                .await;
         if started.is_err() {
             token.close().await;
         }
@@ -190,7 +194,8 @@ impl Engine {
     ) -> Result<Self, StartError> {
         let identity = data_dir::load(&config.dir)?;
         let token = open_token(&config).await?;
-        Self::start_with_token(config, formation, identity, token, (log, store), Some(environment)).await
+        Self::start_with_token(config, formation, identity, token, None, (log, store), Some(environment))
+            .await
     }
 
     async fn start_with_token<L: RaftLogStorage<TypeConfig>>(
@@ -198,6 +203,7 @@ impl Engine {
         formation: Option<Formation>,
         identity: Identity,
         token: Token,
+        key_file: Option<PathBuf>,
         (log, store): (L, Arc<dyn Store>),
         environment: Option<Environment>,
     ) -> Result<Self, StartError> {
@@ -248,6 +254,7 @@ impl Engine {
                 .and_then(|all| all.listener.kmip.as_ref())
                 .map(KmipListener::certificate),
             state_at_start,
+            key_file: key_file.clone(),
         };
         let service = assemble(parts, &config, &identity, &mut tasks);
         let listeners =
@@ -255,7 +262,7 @@ impl Engine {
         let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn_graceful(|stop| service.0.addresses.clone().hold_addresses(host, listeners, stop));
         tasks.spawn(conflict_file::record_conflicts(service.0.cx.clone(), config.dir.clone(), conflict));
-        tasks.spawn(service.0.admission.clone().announce_loop(own_info));
+        tasks.spawn(service.0.admission.clone().announce_loop(own_info, key_file));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
         Ok(Self { service, progress, tasks, config })
     }

@@ -28,6 +28,7 @@ pub(super) enum Removal {
 
 impl Primary {
     pub async fn remove_member(&self, member: MemberId) -> Result<Answer, ApiError> {
+        self.cx.check_takes_no_recovery_key(member)?;
         self.remove_member_if(member, Removal::Always).await
     }
 

@@ -224,6 +224,8 @@ impl Cluster {
             None => Command::new(&self.program),
         };
         launcher::select_member(&mut command, &self.dir_of(index));
+        // Earlier releases would refuse the option of `init`, and ignore its variable.
+        command.env("KEYRAFT_NO_RECOVERY_KEY", "true");
         if self.requirements.clocks {
             // The monotonic clock is not changed, because waiting threads would never wake up.
             command

@@ -293,6 +293,7 @@ mod tests {
             serving_role: ServingRole::Active,
             awaits_operator: false,
             has_sealed_pin: false,
+            has_private_recovery_key: false,
             priority: 0,
             weight: 1,
             release: keyraft_core::domain::Release::BUILT,

@@ -16,7 +16,7 @@ pub struct FormationSection {
     secret: SecretSource,
     /// See [`Formation::rejoin`].
     pub rejoin: bool,
-    only_join: bool,
+    pub(crate) only_join: bool,
     operators: Vec<Name>,
 }
 

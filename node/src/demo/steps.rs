@@ -128,6 +128,8 @@ pub(super) async fn create_group(
         record(group, options, false)?;
         group.run(0, &["recovery-key", "create", "--out", &recovery]).await?;
         arguments.extend(["--recovery-key", &recovery_key]);
+    } else {
+        arguments.push("--no-recovery-key");
     }
     let created = group.run(0, &arguments).await?;
     report.print_step(format!(

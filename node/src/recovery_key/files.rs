@@ -8,6 +8,7 @@ use crate::secret::shell_quote;
 use crate::text_file::{check_creatable, create_file};
 use keyraft_core::domain::Fingerprint;
 use keyraft_custody::{recovery_key, shares};
+use keyraft_engine::member::private_key_finding;
 use std::fs;
 use zeroize::Zeroizing;
 
@@ -35,7 +36,7 @@ pub(crate) fn create(files: &KeyFiles) -> Result<CommandOutput> {
     process::harden_process()?;
     let public = shell_quote(&files.out.join(PUBLIC));
     let next = format!(
-        "Take only the public key to the first member:\n    keyraft init --locked --recovery-key {public}\n\
+        "Take only the public key to the first member:\n    keyraft setup --new-group --recovery-key {public}\n\
          Or give it to an existing group:\n    keyraft recovery-key add {public}"
     );
     write(&generate()?, files, &next)
@@ -61,19 +62,14 @@ pub(crate) fn generate() -> Result<Zeroizing<Vec<u8>>> {
     recovery_key::generate().ok_or_else(failed)
 }
 
-/// An error if the private key is where `setup` leaves it: next to a member's configuration.
+/// Where the `setup` of earlier releases has left the private key: next to a member's configuration.
+pub(crate) fn beside(config: &Path) -> PathBuf {
+    config.with_file_name(PRIVATE)
+}
+
+/// An error if the private key is [`beside`] this configuration.
 pub(crate) fn check_absent(config: &Path) -> Result<()> {
-    let path = config.with_file_name(PRIVATE);
-    if !path.exists() {
-        return Ok(());
-    }
-    Err(CommandError::refused(
-        format!(
-            "the private recovery key {} is on this machine, and would give a thief all keys",
-            path.display()
-        ),
-        "move it to a machine without a network, and erase it here and in this machine's backups",
-    ))
+    private_key_finding(&beside(config)).map_or(Ok(()), |finding| Err(CommandError::refused(finding, "")))
 }
 
 fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput> {

@@ -5,6 +5,6 @@ mod private; // reads the private key
 mod public; // reads the public key
 mod uri; // a key in a token
 
-pub(crate) use private::{PrivateKeySource, first_private_key, read_private};
+pub(crate) use private::{PrivateKeySource, read_private};
 pub(crate) use public::{read_public, read_public_as};
 pub(crate) use uri::{KeyInToken, PIN_VARIABLE};

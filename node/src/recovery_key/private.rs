@@ -83,7 +83,7 @@ pub(super) fn decode(pkcs8: &[u8]) -> Result<RecoveryKey, CommandError> {
 }
 
 /// The first private key of a file, PKCS#8 in DER.
-pub(crate) fn first_private_key(file: &KeyFile) -> Result<Zeroizing<Vec<u8>>, CommandError> {
+fn first_private_key(file: &KeyFile) -> Result<Zeroizing<Vec<u8>>, CommandError> {
     let mut keys = file.items.iter().filter_map(|item| match &item.content {
         Content::PrivateKey { pkcs8, .. } => Some(pkcs8.0.clone()),
         _ => None,

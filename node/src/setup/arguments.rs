@@ -75,11 +75,15 @@ pub struct Setup {
     /// Label of a new group's virtual token. By default keyraft
     #[arg(long, env = "KEYRAFT_LABEL", value_parser = values::label)]
     pub label: Option<String>,
-    /// File or pkcs11: URI of the public recovery key of a new group. By default setup creates a key pair. With
+    /// File or pkcs11: URI of the public recovery key of a new group. With
     /// --restore, give the private key: a file (mode 600) or a URI. For a split key, repeat the option with the file
     /// of each share
     #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "KEY")]
     pub recovery_key: Vec<PathBuf>,
+    /// Generate the recovery key of a new group, and write the private key to this new file or pipe, or with - to
+    /// standard output. It cannot be among the member's files
+    #[arg(long, env = "KEYRAFT_RECOVERY_KEY_OUT", value_name = "FILE")]
+    pub recovery_key_out: Option<PathBuf>,
     /// Create a locked group, whose locked keys cannot be taken from a suitable HSM. Needs --recovery-key
     #[arg(long, env = "KEYRAFT_LOCKED", value_parser = BoolishValueParser::new())]
     pub locked: bool,

@@ -9,14 +9,12 @@ use crate::config::Config;
 use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit, Result};
 use crate::passwd;
-use crate::recovery_key::{self, PrivateKeySource, first_private_key};
-use crate::secret;
+use crate::recovery_key;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::Fingerprint;
 use keyraft_engine::member::data_dir;
 use keyraft_engine::transport::pki;
-use keyraft_key_file as key_file;
 use keyraft_protocol::Topology;
 use rustix::fs::OFlags;
 use std::fs::{self, File, Permissions, TryLockError};
@@ -42,13 +40,12 @@ pub(super) const SO_PIN: &str = "so-pin";
 /// secrets that follow an option.
 const OPTIONS: &str = "setup-options";
 const RESTART_DUE: &str = "setup-restart-due";
-pub(super) const RECOVERY_KEY: &str = recovery_key::files::PRIVATE;
 pub(super) const RECOVERY_PUBLIC_KEY: &str = recovery_key::files::PUBLIC;
 pub(super) const CLIENT_FOLDER: &str = "client";
 /// The new folders for the clients and operators of a backup.
 pub(super) const RESTORED_FOLDERS: &str = "restored";
 /// The files that belong to a group, and not to the token.
-const OF_GROUP: [&str; 5] = [DOMAIN_SECRET, USER_PIN, SO_PIN, RECOVERY_KEY, RECOVERY_PUBLIC_KEY];
+const OF_GROUP: [&str; 4] = [DOMAIN_SECRET, USER_PIN, SO_PIN, RECOVERY_PUBLIC_KEY];
 /// The directory that marks a setup as unfinished, and the file in it with the mode.
 const UNFINISHED: &str = "setup-unfinished";
 const MODE: &str = "setup-unfinished/mode";
@@ -171,9 +168,7 @@ impl Installation {
         self.begin(plan.mode())?;
         self.record_options(&plan.options)?;
         plan.join_secret.iter().try_for_each(|secret| self.write_secret(JOIN_SECRET, secret))?;
-        self.set_unused_recovery_key_aside(plan)?;
-        let replaced = OF_GROUP.into_iter().filter(|name| *name != RECOVERY_KEY).map(|name| self.path(name));
-        for path in &replaced.filter(|path| path.exists()).collect::<Vec<_>>() {
+        for path in OF_GROUP.map(|name| self.path(name)).iter().filter(|path| path.exists()) {
             fs::remove_file(path).map_err(|e| file_error("deleting", path, &e))?;
         }
         match &plan.token_pin {
@@ -198,7 +193,6 @@ impl Installation {
             self.write_file(SO_PIN, so_pin, private)?;
             if let Some(key) = recovery_key {
                 self.write_file(RECOVERY_PUBLIC_KEY, &key.public, Access::PUBLIC)?;
-                key.private.iter().try_for_each(|pem| self.write_file(RECOVERY_KEY, pem, private))?;
             }
         }
         // The member replaces files in it. They get the folder's group, to which the member does not belong.
@@ -276,27 +270,9 @@ impl Installation {
         replace_file(&self.config, text, access)
     }
 
-    /// Renames a private recovery key unless the group gets its public half. It is never deleted, because it may
-    /// be the operator's only copy.
-    fn set_unused_recovery_key_aside(&self, plan: &Plan) -> Result<()> {
-        let (path, public) =
-            (self.path(RECOVERY_KEY), fs::read_to_string(self.path(RECOVERY_PUBLIC_KEY)).ok());
-        let is_used = match &plan.group {
-            Group::New { recovery_key: Some(key), .. } => public.as_deref() == Some(key.public.as_str()),
-            Group::Restored { recovery_key: PrivateKeySource::Pkcs8(key), .. } => {
-                let bytes = Zeroizing::new(fs::read(&path).unwrap_or_default());
-                let file = key_file::read(&bytes, &mut || secret::key_file_password(None));
-                file.and_then(|file| first_private_key(&file)).is_ok_and(|found| found == *key)
-            }
-            Group::New { .. } | Group::Existing(_) | Group::Restored { .. } => false,
-        };
-        if is_used || !path.exists() {
-            return Ok(());
-        }
-        let aside = self.path(&self.unused_name(&format!("{RECOVERY_KEY}.unused")));
-        fs::rename(&path, &aside).map_err(|e| file_error("renaming", &path, &e))?;
-        eprintln!("note: this group does not use the recovery key that is now in {}", aside.display());
-        Ok(())
+    /// The private recovery key, if it is beside the member.
+    pub fn private_recovery_key(&self) -> Option<PathBuf> {
+        Some(recovery_key::files::beside(&self.config)).filter(|path| path.exists())
     }
 
     /// Reads a secret that [`Installation::write`] has written.

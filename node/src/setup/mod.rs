@@ -15,6 +15,7 @@ mod permissions; // what a token may need beyond the sandbox
 mod plan; // what will be set up
 mod processes; // creates and starts the member as its own user
 mod questions; // asks on a terminal
+mod recovery_key; // reads or generates the recovery key of a new group
 mod repetition; // compares and updates an existing member
 mod restore; // verifies a backup, and writes new folders for its clients and operators
 mod sandbox; // tries the token in the unit, and writes its drop-in
@@ -34,7 +35,7 @@ use crate::command::prelude::*;
 use crate::{engine, process};
 use files::{Installation, Progress};
 use keyraft_core::events::Event;
-use plan::Mode;
+use plan::{Group, Mode};
 use processes::StartedMember;
 use summary::summary;
 use tokio::runtime::Runtime;
@@ -42,7 +43,8 @@ use tokio::runtime::Runtime;
 impl Action for Setup {
     const TASK: Task = Task::SetUp(1);
     const EXAMPLES: &[&str] = &[
-        "setup --new-group --label production",
+        "setup --new-group --label production --recovery-key recovery.pem",
+        "setup --new-group --recovery-key-out /media/usb/recovery.key",
         "setup --join invitation",
         "setup --peers a.internal,b.internal,c.internal --join-secret-file join-secret --recovery-key recovery.pem",
     ];
@@ -76,6 +78,10 @@ fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
     if global.socket.is_some() {
         let what = "setup creates a member on this machine, and uses no other";
         return Err(CommandError::usage(what, "run it without --socket and KEYRAFT_SOCKET"));
+    }
+    if global.json && options.recovery_key_out.as_deref() == Some(Path::new(recovery_key::STANDARD_OUTPUT)) {
+        let what = "--json and '--recovery-key-out -' would both write to standard output";
+        return Err(CommandError::usage(what, "name a file or a pipe for the key"));
     }
     process::harden_process()?;
     let installation = Installation::open(&global.config, options)?;
@@ -119,6 +125,9 @@ fn prepare(
         Progress::Vacant => {
             let plan = options::read_plan(options, installation)?;
             installation.write(&plan)?;
+            if let Group::New { recovery_key: Some(key), .. } = &plan.group {
+                key.hand_over()?;
+            }
             if installation.uses_systemd {
                 sandbox::prepare(installation, &plan, options.module.is_some())?;
             }
@@ -193,6 +202,7 @@ fn complete(
         member.stop_if_temporary().map(|()| None)
     };
     let ((status, lock), running) = (configured?, running?);
+    let enabled_backups = processes::enable_backups(&installation, &status)?;
     let Some(mode) = mode else {
         let output = summary::of_repetition(
             &installation,
@@ -200,10 +210,11 @@ fn complete(
             (&status, lock.as_ref()),
             has_changed,
             was_running,
+            enabled_backups,
         );
         return print(&output, global.json).map(|()| Exit::Done.code());
     };
-    let summary = summary(&installation, &config, &status, lock.as_ref(), mode, options.serve);
+    let summary = summary(&installation, &config, (&status, lock.as_ref()), mode, options, enabled_backups);
     // A finished setup does not print its summary again, which names the recovery key.
     signals::finish(|| installation.finish().and_then(|()| print(&summary, global.json)))?;
     match running {

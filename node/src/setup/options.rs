@@ -4,30 +4,31 @@ use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::invitation::{SetupInvitation, peers, read_invitation};
 use super::plan::{
-    DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, RecoveryKey, host_name, invitation_variable,
-    random_hex, random_pin,
+    DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, host_name, invitation_variable, random_hex,
+    random_pin,
 };
-use super::{address, questions, restore, settings};
+use super::{address, questions, recovery_key, restore, settings};
 use crate::command::install::init::InitLock;
 use crate::config::Config;
-use crate::encoding::to_pem;
 use crate::exit::{CommandError, Result};
-use crate::recovery_key::PrivateKeySource;
-use crate::recovery_key::files::{check_absent, generate};
+use crate::recovery_key::files::check_absent;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_custody::admission::JoinSecret;
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use zeroize::Zeroizing;
 
 const DOMAIN_SECRET_BYTES: usize = 32;
 
 /// Reads the options, the environment and the files that they name. Asks on a terminal if they name no mode.
 pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<Plan> {
+    check_absent(&installation.config)?;
     let mut options = options.clone();
     let invitation = match (Mode::requested(&options)?, options.join.clone(), invitation_variable()) {
         (Some(_), Some(path), _) => Some(read_invitation(&path)?),
         (Some(_), _, Some(text)) => Some(SetupInvitation::parse(&text)?),
+        (Some(Mode::NewGroup), None, None) if std::io::stdin().is_terminal() => {
+            questions::ask_for_recovery_key(&mut options).map(|()| None)?
+        }
         (Some(_), None, None) => None,
         (None, ..) if std::io::stdin().is_terminal() => questions::ask_all(&mut options)?,
         (None, ..) => {
@@ -37,8 +38,7 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             return Err(CommandError::usage("setup has to create a group or join one", help));
         }
     };
-    let has_peers = Mode::requested(&options)? == Some(Mode::Peers);
-    if has_peers {
+    if Mode::requested(&options)? == Some(Mode::Peers) {
         check_peer_options(&options, installation)?;
     }
     let (config, recorded) = config_text(&options, invitation.as_ref(), installation)?;
@@ -63,8 +63,8 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
             let so_pin =
                 read(&options.group_so_pin_file, SecretPurpose::GroupSoPin)?.map_or_else(random_pin, Ok)?;
-            let group = Group::New { label, so_pin, recovery_key: recovery_key(&options)?, lock };
-            (group, Some(user_pin.map_or_else(random_pin, Ok)?))
+            let recovery_key = recovery_key::plan(&options, installation)?;
+            (Group::New { label, so_pin, recovery_key, lock }, Some(user_pin.map_or_else(random_pin, Ok)?))
         };
         let generate =
             || installation.read(files::GENERATED_SECRET).or_else(|_| random_hex(DOMAIN_SECRET_BYTES));
@@ -79,10 +79,7 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             group,
         });
     };
-    if options.label.is_some() || !options.recovery_key.is_empty() || options.no_recovery_key {
-        let what = "the label and the recovery key are chosen when a group is created";
-        return Err(CommandError::usage(what, "omit --label, --recovery-key and --no-recovery-key"));
-    }
+    check_join_options(&options)?;
     let domain_secret = domain_secret.or(invitation.domain_secret).ok_or_else(|| {
         let help = "create it with 'keyraft invite --with-secrets', or add --domain-secret-file";
         CommandError::usage("the invitation does not contain the secret of the cloning domain", help)
@@ -141,6 +138,14 @@ fn config_text(
     Ok((settings::edit(heading, all)?.0, recorded))
 }
 
+fn check_join_options(options: &Setup) -> Result<()> {
+    if options.label.is_none() && recovery_key::choices(options) == 0 {
+        return Ok(());
+    }
+    let what = "the label and the recovery key are chosen when a group is created";
+    Err(CommandError::usage(what, "omit --label, --recovery-key, --recovery-key-out and --no-recovery-key"))
+}
+
 /// Refuses what would differ between the peers, or would let them wait for ever.
 fn check_peer_options(options: &Setup, installation: &Installation) -> Result<()> {
     let (what, help) = if options.recovery_key.is_empty() && !options.no_recovery_key {
@@ -164,23 +169,6 @@ fn check_peer_options(options: &Setup, installation: &Installation) -> Result<()
     Err(CommandError::usage(what, help))
 }
 
-fn recovery_key(options: &Setup) -> Result<Option<RecoveryKey>> {
-    if options.no_recovery_key && !options.recovery_key.is_empty() {
-        let what = "--recovery-key and --no-recovery-key exclude each other";
-        return Err(CommandError::usage(what, "use one of them"));
-    }
-    match options.public_recovery_key()? {
-        Some(key) => Ok(Some(RecoveryKey { public: to_pem("PUBLIC KEY", key), private: None })),
-        None if options.no_recovery_key => Ok(None),
-        None => {
-            let key = generate()?;
-            let private = Some(Zeroizing::new(to_pem("PRIVATE KEY", &key)));
-            let public = to_pem("PUBLIC KEY", PrivateKeySource::Pkcs8(key).open()?.public());
-            Ok(Some(RecoveryKey { public, private }))
-        }
-    }
-}
-
 fn lock(options: &Setup, joins: bool, config: &Config) -> Result<InitLock> {
     let lock = InitLock { locked: options.locked, accept_token: options.accept_token.clone() };
     let (what, help) = if !lock.locked && (lock.accept_token.is_none() || options.restore.is_some()) {
@@ -198,7 +186,6 @@ fn lock(options: &Setup, joins: bool, config: &Config) -> Result<InitLock> {
             "run 'keyraft recovery-key create --out DIR' on a machine without a network, and bring recovery.pem here",
         )
     } else {
-        check_absent(&config.path)?;
         return lock.accepted_names(config).map(|_| lock);
     };
     Err(CommandError::usage(what, help))

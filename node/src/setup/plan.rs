@@ -1,6 +1,7 @@
 //! What will be set up.
 
 use super::arguments::Setup;
+use super::recovery_key::RecoveryKey;
 use crate::command::install::init::InitLock;
 use crate::encoding::hex;
 use crate::engine::Invitation;
@@ -99,13 +100,6 @@ pub(super) enum Group {
     New { label: String, so_pin: Zeroizing<String>, recovery_key: Option<RecoveryKey>, lock: InitLock },
     Existing(Invitation),
     Restored { backup: PathBuf, recovery_key: PrivateKeySource, accept_token: Option<String> },
-}
-
-/// A recovery key in PEM.
-pub(super) struct RecoveryKey {
-    pub public: String,
-    /// None if the operator has created the key.
-    pub private: Option<Zeroizing<String>>,
 }
 
 impl Plan {

@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::restart_note::RestartNote;
 use keyraft_core::limits;
+use keyraft_protocol::GroupStatus;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::Write;
@@ -16,6 +17,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 pub(super) const UNIT: &str = "keyraft.service";
+const BACKUP_TIMER: &str = "keyraft-backup.timer";
 const JOURNAL: &str = "'journalctl -u keyraft'";
 
 /// This program as the member's user, with the member's configuration.
@@ -59,6 +61,8 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
             command.args(lock.accept_token.iter().map(|name| format!("--accept-token={name}")));
             if recovery_key.is_some() {
                 command.arg("--recovery-key").arg(installation.path(files::RECOVERY_PUBLIC_KEY));
+            } else {
+                command.arg("--no-recovery-key");
             }
         }
         Group::Existing(invitation) => {
@@ -194,6 +198,31 @@ fn systemctl(verb: &str, socket: &Path) -> Result<()> {
     }
     let help = format!("{JOURNAL} shows why. Correct it, then run 'keyraft setup' again");
     Err(CommandError::new(Exit::Unreachable, format!("'systemctl {verb} {UNIT}' failed"), help))
+}
+
+/// Starts the timer for backups, unless it runs or is masked, or the group has no backups. Backups do not belong beside
+/// the private key that opens them. Returns true if it was started.
+pub(super) fn enable_backups(installation: &Installation, group: &GroupStatus) -> Result<bool> {
+    if !installation.uses_systemd
+        || group.recovery.is_empty()
+        || installation.private_recovery_key().is_some()
+    {
+        return Ok(false);
+    }
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new("systemctl");
+        signals::output(command.args(arguments).arg(BACKUP_TIMER)).map_err(|e| start_error(&command, &e))
+    };
+    if run(&["is-enabled"])?.stdout.trim_ascii() != b"disabled" {
+        return Ok(false);
+    }
+    let enabled = run(&["enable", "--now"])?;
+    if enabled.status.success() {
+        return Ok(true);
+    }
+    let why = String::from_utf8_lossy(&enabled.stderr);
+    let what = format!("'systemctl enable --now {BACKUP_TIMER}' failed: {}", why.trim());
+    Err(CommandError::new(Exit::Unexpected, what, "correct it, then run 'keyraft setup' again"))
 }
 
 /// A member that setup has started.

@@ -2,9 +2,9 @@
 
 use super::arguments::Setup;
 use super::invitation::{SetupInvitation, peers, read_invitation};
-use super::{address, plan};
+use super::{address, plan, recovery_key};
 use crate::exit::{CommandError, Exit, Result};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// Completes the options, and returns the invitation if the machine joins a group.
@@ -41,12 +41,34 @@ pub(super) fn ask_all(options: &mut Setup) -> Result<Option<SetupInvitation>> {
     if mode == "new" {
         let label = options.label.as_deref().unwrap_or(plan::DEFAULT_NAME);
         options.label = Some(ask("Label of the token that applications see", label)?.to_string());
-        if options.recovery_key.is_empty() && !options.locked && !options.no_recovery_key {
-            let question = "Create a recovery key? Backups need it";
-            options.no_recovery_key = choose(question, &["yes", "no"], "yes")? == "no";
-        }
+        ask_for_recovery_key(options)?;
     }
     Ok(invitation)
+}
+
+/// Asks where the recovery key of a new group comes from, unless the options say so.
+pub(super) fn ask_for_recovery_key(options: &mut Setup) -> Result<()> {
+    if recovery_key::choices(options) > 0 {
+        return Ok(());
+    }
+    let answer = if options.locked {
+        "existing"
+    } else {
+        eprintln!("Backups need a recovery key, whose private half must not stay on this machine.");
+        let question =
+            "Print a new one here, write it to a file, use an existing public key, or have no backups?";
+        choose(question, &["print", "file", "existing", "none"], "")?
+    };
+    let ask_path = |question| ask(question, "").map(|path| PathBuf::from(path.as_str()));
+    match answer {
+        "print" => options.recovery_key_out = Some(recovery_key::STANDARD_OUTPUT.into()),
+        "file" => {
+            options.recovery_key_out = Some(ask_path("New file for the private key, on a removable disk")?)
+        }
+        "existing" => options.recovery_key = vec![ask_path("File with the public recovery key")?],
+        _ => options.no_recovery_key = true,
+    }
+    Ok(())
 }
 
 /// Asks until the answer is one of the choices, or its beginning.

@@ -30,9 +30,9 @@ const NEW_AUTHORITY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the whole backup with the recovery key. Changes nothing.
 pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group> {
-    if options.label.is_some() || options.no_recovery_key {
+    if options.label.is_some() || options.no_recovery_key || options.recovery_key_out.is_some() {
         let what = "a restored group keeps its label and its recovery key";
-        return Err(CommandError::usage(what, "omit --label and --no-recovery-key"));
+        return Err(CommandError::usage(what, "omit --label, --recovery-key-out and --no-recovery-key"));
     }
     if options.recovery_key.is_empty() {
         let what = "only the private recovery key decrypts a backup";

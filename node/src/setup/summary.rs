@@ -1,5 +1,6 @@
 //! What was set up, and the next steps.
 
+use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::group::{KEEP_DELETED_DAYS, KEEP_DELETED_SECONDS, is_founder};
 use super::plan::Mode;
@@ -7,14 +8,18 @@ use super::restore;
 use crate::command::prelude::*;
 use keyraft_protocol::LockStatus;
 
+const MOVE_THE_KEY: &str = "Move the recovery key to a safe place off this machine. It decrypts all keys";
+const BACKUPS_ARE_ON: &str =
+    "\nkeyraft-backup.timer now writes a backup every day, to /var/lib/keyraft-backup by default.";
+
 /// The output of the run that has finished the setup.
 pub(super) fn summary(
     installation: &Installation,
     config: &Config,
-    status: &GroupStatus,
-    lock: Option<&LockStatus>,
+    (status, lock): (&GroupStatus, Option<&LockStatus>),
     mode: Mode,
-    serves: bool,
+    options: &Setup,
+    enabled_backups: bool,
 ) -> CommandOutput {
     let (member, count) = (status.answered_by, status.members.len());
     let mut text = format!(
@@ -30,9 +35,10 @@ pub(super) fn summary(
              default --keep-deleted TIME'."
         ));
     }
+    text.extend(enabled_backups.then_some(BACKUPS_ARE_ON));
     text.push_str("\n\nNext steps:");
     let mut step = |what: &str, command: &str| text.push_str(&format!("\n- {what}:\n    {command}"));
-    if !installation.uses_systemd && !serves {
+    if !installation.uses_systemd && !options.serve {
         let command = format!("keyraft --config {} setup --serve", installation.config.display());
         step("Start the member", &command);
     }
@@ -42,10 +48,13 @@ pub(super) fn summary(
     } else if lock.is_some_and(|lock| lock.rotation_due) {
         step("Replace the locked SMK by a ceremony", output::ROTATE_COMMAND);
     }
-    let recovery_key = Some(installation.path(files::RECOVERY_KEY)).filter(|path| path.exists());
+    let written = options.recovery_key_out.clone().filter(|path| mode == Mode::NewGroup && path.is_file());
+    let recovery_key = installation.private_recovery_key().or(written);
     if let Some(path) = &recovery_key {
-        let what = "Move the recovery key to a safe place off this machine. It decrypts all keys";
-        step(what, &path.display().to_string());
+        step(MOVE_THE_KEY, &path.display().to_string());
+    }
+    if !installation.uses_systemd && !status.recovery.is_empty() {
+        step("Without systemd, run this once a day", "keyraft backup create DIRECTORY --keep 30");
     }
     if mode == Mode::Restore {
         restore::next_steps(installation, &mut step);
@@ -75,11 +84,13 @@ pub(super) fn of_repetition(
     (status, lock): (&GroupStatus, Option<&LockStatus>),
     has_changed: bool,
     was_running: bool,
+    enabled_backups: bool,
 ) -> CommandOutput {
     let result = match (has_changed, installation.uses_systemd, was_running) {
         (true, true, _) => "It runs with its new settings",
         (true, false, _) => "Its new settings take effect at its next start",
         (false, true, false) => "It was started",
+        (false, ..) if enabled_backups => "Its settings are unchanged",
         (false, ..) => "Nothing was changed",
     };
     let (member, name) = (status.answered_by, &config.name);
@@ -88,8 +99,10 @@ pub(super) fn of_repetition(
     if needs_ceremony {
         text += &format!("\n{}:\n    {}", output::CEREMONY_IS_NEXT, output::REQUEST_COMMAND);
     }
-    let recovery_key = Some(installation.path(files::RECOVERY_KEY)).filter(|path| path.exists());
-    let has_changed = has_changed || installation.uses_systemd && !was_running;
+    text.extend(enabled_backups.then_some(BACKUPS_ARE_ON));
+    let recovery_key = installation.private_recovery_key();
+    text.extend(recovery_key.iter().map(|path| format!("\n{MOVE_THE_KEY}:\n    {}", path.display())));
+    let has_changed = has_changed || enabled_backups || installation.uses_systemd && !was_running;
     CommandOutput::new(text, SetupFields::new(installation, config, status, false, has_changed))
         .with(NextSteps { recovery_key, needs_ceremony })
 }

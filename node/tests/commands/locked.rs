@@ -188,7 +188,8 @@ fn check_ceremony(a: &Member, b: &Member) {
 #[test]
 fn lock_needs_a_confirmation_and_a_machine_without_the_recovery_key() {
     let mut a = Member::bare();
-    a.set_up(ports::free_port(), "--new-group", 0, "Move the recovery key");
+    a.set_up_new_group(ports::free_port(), "", "is set up");
+    fs::rename(a.path("in/recovery.key"), a.path("recovery.key")).expect("moves");
     a.json("key create aes:256 --label lockable --only encrypt,decrypt");
     a.json("key create aes:256 --label open --extractable --no-sensitive");
     let lock = "lock --accept-token a";

@@ -179,7 +179,8 @@ fn faulty_options_of_peers_write_nothing() {
 #[test]
 fn repeated_setup_applies_what_has_changed_and_refuses_another_group() {
     let (mut machine, metrics) = (Member::bare(), format!("127.0.0.1:{}", ports::free_port()));
-    machine.set_up(ports::free_port(), "--new-group", 0, "is set up");
+    machine.json("recovery-key create --out first");
+    machine.set_up(ports::free_port(), "--new-group --recovery-key first/recovery.pem", 0, "is set up");
     let config = format!("# mine\n{}", machine.text_of("keyraft.toml"));
     fs::write(machine.path("keyraft.toml"), &config).expect("writes");
     machine.json("recovery-key create --out in");

@@ -107,9 +107,9 @@ fn setup_as_process_1_ends_at_sigterm_and_is_resumed() {
     // The first run waits for its invitation.
     for (mode, step, code) in [
         ("--join -", "", 130),
-        ("--new-group", "creating the group", 130),
-        ("--new-group", "starting the member", 130),
-        ("--new-group", "Next steps", 0),
+        ("--new-group --no-recovery-key", "creating the group", 130),
+        ("--new-group --no-recovery-key", "starting the member", 130),
+        ("--new-group --no-recovery-key", "Next steps", 0),
     ] {
         let setup = machine.setup_command(&format!("{mode} --name a --serve --listen {address}"));
         let mut container = Command::new("unshare");

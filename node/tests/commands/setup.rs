@@ -31,7 +31,7 @@ impl Member {
         self.without_root(command)
     }
 
-    fn without_root(&self, mut command: Command) -> Command {
+    pub(super) fn without_root(&self, mut command: Command) -> Command {
         command.env("KEYRAFT_NAME", "a");
         command.current_dir(self.dir.path()).env_remove("KEYRAFT_SOCKET").env_remove("NOTIFY_SOCKET");
         if rustix::process::geteuid().is_root() {
@@ -56,6 +56,13 @@ impl Member {
         }
     }
 
+    /// Creates a group whose recovery key is in the directory `in`.
+    pub(super) fn set_up_new_group(&mut self, port: u16, options: &str, expected: &str) {
+        self.json("recovery-key create --out in");
+        let options = format!("--new-group --recovery-key in/recovery.pem {options}");
+        self.set_up(port, options.trim_end(), 0, expected);
+    }
+
     pub(super) fn expect_text(&self, line: &str, expected: &str) {
         let text = String::from_utf8(self.run_ok(line, b"")).expect("prints text");
         assert!(text.contains(expected), "keyraft {line}: {text}");
@@ -74,7 +81,7 @@ impl Member {
 #[test]
 fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     let (mut old, mut new, port) = (Member::bare(), Member::bare(), ports::free_port());
-    old.set_up(port, "--new-group --label a;b", 0, "can be restored for 7 days");
+    old.set_up_new_group(port, "--label a;b", "can be restored for 7 days");
     let pin = fs::read_to_string(old.path("user-pin")).expect("was written");
     check_partitions(&old);
     check_grants(&old);
@@ -87,7 +94,7 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     assert_eq!(old.stop(), Some(0));
 
     let backup = fs::read(old.path("keys.backup")).expect("reads");
-    fs::copy(old.path("recovery.key"), new.path("in/recovery.key")).expect("copies");
+    fs::copy(old.path("in/recovery.key"), new.path("in/recovery.key")).expect("copies");
     fs::write(new.path("in/keys.backup"), &backup[..backup.len() - 1]).expect("writes");
     new.set_up(port, RESTORE, 4, "keys.backup");
     fs::write(new.path("in/keys.backup"), backup).expect("writes");
@@ -120,12 +127,12 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
 #[test]
 fn restore_that_is_chosen_on_the_terminal_takes_the_private_key_from_the_option() {
     let (mut old, mut new, port) = (Member::bare(), Member::bare(), ports::free_port());
-    old.set_up(port, "--new-group", 0, "");
+    old.set_up_new_group(port, "", "");
     old.json("key create ec:p256 --label kept");
-    old.json("backup create keys.backup");
+    old.json("backup create in/keys.backup");
     assert_eq!(old.stop(), Some(0));
-    for name in ["keys.backup", "recovery.key"] {
-        fs::copy(old.path(name), new.path("in").join(name)).expect("copies");
+    for name in ["in/keys.backup", "in/recovery.key"] {
+        fs::copy(old.path(name), new.path(name)).expect("copies");
     }
     fs::write(new.path("typed"), "restore\nin/keys.backup\n\n\n\n").expect("writes");
     let line = format!(

@@ -9,7 +9,7 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Repeats a command until it exits with this code, and returns its output.
-fn wait_for_exit(member: &Member, line: &str, code: i32) -> String {
+pub(super) fn wait_for_exit(member: &Member, line: &str, code: i32) -> String {
     let start = now();
     loop {
         let output = member.run(line, b"");

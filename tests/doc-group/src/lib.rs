@@ -54,6 +54,7 @@ fn options_at(name: &str, address: String) -> MemberOptions {
     let dir = std::path::absolute(name).expect("there is a working directory");
     MemberOptions::new(dir, address)
         .name(name)
+        .without_recovery_key()
         .token_pin(TOKEN_PIN)
         .domain("shop", "a secret that all members share")
 }

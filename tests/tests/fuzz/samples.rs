@@ -179,6 +179,7 @@ pub fn status() -> GroupStatus {
         serving_role: ServingRole::Active,
         awaits_operator: false,
         has_sealed_pin: true,
+        has_private_recovery_key: false,
         priority: 128,
         weight: 1,
         release,

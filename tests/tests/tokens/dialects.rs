@@ -14,7 +14,7 @@ fn with_profile(rules: &str, dialect: &str) -> Group {
     write(member, "profile", rules.as_bytes());
     member.edit_config("utimaco", &member.dir.join("profile").display().to_string());
     member.set_token_option("dialect", &format!("{{ {dialect} }}"));
-    generate_files(member, "rsa:2048", "recovery");
+    generate_files(member, "rsa:2048", "offline");
     group
 }
 
@@ -34,7 +34,7 @@ async fn init_refuses_a_token_that_would_fail_later() {
         (no_handover, "", "cloning", "'hand a key on by cloning': C_UnwrapKey"),
         (readable_agreement, "", "cloning", "cannot make the key sensitive"),
     ] {
-        let init = ["init", "--recovery-key", "a/recovery.pem", "--replication", replication];
+        let init = ["init", "--recovery-key", "a/offline.pem", "--replication", replication];
         with_profile(rules, dialect).run(0, &init).await.assert_error(Exit::Token, message);
     }
 }
@@ -45,7 +45,7 @@ async fn token_with_its_own_number_that_ignores_templates_stores_only_protected_
     let rules =
         format!("{NUMBER_OF_LUNA}\n{IGNORES_PROTECTION}\nC_UnwrapKey CKA_TOKEN=true fail CKR_GENERAL_ERROR");
     let mut group = with_profile(&rules, "wrap_mechanism = 0x80000171");
-    keyraft(&group, 0, "init --recovery-key a/recovery.pem").await;
+    keyraft(&group, 0, "init --recovery-key a/offline.pem").await;
     group.start(0).await;
     group.wait_count_in_sync(1).await;
     group.members[0].id = group.status(0).await.answered_by;

@@ -190,8 +190,8 @@ pub async fn together(makes: &[Make; 3]) {
 
 async fn found(group: &mut Group, replication: &str) {
     println!("found");
-    generate_files(&group.members[FOUNDER], "rsa:2048", "recovery");
-    keyraft(group, FOUNDER, &format!("init --recovery-key a/recovery.pem --replication {replication}")).await;
+    generate_files(&group.members[FOUNDER], "rsa:2048", "offline");
+    keyraft(group, FOUNDER, &format!("init --recovery-key a/offline.pem --replication {replication}")).await;
     start(group, FOUNDER).await;
 }
 
@@ -373,7 +373,7 @@ async fn restore(group: &mut Group, make: Make, keys: &[Key]) {
     let is_locked = !locked::status(group, FOUNDER).await.is_null();
     (0..group.members.len()).for_each(|index| group.kill(index));
     let mut restored = prepare(&[make, Make::Embedded]);
-    let key = if is_locked { locked::PRIVATE_KEY } else { "a/recovery.key" };
+    let key = if is_locked { locked::PRIVATE_KEY } else { "a/offline.key" };
     std::fs::copy(group.path(key), restored.path(locked::PRIVATE_KEY)).expect("is copied");
     let line = format!("backup restore {} --recovery-key recovery.key", group.path("backup").display());
     if is_locked {

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 crate::numbered_fields!(stored TokenCapabilities {} optional {
     1 => identity, 2 => wrap_formats, 3 => supported_key_types, 4 => supported_in_memory, 5 => exact_lengths,
     6 => unwrap_template, 7 => residency, 8 => fips, 9 => mechanisms, 10 => refused_oaep,
-    11 => upcoming_key_types, 12 => upcoming_in_memory,
+    11 => upcoming_key_types, 12 => upcoming_in_memory, 13 => private_recovery_keys,
 });
 
 /// Has a bit for each of [`key_type_bits`]: in `min_key` if the token unwraps the type, and in `max_key` if it imports
@@ -131,7 +131,12 @@ impl TokenCapabilities {
     /// What members need to decode these capabilities.
     pub fn feature(&self) -> Feature {
         let form = (!self.fits_released_form()).then_some(Feature::NumberedFields);
-        self.key_type_features().chain(form).max_by_key(|feature| feature.level()).unwrap_or(Feature::Base)
+        let report = (!self.private_recovery_keys.is_empty()).then_some(Feature::PrivateKeyReports);
+        self.key_type_features()
+            .chain(form)
+            .chain(report)
+            .max_by_key(|feature| feature.level())
+            .unwrap_or(Feature::Base)
     }
 
     fn key_type_features(&self) -> impl Iterator<Item = Feature> {
@@ -151,6 +156,9 @@ impl TokenCapabilities {
                 upcoming.extend(key_type_bits().filter(|key| supported.contains(key)));
             }
             supported.retain(|key| level.supports(key.feature()));
+        }
+        if !level.supports(Feature::PrivateKeyReports) {
+            token.private_recovery_keys.clear();
         }
         token
     }
@@ -229,6 +237,16 @@ mod tests {
             assert_eq!(older.supports(key, false), token.supports(key, false), "{key}");
         }
         assert_eq!(token.at_level(FeatureLevel(5)), token);
+    }
+
+    #[test]
+    fn private_recovery_keys_are_reported_from_level_9_on() {
+        let private_recovery_keys = [crate::domain::Fingerprint([7; 32])].into();
+        let token = TokenCapabilities { private_recovery_keys, ..Default::default() };
+        let bytes = [&[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 13, 33, 1][..], &[7; 32]].concat();
+        assert_eq!(encode(&token).expect("encodes"), bytes);
+        assert_eq!(token.at_level(FeatureLevel(8)), TokenCapabilities::default());
+        assert_eq!((token.feature(), read(&bytes)), (Feature::PrivateKeyReports, token));
     }
 
     #[test]

@@ -79,6 +79,10 @@ pub enum Feature {
     Formation,
     /// The group records which revocations all members have applied, and keeps deleted keys by default.
     Finality,
+    /// The group remembers revoked TLS keys, and the labels of keys that have left a partition.
+    Retirements,
+    /// Members report a private recovery key on their machines.
+    PrivateKeyReports,
 }
 
 impl Feature {
@@ -108,6 +112,7 @@ impl Feature {
             | Self::Values
             | Self::Formation => 8,
             Self::Finality => 9,
+            Self::Retirements | Self::PrivateKeyReports => 9,
         })
     }
 }

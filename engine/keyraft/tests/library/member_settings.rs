@@ -128,7 +128,9 @@ async fn interrupted_creation_continues_only_with_its_settings() {
 async fn member_listens_on_one_address_and_advertises_another() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let (advertised, listen) = (free_address(), free_address());
-    let options = MemberOptions::new(dir.path().join("a"), advertised.to_string()).listen(listen);
+    let options = MemberOptions::new(dir.path().join("a"), advertised.to_string())
+        .without_recovery_key()
+        .listen(listen);
     let options = options.token_pin("1234-token").domain("tests", "a secret that all members share");
     let _member = options.create_group("test").await.expect("creates a group");
     assert!(TcpStream::connect(listen).is_ok() && TcpStream::connect(advertised).is_err());

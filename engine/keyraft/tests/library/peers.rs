@@ -12,7 +12,9 @@ async fn same_call_forms_a_group_and_brings_a_lost_or_removed_member_back() {
     let mut addresses = [(); 3].map(|()| format!("127.0.0.1:{}", ports::free_port()));
     addresses.sort();
     let options = |at: usize| {
-        MemberOptions::new(dir.path().join(at.to_string()), &addresses[at]).token_pin("1234-token")
+        MemberOptions::new(dir.path().join(at.to_string()), &addresses[at])
+            .token_pin("1234-token")
+            .without_recovery_key()
     };
     let ([a, b, c], peers) = ([0, 1, 2].map(options), Peers::new(&addresses, SECRET).rejoin());
     for faulty in [Peers::new(&addresses, "short"), Peers::new(&addresses[1..], SECRET)] {

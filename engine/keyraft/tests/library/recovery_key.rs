@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The subscriber has to be global, because members log in the library's threads. It would get other tests' warnings too.
 #[tokio::test]
-async fn group_gets_its_recovery_key_or_a_warning() {
+async fn group_gets_its_recovery_key_unless_it_is_told_to_have_none() {
     if !own_process::enter() {
         return;
     }
@@ -36,14 +36,23 @@ async fn group_gets_its_recovery_key_or_a_warning() {
     }
     assert_eq!(warnings(), 0);
 
-    let without = options(dir.path(), "c");
+    let undecided = keyraft::MemberOptions::new(dir.path().join("c"), doc_group::address());
+    let undecided = undecided.token_pin("1234-token").domain("tests", "a secret that all members share");
+    let refused = undecided.create_group("test").await.err();
+    assert!(
+        matches!(&refused, Some(Error::Refused(why)) if why.contains("without_recovery_key")),
+        "{refused:?}"
+    );
+    assert!(!dir.path().join("c").exists());
+
+    let without = undecided.without_recovery_key();
     let member = without.create_group("test").await.expect("creates a group");
-    assert_eq!(warnings(), 1);
+    assert_eq!(warnings(), 0);
     member.stop().await;
     let member = without.recovery_key(read("pem")).start().await.expect("starts");
     assert!(!member.has_recovery_key().await.expect("is known"), "the option adds none");
     let end = Clock.now() + Duration::from_secs(60);
-    while warnings() == 1 {
+    while warnings() == 0 {
         assert!(Clock.now() < end, "the key was ignored without a warning");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

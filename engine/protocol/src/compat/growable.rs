@@ -94,7 +94,7 @@ growable! {
         1 => member, 2 => name, 3 => address, 4 => domains, 5 => voter, 6 => in_sync, 7 => reason, 8 => reached,
         9 => token, 10 => cannot, 11 => serving_role, 12 => awaits_operator, 13 => priority, 14 => weight, 15 => release
     }
-    optional { 16 => has_sealed_pin }
+    optional { 16 => has_sealed_pin, 17 => has_private_recovery_key }
     tag NO_MEMBER
 }
 

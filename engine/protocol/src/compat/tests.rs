@@ -60,6 +60,7 @@ fn status() -> GroupStatus {
         weight: 1,
         release: Release::BUILT,
         has_sealed_pin: true,
+        has_private_recovery_key: false,
     };
     GroupStatus {
         answered_by: MemberId(1),

@@ -7,7 +7,7 @@ use crate::apply::{Applied, malformed};
 use crate::smk::rotation::check_lengths;
 use crate::{AnswerId, Ceremony, Effects, Installation, LockRejection, Rejection, Smk, State, TaggedSmk};
 use keyraft_core::domain::{
-    CeremonyId, CeremonyPurpose, Fingerprint, Generation, LockedSmk, LogIndex, Replication,
+    CeremonyId, CeremonyPurpose, Fingerprint, Generation, LockedSmk, LogIndex, MemberId, Replication,
 };
 use keyraft_core::limits::{FORMER_RECOVERY_KEYS_MAX, RECOVERY_KEYS_MAX};
 use keyraft_core::mutant::{self, Mutant};
@@ -74,6 +74,14 @@ impl State {
     /// The recovery keys that were removed, newest first.
     pub fn former_recovery_keys(&self) -> &[Fingerprint] {
         &self.recovery.former
+    }
+
+    /// The present recovery keys whose private half may be on this member's machine.
+    pub fn exposed_recovery_keys(&self, member: MemberId) -> Vec<Fingerprint> {
+        let reported = self.member(member).map(|row| &row.info.profile.private_recovery_keys);
+        let is_present =
+            |key: &Fingerprint| self.recovery_keys().iter().any(|own| Fingerprint::of(own) == *key);
+        reported.into_iter().flatten().copied().filter(is_present).collect()
     }
 
     /// The recovery keys after a ceremony, if it changes them.

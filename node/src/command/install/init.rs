@@ -20,6 +20,10 @@ pub struct Init {
     /// of the group
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
+    /// Create the group although --recovery-key is missing. It cannot be backed up, and its keys are lost with its
+    /// tokens
+    #[arg(long, env = "KEYRAFT_NO_RECOVERY_KEY", value_parser = clap::builder::BoolishValueParser::new())]
+    pub no_recovery_key: bool,
     /// How keys reach the other tokens: smk (wrapped with a master key that all tokens share) or cloning (the tokens
     /// share no wrapping key). The choice cannot be changed later
     #[arg(long, default_value_t, value_name = "smk|cloning")]
@@ -104,7 +108,7 @@ impl Action for Init {
     const EXAMPLES: &[&str] = &[
         "init --label production --recovery-key recovery.pem",
         "init --locked --recovery-key recovery.pem",
-        "init --create-token --token-so-pin-file token-so-pin",
+        "init --create-token --token-so-pin-file token-so-pin --no-recovery-key",
     ];
 
     fn scope(&self) -> Scope {
@@ -123,7 +127,7 @@ impl Action for Init {
         let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
         let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
         let accepted_tokens = inputs.take(self.lock.accepted_names(&config)).unwrap_or_default();
-        let recovery_key = inputs.take(initial_recovery_key(self)).flatten();
+        let recovery_key = inputs.take(initial_recovery_key(self, &config)).flatten();
         let (user_pin, so_pin) = group_pins(&self.pins, &mut inputs);
         inputs.check()?;
         let group = InitGroup {
@@ -154,15 +158,8 @@ impl Action for Init {
              'keyraft pin set --role user'"
             );
         }
-        if self.lock.locked
-            && let Err(problem) = recovery_key::files::check_absent(&config.path)
-        {
-            eprintln!("warning: {problem}");
-        }
-        if !created.recoverable {
-            eprintln!(
-                "warning: no --recovery-key was specified: if all tokens are lost, all keys are lost too"
-            );
+        if let Err(problem) = recovery_key::files::check_absent(&config.path) {
+            eprintln!("warning: {}", problem.message);
         }
         let text = format!(
             "created group {} '{}' with this member as {}: start it with 'keyraft serve'",
@@ -194,8 +191,18 @@ fields! {
     struct Formed { group: String, member: String }
 }
 
-fn initial_recovery_key(options: &Init) -> Result<Option<Vec<u8>>> {
-    let Some(key) = &options.recovery_key else { return Ok(None) };
+fn initial_recovery_key(options: &Init, config: &Config) -> Result<Option<Vec<u8>>> {
+    let Some(key) = &options.recovery_key else {
+        let only_joins = config.formation.as_ref().is_some_and(|peers| peers.only_join);
+        if options.no_recovery_key || options.again || only_joins || engine::existing_member(config).is_ok() {
+            return Ok(None);
+        }
+        return Err(CommandError::usage(
+            "a new group needs a recovery key for its backups",
+            "run 'keyraft recovery-key create --out DIR' on another machine, and give its recovery.pem as \
+             --recovery-key. A group with --no-recovery-key has no backups",
+        ));
+    };
     let what = match options.replication {
         Replication::Cloning if options.lock.locked => "cannot be locked",
         Replication::Cloning if KeyInToken::parse(key)?.is_some() => {

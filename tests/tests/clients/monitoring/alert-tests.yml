@@ -450,15 +450,20 @@ tests:
           - exp_labels: { severity: warning, job: keyraft }
             exp_annotations:
               summary: "keyraft has had no backup for a day, and 3 keys are in none"
-              description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
-      - { eval_time: 28h, alertname: KeyraftKeysNotBackedUp, exp_alerts: [] }
+              description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
+          - &without-recovery-key
+            exp_labels: { severity: warning, job: keyraft-no-recovery-key }
+            exp_annotations:
+              summary: "keyraft-no-recovery-key has had no backup for a day, and 3 keys are in none"
+              description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
+      - { eval_time: 28h, alertname: KeyraftKeysNotBackedUp, exp_alerts: [*without-recovery-key] }
       - eval_time: 27h
         alertname: KeyraftValuesNotBackedUp
         exp_alerts:
           - exp_labels: { severity: warning, job: keyraft }
             exp_annotations:
               summary: "keyraft has had no backup for a day, and its values have changed"
-              description: "Run 'keyraft backup create' with a quorum. 'keyraft status' shows the last backup."
+              description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
       - { eval_time: 28h, alertname: KeyraftValuesNotBackedUp, exp_alerts: [] }
 
   - name: a certificate is renewed in its last 30 days

@@ -181,6 +181,7 @@ async fn member_in_a_program_reconnects_to_its_token() {
     let rules = std::path::PathBuf::from(rules);
     let shim = std::env::current_exe().expect("has a path").with_file_name("libkeyraft_shim.so");
     let options = MemberOptions::new(rules.with_file_name("data"), format!("127.0.0.1:{}", free_port()))
+        .without_recovery_key()
         .token_library(shim, "token-a")
         .token_pin(PIN)
         .domain("test", "a secret of the tests, long enough");

@@ -193,6 +193,12 @@ fn notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
         .into_iter()
         .chain(unfinished_upgrade(status))
         .chain(sealed_pins(status))
+        .chain(status.members.iter().filter(|member| member.has_private_recovery_key).map(|member| {
+            format!(
+                "the private recovery key is on the machine of {}: 'keyraft check' there names it",
+                member.member
+            )
+        }))
         .chain(removed)
         .chain(domain_warnings(status))
         .collect()
