@@ -32,6 +32,7 @@ pub mod member_client; // sends requests and retries them
 pub mod operator_client; // sends requests with an operator's certificate
 pub mod option_warning; // warnings about combinations of options (pure)
 pub mod output; // results as text and JSON
+mod output_file; // the files that --out names
 mod passwd; // the users and groups of this machine (pure)
 pub mod pin_key; // secrets that a device seals
 pub mod process; // environment, core files and signals

@@ -1,8 +1,9 @@
 //! Writes configurations, certificates and secrets, so that no reader sees a part of a file.
 
 use crate::exit::{CommandError, Result};
-use std::fs::{File, Permissions};
-use std::io::{self, Write};
+use keyraft_core::staged_file::StagedFile;
+use std::fs::Permissions;
+use std::io;
 use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::Path;
 
@@ -24,17 +25,13 @@ impl Access {
 /// Creates or replaces a file atomically. It follows no link at `path`, whose directory another user may own.
 /// Other processes may replace the same file at the same time.
 pub(crate) fn replace_file(path: &Path, text: &str, access: Access) -> Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("/"));
     let replace = || {
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        file.write_all(text.as_bytes())?;
+        let staged = StagedFile::new(path, 0o600)?.with(text.as_bytes())?;
         if access.user.is_some() || access.group.is_some() {
-            fchown(file.as_file(), access.user, access.group)?;
+            fchown(staged.file(), access.user, access.group)?;
         }
-        file.as_file().set_permissions(Permissions::from_mode(access.mode))?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(dir)?.sync_all()
+        staged.file().set_permissions(Permissions::from_mode(access.mode))?;
+        staged.replace().map(drop)
     };
     replace().map_err(|e: io::Error| CommandError::io(format_args!("writing {}", path.display()), &e))
 }
@@ -47,25 +44,15 @@ pub(crate) fn check_creatable(path: &Path) -> Result<()> {
             Err(io::ErrorKind::IsADirectory.into())
         }
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Err(_) => tempfile::tempfile_in(directory_of(path)).map(drop),
+        Err(_) => StagedFile::new(path, 0o600).map(drop),
     };
     result.map_err(|error| creation_error(path, &error))
 }
 
 /// Creates a file with mode 600 atomically, and never in the place of another.
 pub(crate) fn create_file(path: &Path, text: &str) -> Result<()> {
-    let create = || {
-        let mut file = tempfile::NamedTempFile::new_in(directory_of(path))?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist_noclobber(path)?;
-        File::open(directory_of(path))?.sync_all()
-    };
-    create().map_err(|error| creation_error(path, &error))
-}
-
-pub(crate) fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    let created = StagedFile::new(path, 0o600).and_then(|file| file.with(text.as_bytes())?.create());
+    created.map(drop).map_err(|error| creation_error(path, &error))
 }
 
 fn creation_error(path: &Path, error: &io::Error) -> CommandError {

@@ -21,6 +21,8 @@ mod kms_plugin;
 mod locked;
 #[path = "commands/openssl.rs"]
 mod openssl;
+#[path = "commands/output_files.rs"]
+mod output_files;
 #[path = "commands/peers.rs"]
 mod peers;
 #[path = "../../tests/launcher/src/ports.rs"]

@@ -3,10 +3,11 @@
 use crate::error::StorageError;
 use keyraft_state::codec;
 use keyraft_state::limits::SNAPSHOT_STATE_MAX_BYTES;
+use keyraft_state::staged_file::StagedFile;
 use keyraft_state::store::Checkpoint;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// Identifies the type of the file and the version of its format.
@@ -50,12 +51,10 @@ pub fn framed(body: &[u8]) -> Vec<u8> {
 /// Replaces the checkpoint. It is on disk when this returns.
 pub fn write(data: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = snapshots_dir(data);
-    let new = dir.join("checkpoint.new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, dir.join("checkpoint"))?;
-    File::open(&dir)?.sync_all()
+    StagedFile::with_name(&dir.join("checkpoint"), dir.join("checkpoint.new"))?
+        .with(bytes)?
+        .replace()
+        .map(drop)
 }
 
 /// The last checkpoint, if there is one.

@@ -1,7 +1,8 @@
 //! A directory of numbered files, each a sequence of records.
 
+use keyraft_state::staged_file::StagedFile;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
@@ -38,13 +39,7 @@ impl SegmentDir {
 
     /// Creates a file that appears completely or not at all. It is durable when this returns.
     pub fn create_with(&self, number: u64, bytes: &[u8]) -> io::Result<File> {
-        let path = self.0.join(INCOMPLETE);
-        let mut file = read_write().create(true).truncate(true).mode(0o600).open(&path)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(path, self.path(number))?;
-        self.sync()?;
-        Ok(file)
+        StagedFile::with_name(&self.path(number), self.0.join(INCOMPLETE))?.with(bytes)?.replace()
     }
 
     pub fn open_file(&self, number: u64) -> io::Result<File> {

@@ -2,10 +2,11 @@ use crate::data_dir::DataDir;
 use crate::error::StorageError;
 use crate::record::{self, Record};
 use keyraft_state::raft::{LogId, Vote};
+use keyraft_state::staged_file::StagedFile;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 
 /// Up to where the log was acknowledged. This is a lower bound, stored in a separate file, so that damage to the
 /// last entries is not mistaken for an interrupted write. It is updated before the log is purged or truncated.
@@ -73,17 +74,11 @@ impl WatermarksFile {
     }
 
     fn create(dir: &DataDir) -> io::Result<(Self, Watermarks)> {
-        let new = dir.path().join("marks.new");
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.set_len(SLOTS * SLOT_BYTES as u64)?;
-        let mut marks_file = Self { file, sequence: 0, durable_slot: 0 };
-        let marks = Watermarks::default();
-        marks_file.write(&marks, 0)?;
-        marks_file.file.sync_all()?;
-        std::fs::rename(&new, dir.path().join("marks"))?;
-        dir.sync()?;
-        Ok((marks_file, marks))
+        let (marks, sequence) = (Watermarks::default(), 1);
+        let mut slots = slot_bytes(sequence, &marks)?;
+        slots.resize(SLOTS as usize * SLOT_BYTES, 0);
+        let staged = StagedFile::with_name(&dir.path().join("marks"), dir.path().join("marks.new"))?;
+        Ok((Self { file: staged.with(&slots)?.replace()?, sequence, durable_slot: 0 }, marks))
     }
 
     /// Writes watermarks that must be on disk before the next step.

@@ -1,11 +1,11 @@
-//! Atomic replacement of small files: write a new file, sync it, rename it. They are written for their owner only.
+//! Small files with one encoded value and its checksum. They are replaced atomically, and are for their owner only.
 
 use crate::codec;
 use crate::codec::CodecError;
-use rustix::fs::{Mode, OFlags};
+use crate::staged_file::StagedFile;
 use serde::{Serialize, de::DeserializeOwned};
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -81,15 +81,8 @@ pub fn write<T: Serialize>(path: &Path, value: &T, limit: usize) -> Result<(), A
     if body.len() + 4 > limit {
         return Err(damage_error(CodecError::TooLong { len: body.len() + 4, limit }));
     }
-    let temporary_path = path.with_extension("new");
-    let write = || -> io::Result<()> {
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let mut file = fs::File::from(rustix::fs::open(&temporary_path, flags, Mode::RUSR | Mode::WUSR)?);
-        file.write_all(&crc32fast::hash(&body).to_be_bytes())?;
-        file.write_all(&body)?;
-        file.sync_all()?;
-        fs::rename(&temporary_path, path)?;
-        path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
-    };
-    write().map_err(|source| AtomicFileError::Io { path: path.to_path_buf(), source })
+    let sum = crc32fast::hash(&body).to_be_bytes();
+    let write =
+        || StagedFile::with_name(path, path.with_extension("new"))?.with(&sum)?.with(&body)?.replace();
+    write().map(drop).map_err(|source| AtomicFileError::Io { path: path.to_path_buf(), source })
 }

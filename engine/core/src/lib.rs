@@ -1,10 +1,10 @@
 //! What every part of keyraft shares: identifiers, keys and members as plain data, the codec, the clocks,
-//! limits and the events in the log. It does no IO, except for [`atomic_file`] and [`group_size`].
+//! limits and the events in the log. It does no IO, except for [`atomic_file`], [`staged_file`] and [`group_size`].
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
-pub mod atomic_file; // atomic file replacement
+pub mod atomic_file; // small files with a checksum
 pub mod clock; // the only place that reads the clock
 pub mod codec; // encoding and decoding
 mod compat; // feature levels, and the released forms of these types
@@ -19,5 +19,6 @@ pub mod key_encoding; // keys in DER
 pub mod limits; // limits of the whole system
 pub mod mutant; // deliberate defects, for tests only
 pub mod simulation; // whether time and threads are simulated
+pub mod staged_file; // creates and replaces files atomically
 pub mod text; // text files and PEM, as editors save them
 pub mod time_format; // times and durations in messages

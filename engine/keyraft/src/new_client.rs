@@ -2,7 +2,7 @@
 
 use crate::error::file_error;
 use crate::operations::client_folder::{CONFIG, FolderContents, certificate_files};
-use crate::operations::files::{NewFile, io_error, prepare_folder};
+use crate::operations::files::{NewFile, prepare_folder};
 use crate::partition::Objects;
 use crate::{ConnectOptions, Credentials, Error};
 use keyraft_client::domain::{Certification, Name};
@@ -12,7 +12,6 @@ use keyraft_client::run_blocking;
 use keyraft_client::text::to_pem;
 use keyraft_engine::transport::pki::{self, PkiError};
 use std::fmt;
-use std::fs::File;
 use std::path::Path;
 
 /// The private key and the certificate of an application, from [`Admin::add_client`](crate::Admin::add_client). The group
@@ -121,11 +120,7 @@ impl NewClient {
     /// [`Error::Io`] if the folder has one of the files already, or cannot be written. Another folder can be tried.
     pub fn write_folder(&self, folder: impl AsRef<Path>) -> Result<(), Error> {
         let folder = folder.as_ref();
-        let is_new = !folder.is_dir();
         prepare_folder(folder, &self.files.each_ref().map(|file| file.name)).map_err(file_error)?;
-        self.files.iter().try_for_each(|file| file.write(folder)).map_err(file_error)?;
-        let sync = |dir: &Path| File::open(dir)?.sync_all();
-        let synced = sync(folder).and_then(|()| if is_new { sync(&folder.join("..")) } else { Ok(()) });
-        synced.map_err(|error| file_error(io_error("writing", folder, &error)))
+        self.files.iter().try_for_each(|file| file.write(folder)).map_err(file_error)
     }
 }

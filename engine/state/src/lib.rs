@@ -53,7 +53,9 @@ pub use smk::recovery_keys::{RecoveryChange, RecoveryInstallation};
 pub use smk::rotation::Rotation;
 pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
 
-pub use keyraft_core::{clock, codec, domain, events, free_space, group_size, limits, mutant, simulation};
+pub use keyraft_core::{
+    clock, codec, domain, events, free_space, group_size, limits, mutant, simulation, staged_file,
+};
 
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;

@@ -6,8 +6,9 @@
 use crate::encoding::to_pem;
 use crate::exit::{CommandError, Exit, Result};
 use keyraft::operations::client_folder::certificate_files;
-use keyraft::operations::files::{NewFile, io_error, prepare_folder, stage};
+use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_core::staged_file::{StagedFile, sync_directory_of};
 use keyraft_engine::transport::pki::{self, PkiError};
 use keyraft_protocol::{ApiError, RetryAdvice, typed};
 use std::fs::{self, File};
@@ -49,8 +50,9 @@ impl NewCredentials {
         } else {
             prepare_folder(folder, &[&[KEY, CERTIFICATE, AUTHORITY, config_name][..], more].concat())?;
             let key = generate()?;
-            let new = stage(folder, Zeroizing::new(to_pem("PRIVATE KEY", &key)).as_bytes(), 0o600);
-            new.and_then(|file| Ok(file.persist_noclobber(&pending)?))
+            let pem = Zeroizing::new(to_pem("PRIVATE KEY", &key));
+            StagedFile::new(&pending, 0o600)
+                .and_then(|file| file.with(pem.as_bytes())?.create())
                 .map_err(|e| io_error("writing", &pending, &e))?;
             key
         };
@@ -101,6 +103,7 @@ impl NewCredentials {
     pub fn complete(self, files: &[NewFile]) -> Result<()> {
         files.iter().try_for_each(|file| file.write(&self.folder))?;
         fs::rename(&self.pending, self.folder.join(KEY))
+            .and_then(|()| sync_directory_of(&self.pending))
             .map_err(|e| io_error("renaming", &self.pending, &e).into())
     }
 }

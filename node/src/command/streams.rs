@@ -3,11 +3,10 @@
 use super::report::write_out;
 use crate::encoding::Encoding;
 use crate::exit::{CommandError, Result};
-use crate::text_file::directory_of;
+use crate::output_file::{self, Secrecy};
 use keyraft_core::limits;
-use std::fs::{self, File, Permissions};
+use std::fs::File;
 use std::io::{self, IsTerminal, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -85,6 +84,7 @@ pub(crate) fn write_result(
     path: Option<&Path>,
     bytes: &[u8],
     encoding: Encoding,
+    secrecy: Secrecy,
     json: bool,
 ) -> Result<Option<String>> {
     if json && file(path).is_none() {
@@ -92,61 +92,32 @@ pub(crate) fn write_result(
         return Ok(Some(String::from_utf8_lossy(&encoding.encode(bytes)).into_owned()));
     }
     let encoded = Zeroizing::new(encoding.encode(bytes));
-    write(path, &encoded, encoding != Encoding::Raw)?;
+    write(path, &encoded, encoding != Encoding::Raw, secrecy)?;
     Ok(None)
 }
 
-/// Lets only its owner read an existing file, which would otherwise keep its mode when a secret is written to it.
-pub(crate) fn make_private(path: &Path) -> Result<()> {
-    if !path.is_file() {
-        return Ok(());
-    }
-    fs::set_permissions(path, Permissions::from_mode(0o600)).map_err(|e| {
-        let what = format!("cannot set the mode of {} to 600: {e}", path.display());
-        CommandError::usage(what, "use a new file")
-    })
-}
-
 /// Comes before the use of a key, which cannot be taken back, and may use an approval up.
-pub(crate) fn check_writable(path: Option<&Path>) -> Result<()> {
+pub(crate) fn check_writable(path: Option<&Path>, secrecy: Secrecy) -> Result<()> {
     let Some(path) = file(path) else { return Ok(()) };
-    let may_write = |path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).map_err(io::Error::from);
-    let result = match may_write(path) {
-        _ if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") => {
-            Err(io::ErrorKind::IsADirectory.into())
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => match path.is_symlink() {
-            true => Ok(()),
-            false => may_write(directory_of(path)),
-        },
-        result => result,
-    };
-    result.map_err(|error| unwritable(path, &error))
+    output_file::check(path, secrecy).map_err(|error| unwritable(path, &error))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> CommandError {
     CommandError::usage(
         format!("cannot write {}: {error}", path.display()),
-        "use a file that you can write to",
+        "use a file of your own, in a directory that you can write to and that has free space",
     )
 }
 
-/// Writes to a new file, which only its owner can read, or to standard output. Text ends with a line break.
-pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool) -> Result<()> {
+/// Writes to a file or to standard output. Text ends with a line break.
+pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool, secrecy: Secrecy) -> Result<()> {
     let mut bytes = Zeroizing::new(bytes.to_vec());
     match file(path) {
         Some(path) => {
             if text {
                 bytes.push(b'\n');
             }
-            let write = || -> io::Result<()> {
-                use std::io::Write;
-                use std::os::unix::fs::OpenOptionsExt;
-                let mut options = File::options();
-                options.write(true).create(true).truncate(true).mode(0o600);
-                options.open(path)?.write_all(&bytes)
-            };
-            write().map_err(|error| unwritable(path, &error))
+            output_file::write(path, &bytes, secrecy).map_err(|error| unwritable(path, &error))
         }
         None => {
             if text || io::stdout().is_terminal() {

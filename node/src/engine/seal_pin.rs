@@ -7,16 +7,16 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::output::CommandOutput;
 use crate::pin_key::MemberSecrets;
 use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
+use keyraft_core::staged_file::{StagedFile, sync_directory_of};
 use keyraft_custody::admission::Domain;
 use keyraft_engine::member::data_dir;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenError};
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 const DATABASE: &str = "token.sql";
-/// A new token first stores its storage key under an empty PIN. On a disk, that would stay in the free blocks.
+/// On a disk, a copy of the token under its old PINs would stay in the free blocks.
 const MEMORY_DIR: &str = "/dev/shm";
 
 /// Options of `token seal-pin`.
@@ -83,8 +83,9 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
     }
     key.store(&sealed)?;
     if let Some(database) = database {
-        replace_database(&dir, &database)
-            .and_then(|()| File::open(&config.data)?.sync_all())
+        StagedFile::new(&dir.join(DATABASE), 0o600)
+            .and_then(|file| file.with(&database)?.replace())
+            .and_then(|_| sync_directory_of(&dir))
             .map_err(io_error)?;
     }
     let text = report(is_member, exists, so_pin.is_some());
@@ -148,14 +149,6 @@ fn prepare_database(config: &Config, dir: &Path, so_pin: Option<&Pin>, pin: &Pin
         keyraft_token::initialize(&source, &token_label(config), &random_pin()?, pin).map_err(token_error)?;
     }
     fs::read(copy.join(DATABASE)).map_err(io_error)
-}
-
-fn replace_database(dir: &Path, database: &[u8]) -> std::io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    file.write_all(database)?;
-    file.as_file().sync_all()?;
-    file.persist(dir.join(DATABASE))?;
-    File::open(dir)?.sync_all()
 }
 
 fn report(is_member: bool, token_existed: bool, had_clear_pin: bool) -> String {

@@ -158,7 +158,7 @@ fn check_secret_output(member: &Member) {
     let printed = member.json("key encapsulate ml-kem:768 --secret shared --encoding hex");
     assert!(printed.get("secret").is_none(), "{printed}");
     let mode = fs::metadata(member.path("shared")).expect("exists").permissions().mode();
-    assert_eq!(mode & 0o777, 0o600);
+    assert_eq!(mode & 0o777, 0o640);
 
     fs::write(member.path("c"), printed["ciphertext"].as_str().expect("is printed")).expect("writes");
     let printed = member.json("key decapsulate ml-kem:768 --in c --encoding hex --at m1");

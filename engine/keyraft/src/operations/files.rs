@@ -1,11 +1,11 @@
 //! Writes credentials and backups. A file gets its name when it is complete, so that nobody finds half of one.
 
+use keyraft_client::staged_file::{StagedFile, sync_directory_of};
 use keyraft_custody::FileError;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use tempfile::NamedTempFile;
 use zeroize::Zeroizing;
 
 /// A file of a folder.
@@ -31,15 +31,16 @@ impl NewFile {
     /// Creates or replaces it in one step.
     pub fn write(&self, folder: &Path) -> Result<(), FileError> {
         let path = folder.join(self.name);
-        let new = stage(folder, &self.content, self.mode);
-        new.and_then(|file| Ok(file.persist(&path)?)).map(drop).map_err(|e| io_error("writing", &path, &e))
+        let written = StagedFile::new(&path, self.mode).and_then(|file| file.with(&self.content)?.replace());
+        written.map(drop).map_err(|e| io_error("writing", &path, &e))
     }
 }
 
 /// Creates a folder, or checks that it has none of these files.
 pub fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<(), FileError> {
     if !folder.is_dir() {
-        fs::DirBuilder::new().mode(0o700).create(folder).map_err(|e| io_error("creating", folder, &e))?;
+        let created = fs::DirBuilder::new().mode(0o700).create(folder);
+        created.and_then(|()| sync_directory_of(folder)).map_err(|e| io_error("creating", folder, &e))?;
     }
     match reserved.iter().map(|name| folder.join(name)).find(|path| path.exists()) {
         Some(path) => Err(FileError::new(
@@ -50,20 +51,10 @@ pub fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<(), FileError>
     }
 }
 
-/// A complete file under a temporary name.
-pub fn stage(folder: &Path, content: &[u8], mode: u32) -> io::Result<NamedTempFile> {
-    let mut file =
-        tempfile::Builder::new().permissions(fs::Permissions::from_mode(mode)).tempfile_in(folder)?;
-    file.write_all(content)?;
-    file.as_file().sync_all()?;
-    Ok(file)
-}
-
 /// The file of a backup while it is written. It is deleted if it is dropped.
 pub struct BackupFile<'a> {
     path: &'a Path,
-    dir: &'a Path,
-    file: NamedTempFile,
+    file: StagedFile,
 }
 
 impl<'a> BackupFile<'a> {
@@ -75,23 +66,17 @@ impl<'a> BackupFile<'a> {
                 "use another name, for example with the date, or - for standard output",
             ));
         }
-        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let file = tempfile::Builder::new().prefix(".keyraft-backup.").tempfile_in(dir);
-        Ok(Self { path, dir, file: file.map_err(|e| io_error("writing", path, &e))? })
+        Ok(Self { path, file: StagedFile::new(path, 0o600).map_err(|e| io_error("writing", path, &e))? })
     }
 
     /// Adds bytes at its end.
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), FileError> {
-        self.file.write_all(bytes).map_err(|e| io_error("writing", self.path, &e))
+        self.file.file().write_all(bytes).map_err(|e| io_error("writing", self.path, &e))
     }
 
     /// Gives it its name, and waits until both are on disk.
     pub fn finish(self) -> Result<(), FileError> {
-        let Self { path, dir, file } = self;
-        let failed = |error: io::Error| io_error("writing", path, &error);
-        file.as_file().sync_all().map_err(failed)?;
-        file.persist_noclobber(path).map_err(|error| failed(error.error))?;
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)
+        self.file.create().map(drop).map_err(|e| io_error("writing", self.path, &e))
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the security officer does: creates a token, and sets the user's PIN.
 
 use super::library::{self, load};
-use super::slot::{embedded, find, list_slots, log_in};
+use super::slot::{create_embedded, find, list_slots, log_in};
 use super::slot_lock::SlotLock;
 use crate::backend::{Module, TokenInfo, User};
 use crate::embedded::embedded_dir;
@@ -119,9 +119,9 @@ fn create(config: &TokenConfig, label: &str, so_pin: &Pin, pin: &Pin) -> Result<
             initialize_slot(module, choose_blank_slot(&blank, &config.slot)?, label, so_pin, pin)
         }
         ModuleSource::Embedded { dir } => embedded_dir::create(dir, |dir| {
-            let (module, slot) = embedded(dir)?;
             Stretching::with_new(dir, |stretching| {
-                initialize_slot(module, slot, label, &stretching.apply(so_pin)?, &stretching.apply(pin)?)
+                let (so_pin, pin) = (stretching.apply(so_pin)?, stretching.apply(pin)?);
+                create_embedded(dir, |module, slot| initialize_slot(module, slot, label, &so_pin, &pin))
             })
         }),
         #[cfg(feature = "test-hooks")]

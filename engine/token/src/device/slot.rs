@@ -211,6 +211,14 @@ pub(crate) fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
     Err(TokenError::Folder { dir: dir.to_path_buf(), reason })
 }
 
+#[cfg(feature = "embedded")]
+pub(crate) use crate::embedded::slots::create as create_embedded;
+
+#[cfg(not(feature = "embedded"))]
+pub(crate) fn create_embedded(dir: &Path, _: impl FnOnce(&'static Module, u64) -> Result<()>) -> Result<()> {
+    embedded(dir).map(drop)
+}
+
 /// The library and the slot of the configured token.
 pub(crate) fn find(config: &TokenConfig) -> Result<(&'static Module, u64)> {
     let choice = &config.slot;

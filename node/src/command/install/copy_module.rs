@@ -1,9 +1,9 @@
 //! `copy-module`, for the init containers of an image that has no `cp`.
 
 use crate::command::prelude::*;
-use std::fs::{self, File, Permissions};
+use keyraft_core::staged_file::{StagedFile, directory_of};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 
 /// Copy the PKCS#11 modules out of the container image
 #[derive(Debug, Args)]
@@ -55,13 +55,10 @@ fn files_below(root: &Path, dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Renames a new file, because writing to a module would crash the programs that have loaded it.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let dir = to.parent().unwrap_or(Path::new("."));
-    fs::create_dir_all(dir)?;
-    let mut new = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempfile_in(dir)?;
-    io::copy(&mut File::open(from)?, new.as_file_mut())?;
-    new.as_file().sync_all()?;
-    new.persist(to)?;
-    Ok(())
+    fs::create_dir_all(directory_of(to))?;
+    let new = StagedFile::new(to, 0o755)?;
+    io::copy(&mut File::open(from)?, &mut new.file())?;
+    new.replace().map(drop)
 }
 
 fields! {

@@ -6,6 +6,7 @@ use crate::command::member_lookup::find_optional_member;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
+use crate::output_file::Secrecy;
 use crate::secret::fill_random;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::UseKind;
@@ -45,14 +46,17 @@ impl Action for KeyEncrypt {
         let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Public).await?;
         let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
         check_aad(named, cipher)?;
-        streams::check_writable(cipher.streams.out.as_deref())?;
+        streams::check_writable(cipher.streams.out.as_deref(), Secrecy::Public)?;
         let data = streams::read_up_to(cipher.streams.input.as_deref(), data_max_bytes(named))?;
         let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
         let (operation, mut prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
         let (ciphertext, by) = operation.encrypt(client, &mut prefix).await?;
         let bytes = &[&prefix[..], &ciphertext].concat();
-        OperationResult { name: "ciphertext", bytes, encoding: cipher.encoding, named, by }
-            .write(&cipher.streams, global.json)
+        OperationResult { name: "ciphertext", bytes, encoding: cipher.encoding, named, by }.write(
+            &cipher.streams,
+            Secrecy::Public,
+            global.json,
+        )
     }
 }
 
@@ -72,7 +76,7 @@ impl Action for KeyDecrypt {
         let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Private).await?;
         let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
         check_aad(named, cipher)?;
-        streams::check_writable(cipher.streams.out.as_deref())?;
+        streams::check_writable(cipher.streams.out.as_deref(), Secrecy::Secret)?;
         let input = streams::read_up_to(
             cipher.streams.input.as_deref(),
             limits::CIPHERTEXT_FILE_FACTOR * data_max_bytes(named),
@@ -81,8 +85,11 @@ impl Action for KeyDecrypt {
         let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
         let operation = decryption(row.object, named, &ciphertext, cipher.aad.as_bytes(), at)?;
         let (bytes, by) = operation.run(client).await?;
-        OperationResult { name: "plaintext", bytes: &bytes, encoding: Encoding::Raw, named, by }
-            .write(&cipher.streams, global.json)
+        OperationResult { name: "plaintext", bytes: &bytes, encoding: Encoding::Raw, named, by }.write(
+            &cipher.streams,
+            Secrecy::Secret,
+            global.json,
+        )
     }
 }
 

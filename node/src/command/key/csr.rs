@@ -8,6 +8,7 @@ use super::signature::{Format, SignatureMethod, signature};
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::to_pem;
+use crate::output_file::Secrecy;
 use const_oid::db::rfc5912;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::{AttributeType, Curve, KeyAlgorithm};
@@ -37,7 +38,7 @@ impl Action for KeyCsr {
     const EXAMPLES: &[&str] = &["key csr web --subject /CN=www.example.com --out web.csr"];
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
-        streams::check_writable(self.out.as_deref())?;
+        streams::check_writable(self.out.as_deref(), Secrecy::Public)?;
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Private).await?;
         let public =
             row.bytes(AttributeType::PUBLIC_KEY_INFO).and_then(PublicKey::parse).ok_or_else(|| {
@@ -61,7 +62,7 @@ impl Action for KeyCsr {
         let json = Request { csr: pem.clone(), mechanism: named.name() };
         match streams::file(self.out.as_deref()) {
             Some(path) => {
-                streams::write(Some(path), pem.as_bytes(), false)?;
+                streams::write(Some(path), pem.as_bytes(), false, Secrecy::Public)?;
                 Ok(CommandOutput::new(format!("wrote the request to {}", path.display()), json))
             }
             None => Ok(CommandOutput::new(pem.trim_end(), json)),

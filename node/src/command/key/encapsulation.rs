@@ -5,6 +5,7 @@ use crate::command::member_lookup::find_optional_member;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
+use crate::output_file::Secrecy;
 use keyraft_client::objects::SharedSecret;
 
 /// The key and the secret of `key encapsulate` and `key decapsulate`.
@@ -12,7 +13,7 @@ use keyraft_client::objects::SharedSecret;
 pub struct KeyKem {
     /// Object id, or a label that is unique
     pub key: String,
-    /// File for the secret, which only its owner can read. Standard output by default
+    /// File for the secret. Only you can read a new one. Standard output by default
     #[arg(long, value_name = "FILE")]
     pub secret: Option<PathBuf>,
     /// Encoding of the ciphertext and the secret. By default raw, as in openssl, and base64 on a terminal
@@ -53,7 +54,8 @@ impl Action for KeyEncapsulate {
         // The secret is first: if two paths name one file, the file that is sent to the other side does not contain it.
         let mut fields = write_secret(with, &shared, global.json)?;
         let encoding = with.encoding.unwrap_or_else(|| streams::default_encoding(out));
-        fields.ciphertext = streams::write_result(out, &shared.ciphertext, encoding, global.json)?;
+        fields.ciphertext =
+            streams::write_result(out, &shared.ciphertext, encoding, Secrecy::Public, global.json)?;
         Ok(if global.json { CommandOutput::new("", fields) } else { CommandOutput::default() })
     }
 }
@@ -78,8 +80,7 @@ impl Action for KeyDecapsulate {
         let with = &self.with;
         let objects = client.objects()?;
         let row = KeyLookup::new(&objects).find(&with.key, KeyRole::Private).await?;
-        streams::check_writable(with.secret.as_deref())?;
-        streams::file(with.secret.as_deref()).map_or(Ok(()), streams::make_private)?;
+        streams::check_writable(with.secret.as_deref(), Secrecy::Secret)?;
         let input = streams::read(self.input.as_deref())?;
         let ciphertext = Encoding::decode_or_raw(with.encoding, &input, "the ciphertext")?;
         let at = find_optional_member(client, with.at.as_ref()).await?;
@@ -92,11 +93,8 @@ impl Action for KeyDecapsulate {
 /// Writes the secret to `--secret` or to standard output. Returns the fields for `--json`.
 fn write_secret(with: &KeyKem, shared: &SharedSecret, json: bool) -> Result<Shared> {
     let file = streams::file(with.secret.as_deref());
-    if let Some(path) = file {
-        streams::make_private(path)?;
-    }
     let encoding = with.encoding.unwrap_or_else(|| streams::default_encoding(file));
-    let secret = streams::write_result(file, &shared.secret.0, encoding, json)?;
+    let secret = streams::write_result(file, &shared.secret.0, encoding, Secrecy::Secret, json)?;
     Ok(Shared { by: shared.by.map(|by| by.to_string()), secret, ciphertext: None })
 }
 

@@ -4,6 +4,7 @@ use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
 use crate::mechanism;
+use crate::output_file::Secrecy;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::input_lengths::can_stream;
@@ -120,8 +121,8 @@ pub(crate) struct OperationResult<'a> {
 
 impl OperationResult<'_> {
     /// Writes it to `--out` or to standard output. With `--json`, the JSON takes the place of standard output.
-    pub fn write(&self, to: &Streams, json: bool) -> Result<CommandOutput> {
-        let text = streams::write_result(to.out.as_deref(), self.bytes, self.encoding, json)?;
+    pub fn write(&self, to: &Streams, secrecy: Secrecy, json: bool) -> Result<CommandOutput> {
+        let text = streams::write_result(to.out.as_deref(), self.bytes, self.encoding, secrecy, json)?;
         let result = text.into_iter().map(|text| (self.name, text)).collect();
         let fields = Executed { by: self.by.to_string(), mechanism: self.named.name(), result };
         Ok(if json { CommandOutput::new("", fields) } else { CommandOutput::default() })

@@ -7,6 +7,7 @@ use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
 use crate::mechanism;
+use crate::output_file::Secrecy;
 use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
 use keyraft_core::domain::UseKind;
 use zeroize::Zeroizing;
@@ -46,7 +47,7 @@ impl Action for KeySign {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Private).await?;
-        streams::check_writable(self.streams.out.as_deref())?;
+        streams::check_writable(self.streams.out.as_deref(), Secrecy::Public)?;
         let named = choose_mechanism(&self.with, &row, Purpose::Sign)?;
         let context = self.context.as_deref().unwrap_or_default().as_bytes();
         let method = SignatureMethod { named, context, format: self.format };
@@ -55,8 +56,11 @@ impl Action for KeySign {
         let bytes = method.formatted(&raw);
         let encoding =
             self.encoding.unwrap_or_else(|| streams::default_encoding(self.streams.out.as_deref()));
-        OperationResult { name: "signature", bytes: &bytes, encoding, named, by }
-            .write(&self.streams, global.json)
+        OperationResult { name: "signature", bytes: &bytes, encoding, named, by }.write(
+            &self.streams,
+            Secrecy::Public,
+            global.json,
+        )
     }
 }
 

@@ -4,6 +4,7 @@ use super::failure::not_found;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
+use crate::output_file::Secrecy;
 use keyraft::operations;
 use keyraft_core::escape;
 use keyraft_protocol::{Consistency, ListedValue};
@@ -28,7 +29,7 @@ impl ReadChoice {
 pub struct ValueGet {
     /// Name of the value
     name: String,
-    /// File for the content, which only you can read. Standard output by default
+    /// File for the content. Only you can read a new one. Standard output by default
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -46,7 +47,7 @@ impl Action for ValueGet {
         let (revision, bytes) = (value.revision.0, value.data.0.len());
         let (mut content, mut encoding) = (&value.data.0[..], Encoding::Raw);
         match file {
-            Some(path) => streams::make_private(path)?,
+            Some(_) => {}
             None if global.json || !std::io::stdout().is_terminal() => {}
             // A terminal gets a line break in any case.
             None if is_plain_text(content) => content = content.strip_suffix(b"\n").unwrap_or(content),
@@ -57,7 +58,7 @@ impl Action for ValueGet {
                 encoding = Encoding::Base64;
             }
         }
-        let data = streams::write_result(file, content, encoding, global.json)?;
+        let data = streams::write_result(file, content, encoding, Secrecy::Secret, global.json)?;
         if file.is_none() && !global.json {
             return Ok(CommandOutput::default());
         }

@@ -79,7 +79,7 @@ async fn commands_keep_bytes_exact_and_tell_failures_apart() {
         .unwrap();
     get(&group, &format!("db/password --local --out {}", out.display())).await;
     assert_eq!(fs::read(&out).unwrap(), CONTENT);
-    assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o777, 0o640);
     let data = data_encoding::BASE64.encode(CONTENT);
     let expected = json!({"name": "db/password", "revision": first, "bytes": CONTENT.len(), "data": data});
     assert_eq!(run_json(&group, "value get db/password").await, expected);
