@@ -359,6 +359,8 @@ pub const RAFT_HEARTBEAT: Duration = Duration::from_millis(50);
 pub const ELECTION_MIN: Duration = Duration::from_millis(150);
 /// Maximum of Raft's election timeout.
 pub const ELECTION_MAX: Duration = Duration::from_millis(300);
+/// The longest time for which a leader relies on a voter's answer. A voter's start may be delayed by as much.
+pub const LEADER_LEASE_MAX: Duration = Duration::from_secs(30);
 /// Interval of a token's health checks.
 pub const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of a health check. After it the token counts as failed.

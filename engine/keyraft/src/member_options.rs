@@ -340,7 +340,7 @@ impl MemberOptions {
     }
 
     /// Sets the range of Raft's election timeout, which is 150 to 300 ms by default. A silent primary is replaced after
-    /// at most about twice `max`. Longer times suit distant sites. Give all members the same.
+    /// at most about twice `max`. Longer times suit distant sites. Members may have different times.
     ///
     /// ```
     /// # doc_group::with_options(async |_| {

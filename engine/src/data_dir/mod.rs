@@ -11,15 +11,18 @@ use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{
     ClusterEpoch, FeatureLevel, Generation, GroupId, MemberId, Release, UnsupportedLevel,
 };
+use keyraft_core::limits;
 use keyraft_protocol::Roster;
 use serde::{Deserialize, Serialize};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fmt, fs, io};
 use zeroize::Zeroizing;
 
 const IDENTITY_FILE: &str = "identity";
 const FORCE_NOTICE_FILE: &str = "force-quorum";
+const LEASE_FILE: &str = "lease";
 const FILE_MAX_BYTES: usize = 1024 * 1024;
 
 /// What a member stores about one SMK generation.
@@ -174,6 +177,23 @@ pub fn update(dir: &Path, change: impl FnOnce(&mut Identity)) -> Result<(), Data
     save(dir, &identity)
 }
 
+/// Records the lease that this member is about to promise to its leaders. After a start, Raft refuses votes only for this
+/// lease, so this first waits for the rest of a longer one that the previous process may have promised.
+pub(crate) async fn change_lease(dir: &Path, lease: Duration) -> Result<(), DataDirError> {
+    let path = dir.join(LEASE_FILE);
+    let recorded = atomic_file::read(&path, FILE_MAX_BYTES).unwrap_or(Some(limits::LEADER_LEASE_MAX));
+    let previous = recorded.unwrap_or(limits::ELECTION_MAX);
+    if previous == lease {
+        return Ok(());
+    }
+    if previous > lease {
+        let rest = previous - lease;
+        tracing::info!(?rest, "the election timeout was shortened, so the earlier lease has to end first");
+        tokio::time::sleep(rest).await;
+    }
+    Ok(atomic_file::write(&path, &lease, FILE_MAX_BYTES)?)
+}
+
 /// Leaves a note about a `force-quorum` for the log of the next start.
 pub fn save_force_notice(dir: &Path, notice: &str) -> Result<(), DataDirError> {
     Ok(atomic_file::write(&dir.join(FORCE_NOTICE_FILE), &notice, FILE_MAX_BYTES)?)
@@ -237,5 +257,15 @@ mod tests {
         bytes[9] ^= 1;
         fs::write(&file, bytes).expect("write");
         assert!(matches!(load(path), Err(DataDirError::Damaged { .. })));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn start_with_a_shorter_lease_waits_for_the_rest_of_the_earlier_one() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        for (lease, waited) in [(300, 0), (20_000, 0), (1200, 18_800), (1200, 0), (300, 900)] {
+            let start = tokio::time::Instant::now();
+            change_lease(dir.path(), Duration::from_millis(lease)).await.expect("is recorded");
+            assert_eq!(start.elapsed(), Duration::from_millis(waited), "{lease}");
+        }
     }
 }

@@ -9,7 +9,7 @@ const PREFIX: &str = "removed-";
 /// What belongs to one membership. A sealed PIN, the record of refused PINs and the operator's own files stay.
 const PARTS: &str = "log envelopes store marks snapshots audit audit-heads attempt direct domains force-quorum group-size \
     history-conflict member-addresses refused-copy scrub token/token.sql token/token.sql-journal token/token.sql-wal \
-    token/token.sql-shm audit-unwritten";
+    token/token.sql-shm audit-unwritten lease";
 
 /// Where the files of this member go. If it exists, an earlier attempt has begun to move them.
 pub fn destination(dir: &Path, identity: &Identity) -> PathBuf {

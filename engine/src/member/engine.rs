@@ -215,6 +215,7 @@ impl Engine {
         let domains = DomainStore::open(&config.dir, config.domain.clone(), &token).await?;
         let conflict =
             conflict_file::load(&config.dir, identity.epoch, identity.member).map_err(DataDirError::from)?;
+        data_dir::change_lease(&config.dir, crate::raft::promised_lease(config.timings.election_max)).await?;
         let listeners = if environment.is_some() { None } else { Some(Listeners::open(&config).await?) };
         let tls = transport_identity(&identity, Some(keys.clone()));
         let certificate = transport::own_certificate(&tls)?;

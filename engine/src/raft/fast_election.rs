@@ -1,7 +1,7 @@
 //! Replaces a leader whose process has ended faster than Raft's timers would.
 //!
 //! A follower still waits until its lease of the old leader has expired. So nobody is elected before the
-//! leases of a quorum have expired, and reads of the old leader within its own lease are never stale, even if
+//! leases of a quorum have expired, and reads of the old leader within the shortest of them are never stale, even if
 //! it is alive after all. Only the random delay after the lease is saved, and a split vote between two
 //! candidates is avoided.
 

@@ -8,6 +8,7 @@
 
 use super::applied_state::AppliedState;
 use super::message::ComparedRequest;
+use super::voter_leases::VoterLeases;
 use keyraft_core::domain::{MemberId, Position};
 use keyraft_core::limits::MEMBER_DEAD;
 use keyraft_core::mutant::{self, Mutant};
@@ -62,6 +63,8 @@ pub(super) struct HistoryCheck {
     state: Weak<AppliedState>,
     /// The lease of a leader.
     lease: Duration,
+    #[new(value = "VoterLeases::new(lease)")]
+    pub voter_leases: VoterLeases,
     /// Set once Raft is running.
     #[new(default)]
     pub has_quorum: OnceLock<HasQuorum>,
@@ -103,7 +106,7 @@ impl HistoryCheck {
     }
 
     fn has_quorum(&self) -> bool {
-        self.has_quorum_within(self.lease)
+        self.has_quorum_within(self.voter_leases.shortest().unwrap_or(self.lease))
     }
 
     fn has_quorum_within(&self, time: Duration) -> bool {

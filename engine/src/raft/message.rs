@@ -12,6 +12,7 @@ use keyraft_state::Relation;
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
 use openraft::raft::{AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::time::Duration;
 
 /// Decodes a message that fits in one frame.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
@@ -199,6 +200,8 @@ pub(super) enum Outcome {
     NotCompared,
     /// Not executed: the histories differ.
     Diverged,
+    /// The answer to the request, and for how long after it the sender elects no other leader. From feature level 9.
+    ExecutedWithLease(#[serde(with = "keyraft_core::codec::bytes")] Vec<u8>, Duration),
 }
 
 /// True if the bytes are one of the messages above, decoded in the way of its receiver.

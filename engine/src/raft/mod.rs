@@ -29,6 +29,7 @@ mod state_machine; // openraft's state machine
 #[cfg(test)]
 pub(crate) mod tests;
 mod uncommitted; // objects whose entries are being committed
+mod voter_leases; // how long the leader may rely on its voters
 
 pub use applied_state::{AppliedState, ChangeSet};
 pub use data_journal::{DataEntry, DataJournal};
@@ -41,3 +42,4 @@ pub use node::Consensus;
 pub use rpc_client::{LinkFailure, RaftTransport};
 pub use settings::{Timings, TimingsError, check_timings};
 pub use uncommitted::UncommittedObject;
+pub(crate) use voter_leases::promised_lease;

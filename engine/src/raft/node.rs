@@ -26,7 +26,7 @@ use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, Lineari
 use openraft::impls::ProgressResponder;
 use openraft::metrics::WaitError;
 use openraft::storage::RaftLogStorage;
-use openraft::{EmptyNode, Instant, Raft, RaftMetrics, ReadPolicy};
+use openraft::{EmptyNode, Instant, LinearizerOption, Raft, RaftMetrics, ReadPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -280,10 +280,13 @@ impl Consensus {
     }
 
     /// At the leader: the read index. Any member that has applied this index can answer reads without
-    /// returning stale data. Uses the leader's lease, or asks a quorum if that has expired.
+    /// returning stale data. Uses the shortest lease of the voters, or asks a quorum if that has expired or is unknown.
     pub async fn read_index(&self) -> Result<LogIndex, ConsensusError> {
-        let mut read = self.inner.raft.get_read_log_id(ReadPolicy::LeaseRead).await;
-        if let Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) = read {
+        let shortest = || self.inner.history.voter_leases.shortest().unwrap_or_default();
+        let lease = shortest();
+        let mut read = self.inner.raft.get_read_log_id(LinearizerOption::new(Some(lease), true)).await;
+        // Raft may have counted an answer that has arrived meanwhile.
+        if read.is_ok() && shortest() < lease {
             read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
         }
         read.map(|(read, _)| LogIndex(read.index())).map_err(read_error)

@@ -135,21 +135,22 @@ impl Network {
             return Err(self.rolled_back_error());
         }
         let body = encode(body).map_err(|e| codec_error(&e))?;
-        let answer = match self.history.is_active() {
+        let (answer, lease) = match self.history.is_active() {
             true => self.send_compared(channel, (call, vote), body, deadline).await?,
-            false => self.send(channel, call, body, deadline).await?,
+            false => (self.send(channel, call, body, deadline).await?, None),
         };
+        self.history.voter_leases.record(self.target, lease);
         decode(&answer).map_err(|e| codec_error(&e))
     }
 
-    /// An answer of a member with another history is treated as no answer.
+    /// Also returns the lease that the answer names. An answer of a member with another history is treated as no answer.
     async fn send_compared(
         &self,
         channel: Channel,
         (call, vote): (RaftCall, Vote),
         mut body: Vec<u8>,
         deadline: Duration,
-    ) -> Rpc<Vec<u8>> {
+    ) -> Rpc<(Vec<u8>, Option<Duration>)> {
         for _ in 0..HISTORY_COMPARISONS_MAX {
             let request = self.history.request(self.target, vote, call, body);
             let bytes = encode(&request).map_err(|e| codec_error(&e))?;
@@ -158,8 +159,11 @@ impl Network {
             let record =
                 |admission| self.history.record_answer(self.target, vote.leader_id.term, position, admission);
             match outcome {
-                Outcome::Executed(answer) if record(Admission::Execute) => return Ok(answer),
-                Outcome::Executed(_) => break,
+                Outcome::Executed(answer) if record(Admission::Execute) => return Ok((answer, None)),
+                Outcome::ExecutedWithLease(answer, lease) if record(Admission::Execute) => {
+                    return Ok((answer, Some(lease)));
+                }
+                Outcome::Executed(_) | Outcome::ExecutedWithLease(..) => break,
                 Outcome::NotCompared => _ = record(Admission::NotCompared),
                 Outcome::Diverged => {
                     record(Admission::Diverged);

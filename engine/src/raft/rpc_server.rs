@@ -10,8 +10,9 @@ use super::message::{
 use super::rollback_detector::RollbackDetector;
 use super::snapshot_store::{SnapshotStore, blocking};
 use super::state_machine::{Snapshot, StateMachine};
+use super::voter_leases::promised_lease;
 use keyraft_core::codec;
-use keyraft_core::domain::{ContentKey, Envelope, MemberId};
+use keyraft_core::domain::{ContentKey, Envelope, Feature, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits::{ENVELOPE_MAX_BYTES, SNAPSHOT_IDLE, SNAPSHOT_STATE_MAX_BYTES, TERMS_BEHIND_MAX};
 use keyraft_protocol::RaftCall;
@@ -140,6 +141,9 @@ impl RpcServer {
             Admission::Execute => {
                 match self.execute(from, request.call, &request.body, Some(request.has_quorum)).await {
                     Err(ConsensusError::Diverged(_)) => Outcome::Diverged,
+                    result if self.snapshot_store.state().read(|state| state.supports(Feature::Leases)) => {
+                        Outcome::ExecutedWithLease(result?, promised_lease(self.lease))
+                    }
                     result => Outcome::Executed(result?),
                 }
             }

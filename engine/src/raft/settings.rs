@@ -15,7 +15,7 @@ pub struct Timings {
     pub heartbeat: Duration,
     /// Minimum time before a candidacy.
     pub election_min: Duration,
-    /// Maximum time before a candidacy, and the leader's lease. More than `election_min`.
+    /// Maximum time before a candidacy, and the lease that this member gives its leader. More than `election_min`.
     pub election_max: Duration,
 }
 

@@ -79,6 +79,8 @@ pub enum Feature {
     Formation,
     /// The group records which revocations all members have applied, and keeps deleted keys by default.
     Finality,
+    /// Answers to Raft requests name their sender's lease.
+    Leases,
     /// The group remembers revoked TLS keys, and the labels of keys that have left a partition.
     Retirements,
     /// Members report a private recovery key on their machines.
@@ -111,7 +113,7 @@ impl Feature {
             | Self::Tombstones
             | Self::Values
             | Self::Formation => 8,
-            Self::Finality => 9,
+            Self::Finality | Self::Leases => 9,
             Self::Retirements | Self::PrivateKeyReports => 9,
         })
     }

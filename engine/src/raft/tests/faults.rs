@@ -1,7 +1,8 @@
 use super::group::{Group, M1, M2, M3, SLOW_TIMINGS, TIMEOUT};
 use super::samples;
-use crate::raft::ConsensusError;
-use keyraft_state::{CommandResult, State};
+use crate::raft::{ConsensusError, Timings};
+use keyraft_core::domain::Feature;
+use keyraft_state::{Command, CommandResult, State};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -222,4 +223,29 @@ async fn member_with_a_failed_store_stops_and_another_leads() {
     group.members[&next].propose(samples::reserve_one()).await.expect("the others continue");
     assert_eq!(group.members[&next].state().read(|state| state.objects().count()), 1);
     assert!(!group.members[&M1].leadership().borrow().is_me);
+}
+
+/// At level 8, the voters do not name their leases.
+#[tokio::test(start_paused = true)]
+async fn leader_with_a_longer_lease_than_its_voters_gives_no_stale_read_index() {
+    for (feature, uses_lease) in [(Feature::Histories, false), (Feature::Leases, true)] {
+        let mut group =
+            Group::of_one(Timings { election_max: Duration::from_secs(20), ..SLOW_TIMINGS }).await;
+        group.propose(Command::Upgrade(feature.level())).await;
+        group.timings = SLOW_TIMINGS;
+        for member in [M2, M3] {
+            group.start(member).await;
+            group.members[&M1].add_learner(member).await.expect("follows");
+            group.promote(M1, member).await;
+        }
+        group.assert_equal().await;
+        tokio::time::sleep(SLOW_TIMINGS.election_min).await;
+        group.network.isolate(M1);
+        let read = || tokio::time::timeout(Duration::from_millis(10), group.members[&M1].read_index());
+        assert_eq!(matches!(read().await, Ok(Ok(_))), uses_lease, "a read within the lease asks nobody");
+
+        let new = group.leader(Some(M1)).await;
+        group.members[&new].propose(samples::reserve_one()).await.expect("the others continue");
+        assert!(!matches!(read().await, Ok(Ok(_))), "{feature:?}");
+    }
 }

@@ -3,8 +3,8 @@
 
 use super::samples::{self, log_id};
 use crate::raft::message::{
-    AppendRequest, AppendResponse, EncodedEntry, Part, SnapshotChunk, SnapshotChunkResponse, TransferRequest,
-    TransferResponse, VoteMessage, VoteReply, decode, encode,
+    AppendRequest, AppendResponse, EncodedEntry, Outcome, Part, SnapshotChunk, SnapshotChunkResponse,
+    TransferRequest, TransferResponse, VoteMessage, VoteReply, decode, encode,
 };
 use keyraft_core::domain::MemberId;
 use keyraft_state::raft::{Entry, TypeConfig, Vote};
@@ -12,6 +12,7 @@ use openraft::EntryPayload;
 use openraft::type_config::alias::EntryPayloadOf;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 fn entry(index: u64, payload: EntryPayloadOf<TypeConfig>) -> EncodedEntry {
     EncodedEntry(encode(&Entry { log_id: log_id(3, index), payload }).expect("encodes"))
@@ -66,6 +67,7 @@ fn message_encoding_is_unchanged() {
         hex(&SnapshotChunk { transfer: 1, vote: Vote::new_committed(3, 1), part }),
         "01010301010102fb5802"
     );
+    assert_eq!(hex(&Outcome::ExecutedWithLease(vec![7], Duration::from_secs(2))), "010301070200");
     assert_eq!(hex(&SnapshotChunkResponse::Accepted), "0100");
     assert_eq!(hex(&SnapshotChunkResponse::Refused("no".into())), "0102026e6f");
 }

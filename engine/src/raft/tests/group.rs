@@ -34,7 +34,8 @@ pub(super) struct Group {
     pub(super) network: Arc<FakeNetwork>,
     pub(super) disks: BTreeMap<MemberId, Disk>,
     pub(super) members: BTreeMap<MemberId, Consensus>,
-    timings: Timings,
+    /// Those of the members that start next.
+    pub(super) timings: Timings,
 }
 
 impl Group {

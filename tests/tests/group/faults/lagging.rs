@@ -131,3 +131,26 @@ async fn member_that_joins_after_force_quorum_ends_no_login() {
     group.wait_in_sync().await;
     process.request_ok(&sign);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn isolated_primary_with_a_longer_election_timeout_returns_no_replaced_value() {
+    if !root("cutting a member's network") {
+        return;
+    }
+    let mut group = Group::prepare(&[Embedded; 3]);
+    group.members[0].edit_config("election_max_ms = 1000", "election_max_ms = 60000");
+    let network = Network::for_group(&mut group);
+    group.create_group().await;
+    keyraft_tests::commands::make_primary(&group, 0).await;
+    let content = group.path("content");
+    let put = ["value", "put", "setting", "--in", content.to_str().expect("is text")];
+    write_private(&content, "old");
+    group.json(0, &put).await;
+
+    network.isolate(0);
+    write_private(&content, "new");
+    group.wait_members_report(&[1, 2], 2).await;
+    group.json(1, &put).await;
+    let read = group.run(0, &["value", "get", "setting", "--timeout", "2s"]).await;
+    assert_ne!(read.code, 0, "{}", read.text());
+}
