@@ -61,7 +61,8 @@ fn file_is_applied_once_and_its_export_builds_an_equal_group() {
     let other = member_with(&export(&member));
     other.json("apply f.toml --prune --out out");
     assert_eq!(export(&other), export(&member));
-    for options in ["", "--label twice", "--label twice", "--label a\"b'c\\ --only encrypt"] {
+    for options in ["", "--label twice", "--label twice --allow-duplicate", "--label a\"b'c\\ --only encrypt"]
+    {
         member.json(&format!("key create aes:128 {options}"));
     }
     let exported = export(&member);

@@ -293,7 +293,10 @@ fn names_in_use(s: &Shell<'_>) {
         for flag in ["--unique", "--if-absent"] {
             s.refused(&format!("key {line} {flag}"), Exit::Refused, "in use");
         }
-        let output = s.run_at(1, &format!("key {line}"));
+        if line.ends_with("early") {
+            s.refused(&format!("key {line}"), Exit::Refused, "--allow-duplicate");
+        }
+        let output = s.run_at(1, &format!("key {line} --allow-duplicate"));
         assert!(
             output.code == 0 && output.stderr.starts_with("warning: ") && output.stdout.contains("in use"),
             "{output:?}"

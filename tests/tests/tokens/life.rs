@@ -296,7 +296,11 @@ async fn import(group: &Group, at: usize) -> Vec<Key> {
 async fn adopt(group: &Group, make: Make) -> Vec<Key> {
     println!("adopt");
     let (member, mut keys) = (&group.members[FOUNDER], Vec::new());
-    let report = group.json(FOUNDER, &["key", "adopt"]).await;
+    let done = group.run(FOUNDER, &["--json", "key", "adopt"]).await;
+    if !make.exports_private_keys() {
+        done.assert_error(Exit::Refused, "NOT copied");
+    }
+    let report: serde_json::Value = serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"));
     let rows = report["objects"].as_array().expect("is a list");
     let results: Vec<_> =
         rows.iter().filter(|row| row["class"] == "private").map(|row| &row["result"]).collect();

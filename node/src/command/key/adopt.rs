@@ -20,7 +20,7 @@ impl Action for KeyAdopt {
         Scope::OneMember
     }
 
-    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let objects = client.request(typed::foreign_objects(self.label.clone())).await?;
         if let Some(label) = self.label.as_deref().filter(|_| objects.is_empty()).map(printable) {
             let what =
@@ -39,7 +39,15 @@ impl Action for KeyAdopt {
             }
         }
         rows.sort_by_key(|row| (row.label.clone(), row.class));
-        Ok(adopted(&rows))
+        let is_copied = |row: &&AdoptionRow| {
+            matches!(row.outcome, AdoptionOutcome::Adopted | AdoptionOutcome::Present(_))
+        };
+        let left = count - rows.iter().filter(is_copied).count();
+        let help = "keep the token. From a SoftHSM token, 'keyraft key import DIRECTORY' also copies data objects, and \
+                    keys that are not extractable";
+        let problem = (left > 0)
+            .then(|| CommandError::refused(format!("{left} of {count} objects were NOT copied"), help));
+        with_problem(adopted(&rows), problem, global.json)
     }
 }
 
@@ -55,19 +63,9 @@ fn adopted(rows: &[AdoptionRow]) -> CommandOutput {
         vec![printable(&row.label), hex(&row.id), row.class.to_string(), key_type, result.into(), reason]
     });
     let mut text = table(&["LABEL", "ID", "CLASS", "TYPE", "RESULT", "REASON"], cells);
-    let is_left = |row: &&AdoptionRow| {
-        matches!(row.outcome, AdoptionOutcome::MemberOnly(_) | AdoptionOutcome::Skipped(_))
-    };
-    if let left @ 1.. = rows.iter().filter(is_left).count() {
-        text += &format!(
-            "\n\n{left} of {} objects were NOT copied. From a SoftHSM token, 'keyraft key import DIRECTORY' also copies \
-             data objects, and keys that are not extractable",
-            rows.len()
-        );
-    }
     if rows.iter().any(|row| matches!(row.outcome, AdoptionOutcome::MemberOnly(_))) {
         text.push_str(
-            "\nmember-only keys are neither replicated nor in backups. Applications find them in this member's \
+            "\n\nmember-only keys are neither replicated nor in backups. Applications find them in this member's \
              own slot (ha_only = false)",
         );
     }

@@ -78,6 +78,7 @@ impl KeyImport {
             unique,
             protect: _,
             if_absent: _,
+            allow_duplicate: _,
         } = &self.traits;
         let has_value = label.is_some() || id.is_some() || !only.is_empty() || self.encoding.is_some();
         has_value || self.public || *extractable || *no_sensitive || *no_modifiable || *unique
@@ -137,7 +138,7 @@ impl Action for KeyImport {
             if kind.is_some() || self.changes_objects() {
                 return Err(CommandError::usage(
                     "a directory is read as a SoftHSM token, whose objects keep their names and attributes",
-                    "name a file, or use only --token, --password-file, --partition and --protect",
+                    "name a file, or use only --token, --password-file, --partition, --protect and --allow-duplicate",
                 ));
             }
             return token_import::run(self, directory, client, global).await;

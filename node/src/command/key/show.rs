@@ -84,8 +84,11 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
         AttributeValue::Bytes(bytes) => Value::from(hex(bytes)),
         AttributeValue::Template(map) => Value::from(format!("<{} attributes>", map.len())),
     };
+    // It is true of the virtual token, but readers take it for a statement about the devices, which replication refutes.
+    let shown =
+        row.attributes.iter().filter(|(attribute, _)| **attribute != AttributeType::NEVER_EXTRACTABLE);
     let attributes: serde_json::Map<String, Value> =
-        row.attributes.iter().map(|(attribute, v)| (attribute.to_string(), value(*attribute, v))).collect();
+        shown.map(|(attribute, v)| (attribute.to_string(), value(*attribute, v))).collect();
     let first_rows = [
         ["object".to_string(), row.object.to_string()],
         ["class".into(), row.class.to_string()],
@@ -131,6 +134,16 @@ mod tests {
         for text in [view.text, view.json.to_string()] {
             assert!(text.contains("<6 bytes>"), "{text}");
             assert!(!text.contains(&hex(b"secret")) && !text.contains("\"secret\",\"v"), "{text}");
+        }
+    }
+
+    #[test]
+    fn never_extractable_is_left_out() {
+        let attributes = [AttributeType::NEVER_EXTRACTABLE, AttributeType::EXTRACTABLE]
+            .map(|a| (a, AttributeValue::Bool(true)));
+        let view = show_object(&ObjectRow { attributes: attributes.into(), ..row() }, false);
+        for text in [view.text, view.json.to_string()] {
+            assert!(text.contains("CKA_EXTRACTABLE") && !text.contains("NEVER"), "{text}");
         }
     }
 

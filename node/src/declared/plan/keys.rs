@@ -262,6 +262,7 @@ fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, 
             .ok_or_else(|| at.join("only").invalid("name some of the uses in 'keyraft key create --help'"))?,
         if_absent: false,
         unique: true,
+        allow_duplicate: false,
     };
     Ok((algorithm, traits))
 }

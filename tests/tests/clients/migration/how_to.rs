@@ -34,7 +34,7 @@ async fn programs_continue_with_only_another_module() {
 
     for (label, expected) in [
         ("web", json!({"SENSITIVE": true, "EXTRACTABLE": false, "ALLOWED_MECHANISMS": "4110000000000000"})),
-        ("web", json!({"LOCAL": false, "ALWAYS_SENSITIVE": false, "NEVER_EXTRACTABLE": false})),
+        ("web", json!({"LOCAL": false, "ALWAYS_SENSITIVE": false, "NEVER_EXTRACTABLE": null})),
         ("aes", json!({"SENSITIVE": false, "EXTRACTABLE": false, "PRIVATE": false, "DERIVE": false})),
         ("password", json!({"PRIVATE": true})),
     ] {

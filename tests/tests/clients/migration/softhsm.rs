@@ -57,15 +57,16 @@ async fn what_stays_behind_is_listed_and_a_later_run_adds_it() {
     );
     assert_counts(
         &first,
-        &[("'shared' is also in use", 1), ("CKA_PRIVATE = false", 1), ("contain a private key", 1)],
+        &[("skipped its label", 1), ("CKA_PRIVATE = false", 1), ("contain a private key", 1)],
     );
     shell(
         &group,
         "keyraft option set weak_keys allow; keyraft key delete taken --yes
          for class in privkey pubkey; do tool --delete-object --type $class --id 02; done",
     );
-    let second = import(&group, "--protect", Exit::Done).await;
-    assert_counts(&second, &[("private imported", 2), ("shared secret present", 1), ("failed creation", 1)]);
+    let second = import(&group, "--protect --allow-duplicate", Exit::Done).await;
+    assert_counts(&second, &[("private imported", 2), ("shared secret imported", 1), ("failed creation", 1)]);
+    assert_counts(&second, &[("'shared' is also in use", 1)]);
     assert_counts(&second, &[("NOT protected", second.matches(" present").count())]);
     assert_eq!(list(&group.members[0].socket).await.len(), 7);
 }

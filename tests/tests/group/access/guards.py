@@ -166,7 +166,7 @@ def during_generation():
 
 
 def during_signature():
-    keyraft("key create ec:p256 --label quick")
+    keyraft("key create ec:p256 --label quick --if-absent")
     keyraft("key create slh-dsa:shake-256s --label slow")
     session, module, slh_dsa = log_in(), ctypes.CDLL(MODULE), 0x2E
     key = ULONG(next(session.get_objects({Attribute.CLASS: ObjectClass.PRIVATE_KEY, Attribute.LABEL: "slow"})).handle)

@@ -2,6 +2,7 @@
 
 mod invalid_input; // invalid input
 mod json_fields; // the fields of every command's JSON
+mod labels;
 pub(crate) mod telemetry; // diagnostics
 mod token_check; // `token check`
 mod values; // values and watches

@@ -29,7 +29,7 @@ async fn isolated_member_hides_neither_new_keys_nor_a_new_pin() {
     group.wait_members_report(&[0, 1], 2).await;
     set_user_pin(&group).await;
     for label in ["new", "twice"] {
-        group.json(0, &["key", "create", "aes:256", "--label", label]).await;
+        group.json(0, &["key", "create", "aes:256", "--label", label, "--allow-duplicate"]).await;
     }
     // The others are asked only if the isolated member gives no result.
     let [first, second] = [0, 1].map(|index| group.members[index].dir.join("sock"));

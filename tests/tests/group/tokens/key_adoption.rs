@@ -56,7 +56,13 @@ fn outputs(target: &Target, uses: &[&str]) -> Vec<Vec<u8>> {
 
 /// The result and the reason for each object except public keys, by label.
 async fn adopt(group: &Group, arguments: &[&str]) -> BTreeMap<String, (String, String)> {
-    let output = group.json(1, &[&["key", "adopt"], arguments].concat()).await;
+    let done = group.run(1, &[&["--json", "key", "adopt"], arguments].concat()).await;
+    let output: serde_json::Value = serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"));
+    let is_copied = |row: &serde_json::Value| row["result"] == "adopted" || row["result"] == "present";
+    match output["objects"].as_array().expect("is a list").iter().all(is_copied) {
+        true => done.assert_success(),
+        false => done.assert_error(keyraft_node::exit::Exit::Refused, "NOT copied"),
+    }
     let rows = output["objects"].as_array().expect("is a list").iter().filter(|row| row["class"] != "public");
     let text = |value: &serde_json::Value| value.as_str().expect("is text").to_string();
     rows.map(|row| (text(&row["label"]), (text(&row["result"]), text(&row["reason"])))).collect()

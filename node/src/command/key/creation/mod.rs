@@ -74,7 +74,11 @@ impl Creation<'_> {
             let what = "--if-absent and --unique need a name to look for";
             return Err(CommandError::usage(what, "add --label or --id"));
         }
-        if !self.is_conditional() && matches!(entries, [entry] if entry.public_key.is_none()) {
+        let is_independent = |entry: &Entry| {
+            let has_label = entry.label.is_some() || entry.default_label.is_some();
+            entry.public_key.is_none() && (self.traits.allow_duplicate || !has_label)
+        };
+        if !self.is_conditional() && matches!(entries, [entry] if is_independent(entry)) {
             return self.create_and_warn(entries).await;
         }
         for _ in 0..limits::CONDITION_TRIES {
@@ -139,6 +143,12 @@ impl Creation<'_> {
                 return refuse(format!("{conflict}, which is another key, or has another type, label or id"));
             }
             _ => {}
+        }
+        if let Some(duplicate) = plan.duplicates.first().filter(|_| !self.traits.allow_duplicate) {
+            return Err(CommandError::refused(
+                format!("{}, so applications could get either. Nothing was created", printable(duplicate)),
+                "choose another --label, add --if-absent to keep the existing key, or add --allow-duplicate",
+            ));
         }
         for (row, wanted) in &plan.unconfirmed {
             let (is_equal, name) = (has_value(&self.objects, row, wanted).await?, describe_object(row));

@@ -27,6 +27,8 @@ pub(crate) struct Plan<'a> {
     pub unconfirmed: Vec<(&'a ObjectRow, &'a NewObject)>,
     /// A sentence for each label or id that is in use.
     pub conflicts: Vec<String>,
+    /// A sentence for each label under which applications would find a second key.
+    pub duplicates: Vec<String>,
     pub notes: Vec<String>,
     /// The plan is right if all objects with one of these values were known.
     pub depends_on: BTreeSet<(A, Vec<u8>)>,
@@ -83,7 +85,11 @@ impl<'a> Plan<'a> {
             .iter()
             .filter(|row| found.is_none_or(|key| row.object != key.object && row.algorithm.is_some()));
         if !entry.is_chain {
-            self.add_conflicts(&names, rivals.chain(copies).copied().collect());
+            let rivals: Vec<_> = rivals.chain(copies).copied().collect();
+            if let Some(key) = entry.key.as_ref().filter(|_| found.is_none()) {
+                self.add_duplicate(key, &names.label, &rivals);
+            }
+            self.add_conflicts(&names, rivals);
         }
         match (&entry.key, found) {
             (Some(key), Some(row)) => {
@@ -143,6 +149,24 @@ impl<'a> Plan<'a> {
             label.extend(format!("-{}", hex(&id[..id.len().min(4)])).bytes());
         }
         Names { label, id }
+    }
+
+    /// Applications search for a key among keys, and for a data object among data objects.
+    fn add_duplicate(&mut self, new: &NewObject, label: &[u8], rivals: &[&ObjectRow]) {
+        let is_alike = |class: ObjectClass| {
+            class != ObjectClass::Certificate
+                && (class == ObjectClass::Data) == (new.class() == ObjectClass::Data)
+        };
+        let existing = rivals.iter().filter(|row| is_alike(row.class) && label_of(row) == label);
+        let existing = existing.min_by_key(|row| !row.class.is_resident()).map(|row| describe_object(row));
+        let is_planned = self.new.iter().any(|(other, template)| {
+            is_alike(other.class()) && template.get(&A::LABEL) == Some(&V::Bytes(label.to_vec()))
+        });
+        let user = existing.or_else(|| is_planned.then(|| "another key of the file".into()));
+        if let Some(user) = user.filter(|_| !label.is_empty()) {
+            self.duplicates
+                .push(format!("the label '{}' is already in use by {user}", String::from_utf8_lossy(label)));
+        }
     }
 
     fn add_conflicts(&mut self, names: &Names, rivals: Vec<&ObjectRow>) {

@@ -32,6 +32,9 @@ pub struct KeyTraits {
     /// Refuse if the label or the id is in use
     #[arg(long)]
     pub unique: bool,
+    /// Create the key even if another key has the same label
+    #[arg(long, conflicts_with_all = ["if_absent", "unique"])]
+    pub allow_duplicate: bool,
 }
 
 /// An operation that a key permits.

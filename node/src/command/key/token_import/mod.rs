@@ -16,7 +16,7 @@ use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock};
 use keyraft_key_file::softhsm::TokenKey;
 use source::Source;
 use std::collections::BTreeSet;
-use transfer::{Outcome, transfer};
+use transfer::{Outcome, names_of, transfer};
 use zeroize::Zeroizing;
 
 /// The objects of a token, by their [names](Source::name).
@@ -39,12 +39,15 @@ pub(super) async fn run(
     let objects = client.objects()?.protecting(import.traits.protect);
     let progress = spinner("importing", global.json);
     let (mut results, mut rows) = (Vec::new(), Vec::new());
+    let own_names = (!import.traits.allow_duplicate).then(|| names_of(sources.values().flatten()));
     for (name, namesakes) in &sources {
         let done = format!("{} of {count} objects are done", results.len());
         progress.set_message(done.clone());
-        let outcomes = transfer(&objects, name, namesakes).await.map_err(|problem| CommandError {
-            message: format!("{}. {done}, and the same command continues the import", problem.message),
-            ..problem
+        let outcomes = transfer(&objects, name, namesakes, own_names.as_ref()).await.map_err(|problem| {
+            CommandError {
+                message: format!("{}. {done}, and the same command continues the import", problem.message),
+                ..problem
+            }
         })?;
         warnings.extend(source::warnings(namesakes));
         results.extend(namesakes.iter().zip(&outcomes).map(|(source, it)| TokenObject::new(source, it)));

@@ -8,6 +8,7 @@ use crate::output::describe_object;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Fingerprint, ObjectClass};
 use keyraft_protocol::{Condition, SecretBytes};
+use std::collections::BTreeSet;
 
 /// What became of an object.
 pub(super) enum Outcome {
@@ -25,11 +26,20 @@ impl Outcome {
     }
 }
 
-/// The outcome of each of the objects with this [name](Source::name).
+/// The label and the CKA_ID of each object of a token.
+pub(super) type Names<'a> = BTreeSet<[&'a [u8]; 2]>;
+
+pub(super) fn names_of<'a>(sources: impl Iterator<Item = &'a Source>) -> Names<'a> {
+    sources.map(|source| [A::LABEL, A::ID].map(|name| source.original.bytes(name))).collect()
+}
+
+/// The outcome of each of the objects with this [name](Source::name). With `own_names`, a key shares its label only with
+/// other keys of its token.
 pub(super) async fn transfer(
     objects: &Objects<'_>,
     name: &(A, Vec<u8>),
     sources: &[Source],
+    own_names: Option<&Names<'_>>,
 ) -> Result<Vec<Outcome>> {
     let mut rows = Vec::new();
     if sources.iter().any(|source| source.plan.is_ok()) {
@@ -49,21 +59,48 @@ pub(super) async fn transfer(
         let mut missing = sources.iter().zip(&found).filter(|(it, found)| it.plan.is_ok() && found.is_none());
         !name.1.is_empty() && missing.any(|(source, _)| source.original.class() == Some(row.class))
     };
-    let rival = existing.rows.iter().find(is_rival);
+    let mut rival = existing.rows.iter().find(is_rival).map(|row| {
+        let (name, row) = (name.0, describe_object(row));
+        format!("its {name} is in use by {row}, which has another value or label: use another partition")
+    });
+    if let Some(own_names) = own_names.filter(|_| rival.is_none()) {
+        let missing = sources.iter().zip(&found).filter(|(it, found)| it.plan.is_ok() && found.is_none());
+        let keys = missing.map(|(source, _)| source).filter(|source| source.algorithm().is_some());
+        let labels = keys.map(|source| source.original.bytes(A::LABEL)).filter(|label| !label.is_empty());
+        rival = find_namesake(objects, labels.collect(), own_names, &mut condition).await?;
+    }
     let mut outcomes = Vec::new();
     for (source, found) in sources.iter().zip(found) {
-        outcomes.push(match (&source.plan, found, rival) {
+        outcomes.push(match (&source.plan, found, &rival) {
             (Err(reason), ..) => Outcome::Skipped(reason.clone()),
             (_, Some(outcome), _) => outcome,
-            (_, None, Some(rival)) => Outcome::Skipped(format!(
-                "its {} is in use by {}, which has another value or label: use another partition",
-                name.0,
-                describe_object(rival)
-            )),
+            (_, None, Some(rival)) => Outcome::Skipped(rival.clone()),
             (Ok(plan), None, None) => create(objects, plan, &mut condition).await?,
         });
     }
     Ok(outcomes)
+}
+
+/// Names a key from elsewhere that has one of these labels. Otherwise the condition then says that none has appeared.
+async fn find_namesake(
+    objects: &Objects<'_>,
+    labels: BTreeSet<&[u8]>,
+    own_names: &Names<'_>,
+    condition: &mut Condition,
+) -> Result<Option<String>> {
+    for label in labels {
+        let (rows, _) = objects.list(&[(A::LABEL, V::Bytes(label.into()))].into(), usize::MAX).await?;
+        let is_own = |row: &ObjectRow| own_names.contains(&[label, row.bytes(A::ID).unwrap_or_default()]);
+        if let Some(row) = rows.iter().find(|row| row.algorithm.is_some() && !is_own(row)) {
+            let row = describe_object(row);
+            return Ok(Some(format!(
+                "its label is in use by {row}: use another partition, or add --allow-duplicate"
+            )));
+        }
+        condition.unused.insert((A::LABEL, label.into()));
+        condition.except.extend(ids_of(&rows));
+    }
+    Ok(None)
 }
 
 async fn create(objects: &Objects<'_>, plan: &Plan, condition: &mut Condition) -> Result<Outcome> {
