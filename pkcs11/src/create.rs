@@ -126,7 +126,9 @@ pub(crate) fn copy_object(session: &Session, handle: u64, template: &Attributes)
     let persistence = persistence(session, template, record.flag(A::TOKEN))?;
     let method =
         |mut keys: Vec<KeyRef>| CreateMethod::Copy { of: keys.remove(0), template: template.clone() };
-    single_handle(&create_at_member(session, persistence, &[&original], method)?)
+    let copy = single_handle(&create_at_member(session, persistence, &[&original], method)?)?;
+    object(session, copy)?.record_copy_of(&original);
+    Ok(copy)
 }
 
 /// C_UnwrapKey.

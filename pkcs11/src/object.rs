@@ -9,7 +9,7 @@ use keyraft_client::protocol::{KeyRef, Sealed};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 /// Handles of session objects have this bit. Handles of the group's objects never do.
 const SESSION_BIT: u64 = 1 << 63;
@@ -26,6 +26,8 @@ pub(crate) struct SessionObject {
     pub owner: u64,
     /// Its current content.
     content: RwLock<ObjectContent>,
+    /// See [`Object::zero_iv_used`].
+    zero_iv_used: Mutex<Arc<AtomicBool>>,
 }
 
 /// The content of a session object.
@@ -69,6 +71,22 @@ pub(crate) enum Object {
 }
 
 impl Object {
+    /// Whether this key may have encrypted under an IV of zeros. Any process may have done that with a key of the group.
+    pub fn zero_iv_used(&self) -> Arc<AtomicBool> {
+        match self {
+            Self::Replicated(_) => Arc::new(true.into()),
+            Self::Session(object) => object.zero_iv_used.lock().clone(),
+        }
+    }
+
+    /// Records that this is a copy, and therefore the same key for [`Object::zero_iv_used`].
+    pub fn record_copy_of(&self, original: &Self) {
+        if let Self::Session(copy) = self {
+            let shared = original.zero_iv_used();
+            *copy.zero_iv_used.lock() = shared;
+        }
+    }
+
     /// A reference to the object for members. It includes the encrypted form if `with_sealed` is true.
     pub fn key_ref(&self, with_sealed: bool) -> KeyRef {
         match self {
@@ -95,7 +113,8 @@ impl SessionObjects {
     /// Adds an object, and returns its handle.
     pub fn insert(&self, owner: u64, content: ObjectContent) -> u64 {
         let handle = SESSION_BIT | (LAST.fetch_add(1, Ordering::Relaxed) + 1);
-        let object = SessionObject { handle, owner, content: RwLock::new(content) };
+        let object =
+            SessionObject { handle, owner, content: RwLock::new(content), zero_iv_used: Mutex::default() };
         self.all.write().insert(handle, Arc::new(object));
         handle
     }

@@ -8,6 +8,7 @@ mod multipart; // the Update and Final functions
 pub(crate) use kind::OperationKind;
 
 use crate::cipher_stream::{BLOCK, CipherStream, Direction};
+use crate::generated_iv::{check_zero_iv, use_zero_iv, uses_zero_iv};
 use crate::hash::Hasher;
 use crate::hash_and_sign::{HashAndSign, split_mechanism};
 use crate::mechanism;
@@ -83,6 +84,8 @@ pub(crate) struct KeyedOperation {
     may_hash_locally: bool,
     /// True if CKM_AES_CBC may be used with this key.
     plain_cbc: bool,
+    /// True until an encryption under an IV of zeros gets its first data. Programs cancel operations and begin again.
+    needs_zero_iv: bool,
 }
 
 impl KeyedOperation {
@@ -101,6 +104,10 @@ impl KeyedOperation {
     ) -> Result<Self> {
         let group_info = precheck::offered_mechanism(slot, &mechanism, flag)?;
         let record = precheck::usable_key(slot, &key, kind.class(), kind.usage(), &mechanism)?;
+        let needs_zero_iv = uses_zero_iv(kind, &mechanism);
+        if needs_zero_iv {
+            check_zero_iv(&key)?;
+        }
         let is_restricted = has_allowed_mechanisms(&record);
         let is_shared = |number| {
             let mut mechanisms = group_info.member_mechanisms.iter();
@@ -119,6 +126,7 @@ impl KeyedOperation {
             signature: Vec::new(),
             may_hash_locally,
             plain_cbc: group_info.mechanism(CKM_AES_CBC).is_some() && !is_restricted,
+            needs_zero_iv,
             record,
         })
     }
@@ -150,6 +158,12 @@ impl KeyedOperation {
             return Err(Rv(CKR_USER_NOT_LOGGED_IN));
         }
         Ok(())
+    }
+
+    /// Precedes each step that may have output.
+    fn begin_step(&mut self) -> Result<()> {
+        self.check_authenticated()?;
+        if std::mem::take(&mut self.needs_zero_iv) { use_zero_iv(&self.key) } else { Ok(()) }
     }
 
     /// The length of all signatures of a post-quantum key. None for other keys.
@@ -205,7 +219,7 @@ impl KeyedOperation {
         if self.is_multipart() {
             return Err(Rv(CKR_OPERATION_NOT_INITIALIZED));
         }
-        self.check_authenticated()?;
+        self.begin_step()?;
         if let Some(length) = self.known_length(buffer).or_else(|| self.known_length_for(data, buffer)) {
             return Ok(length);
         }
@@ -395,6 +409,9 @@ impl KeyedOperation {
     ) -> Result<Zeroizing<Vec<u8>>> {
         self.check_authenticated()?;
         let mechanism = Mechanism { number: self.mechanism.number, parameters };
+        if uses_zero_iv(self.kind, &mechanism) {
+            use_zero_iv(&self.key)?;
+        }
         self.run(slot, &mechanism, data, signature)
     }
 

@@ -6,7 +6,7 @@ use crate::session::{CallResult, Reply, UnexpectedAnswer};
 use cryptoki_sys::CKR_DATA_LEN_RANGE;
 use keyraft_core::domain::input_lengths::mac_bytes;
 use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, UseKind};
-use keyraft_core::limits::{CIPHER_OVERHEAD_MAX_BYTES, STREAM_PART_BYTES};
+use keyraft_core::limits::{CIPHER_OVERHEAD_MAX_BYTES, STREAM_PART_BYTES, WHOLE_MESSAGE_MAX_BYTES};
 use keyraft_protocol::{ApiError, FailureKind, SecretBytes, SlotAnswer, StreamAction, StreamId, StreamStep};
 use zeroize::Zeroizing;
 
@@ -71,6 +71,7 @@ impl Stream {
         kind: UseKind,
         data: &[u8],
     ) -> CallResult<Zeroizing<Vec<u8>>> {
+        self.check_decryptable(data)?;
         self.ciphertext_bytes = if kind == UseKind::Decrypt { data.len() } else { 0 };
         let mut output = Zeroizing::new(Vec::new());
         if matches!(kind, UseKind::Encrypt | UseKind::Decrypt) {
@@ -84,10 +85,21 @@ impl Stream {
 
     /// Adds data. An encryption appends its ciphertext to `output`.
     pub async fn update(&mut self, to: &impl SendStep, data: &[u8], output: &mut Vec<u8>) -> CallResult<()> {
+        self.check_decryptable(data)?;
         for part in data.chunks(STREAM_PART_BYTES) {
             self.advance(to, Some(part), output).await?;
             self.kept.take_if(|_| self.at.is_some_and(|at| at.sent > self.replay_bytes_max));
             self.kept.iter_mut().for_each(|kept| kept.push(SecretBytes(part.to_vec().into())));
+        }
+        Ok(())
+    }
+
+    /// Members refuse such a message too, but only when they have received as much as they could decrypt.
+    fn check_decryptable(&self, more: &[u8]) -> Result<(), ApiError> {
+        let max = WHOLE_MESSAGE_MAX_BYTES;
+        if self.kind == UseKind::Encrypt && self.at.map_or(0, |at| at.sent) + more.len() > max {
+            let text = format!("more than {max} bytes could not be decrypted: encrypt the data in pieces");
+            return Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text));
         }
         Ok(())
     }

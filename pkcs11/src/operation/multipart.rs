@@ -72,7 +72,7 @@ impl KeyedOperation {
 
     /// Adds data. Encryption and decryption may return output, for which the caller has `room`.
     pub fn update(&mut self, slot: &Slot, part: &[u8], room: usize) -> Result<Zeroizing<Vec<u8>>> {
-        self.check_authenticated()?;
+        self.begin_step()?;
         // A kept result is outdated if there is more data.
         self.pending_output = None;
         if !self.is_multipart() {
@@ -116,7 +116,7 @@ impl KeyedOperation {
 
     /// Ends a multi-part operation. The result is kept if it does not fit in the buffer.
     pub fn finish(&mut self, slot: &Slot, buffer: OutputBuffer) -> Result<Output> {
-        self.check_authenticated()?;
+        self.begin_step()?;
         let of_stream = match &self.collected {
             CollectedData::AtMember(stream) => {
                 self.streamed_length(stream.lock().outstanding).and_then(|bytes| buffer.length_answer(bytes))

@@ -3,7 +3,6 @@
 use super::{ObjectClient, SendRequest};
 use crate::session::CallResult;
 use crate::stream::{SendStep, Stream};
-use cryptoki_sys::CKR_DATA_LEN_RANGE;
 use keyraft_core::domain::{Mechanism, MemberId, ObjectId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, KeyRef, SecretBytes, SlotRequest, StreamStep};
@@ -36,11 +35,6 @@ impl<R: SendRequest> ObjectClient<R> {
         mechanism: Mechanism,
         data: &[u8],
     ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
-        let max = limits::WHOLE_MESSAGE_MAX_BYTES;
-        if kind == UseKind::Encrypt && data.len() > max {
-            let text = format!("more than {max} bytes could not be decrypted: encrypt the data in pieces");
-            return Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text));
-        }
         let mut stream = Stream::new(kind.clone(), &mechanism, limits::REPLAY_MAX_BYTES);
         let sender = self.step_sender(key, mechanism);
         let output = stream.run(&sender, kind, data).await;

@@ -19,14 +19,12 @@ use cryptoki_sys::{
 };
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{Mechanism, UseKind};
-use keyraft_core::limits::STREAM_PART_BYTES;
+use keyraft_core::limits::{STREAM_PART_BYTES, WHOLE_MESSAGE_MAX_BYTES};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use zeroize::Zeroizing;
 
-/// NIST SP 800-38D, 5.2.1.1.
-const GCM_MAX_BYTES: u64 = (1 << 36) - 32;
 const OUT_OF_ORDER: TokenError = TokenError::BadInput("the step does not follow the last one of its stream");
 
 type Output = Result<Zeroizing<Vec<u8>>>;
@@ -78,7 +76,8 @@ impl Token {
             let begun = inner.with_keys([&key], |[key]| Ok(session.begin_parts(&kind, &mut raw, key)?));
             let max_bytes = match kind {
                 UseKind::Decrypt => ciphertext_bytes as u64,
-                UseKind::Encrypt => GCM_MAX_BYTES,
+                // A longer message could never be decrypted.
+                UseKind::Encrypt => WHOLE_MESSAGE_MAX_BYTES as u64,
                 _ => u64::MAX,
             };
             let (ciphertext, last) = (Vec::with_capacity(ciphertext_bytes), LastStep::Begun);

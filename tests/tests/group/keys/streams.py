@@ -20,6 +20,7 @@ from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
 PROGRAM, MODULE, DIR, PIN, MEMBER = sys.argv[1:6]
 DEVICE_ERROR, ENCRYPTED_DATA_INVALID, ENCRYPTED_DATA_LEN_RANGE, KEY_HANDLE_INVALID = 0x30, 0x40, 0x41, 0x60
 NOT_INITIALIZED, SIGNATURE_INVALID, BUFFER_TOO_SMALL = 0x91, 0xC0, 0x150
+DATA_LEN_RANGE, MECHANISM_PARAM_INVALID = 0x21, 0x71
 MIB = 1 << 20
 KEY, IV, AAD, DATA = os.urandom(32), os.urandom(12), b"header", os.urandom(MIB + 400_003)
 LIBRARY = ctypes.CDLL(MODULE)
@@ -37,14 +38,14 @@ MAC, CIPHERTEXT = hmac.digest(KEY, DATA, "sha256"), aead.AESGCM(KEY).encrypt(IV,
 class Operation:
     """The C functions of one operation, in a session of its own."""
 
-    def __init__(self, name, mechanism, key):
+    def __init__(self, name, mechanism, key, code=0):
         self.name, self.mechanism, self.key, self.session = name, mechanism, key, token.open()
-        self.begin()
+        self.begin(code)
 
-    def begin(self):
+    def begin(self, code=0):
         number, parameter = self.mechanism
         raw = struct.pack("LPL", number, address(parameter) if parameter else 0, len(parameter))
-        self.call("Init", ctypes.c_char_p(raw), ctypes.c_ulong(self.key.handle))
+        self.call("Init", ctypes.c_char_p(raw), ctypes.c_ulong(self.key.handle), code=code)
         return self
 
     def call(self, step, *values, code=0):
@@ -107,6 +108,34 @@ def check_results(aes, secret):
     assert decrypt.feed(CIPHERTEXT) == b"" and decrypt.output("Final") == DATA
     assert not any(decrypt.begin().output("", CIPHERTEXT + b".", code=ENCRYPTED_DATA_INVALID))
     decrypt.begin().output("", bytes(128 * MIB + 17), room=128 * MIB + 1, code=ENCRYPTED_DATA_LEN_RANGE)
+    encrypt.begin().output("", bytes(128 * MIB + 1), room=129 * MIB, code=DATA_LEN_RANGE)
+    encrypt.begin().feed(DATA, len(DATA))
+    encrypt.output("Update", bytes(127 * MIB), room=129 * MIB, code=DATA_LEN_RANGE)
+
+
+def check_zero_ivs(stored):
+    """Zeros are refused with a token key and its copies. A session key and its copies encrypt one message with them."""
+    zeros, refused = bytes(16), MECHANISM_PARAM_INVALID
+    short, long = [(Mechanism.AES_GCM, struct.pack("PLLPLL", address(zeros), n, 8 * n, 0, 0, 128)) for n in (12, 16)]
+    for key in (stored, stored.copy({Attribute.TOKEN: False, Attribute.LABEL: "copy"})):
+        Operation("Encrypt", short, key, refused)
+        Operation("Encrypt", long, key, refused)
+    key = create_keys(False)[0]
+    copy = key.copy({Attribute.LABEL: "copy"})
+    first, simultaneous = Operation("Encrypt", short, key), Operation("Encrypt", short, copy)
+    ciphertext = first.output("", b"once")
+    assert ciphertext == aead.AESGCM(KEY).encrypt(zeros[:12], b"once", None)
+    simultaneous.output("Update", b"twice", room=99, code=refused)
+    first.begin(refused)
+    assert Operation("Decrypt", short, stored).output("", ciphertext) == b"once"
+
+    tag = ctypes.create_string_buffer(16)
+    parameter = struct.pack("PLLLPL", address(zeros), 12, 0, 0, ctypes.addressof(tag), 128)
+    for key, codes in [(stored, [refused]), (create_keys(False)[0], [0, refused])]:
+        messages = Operation("MessageEncrypt", (Mechanism.AES_GCM, b""), key)
+        messages.name = "Encrypt"
+        for code in codes:
+            messages.output("Message", parameter, b"", b"once", room=99, code=code)
 
 
 def check_memory(aes):
@@ -151,6 +180,7 @@ token = pkcs11.lib(MODULE).get_token()
 login = token.open(rw=True, user_pin=PIN)
 stored, temporary = create_keys(True), create_keys(False)
 check_results(*stored)
+check_zero_ivs(stored[0])
 check_memory(stored[0])
 check_loss(*temporary)
 check_results(*temporary)

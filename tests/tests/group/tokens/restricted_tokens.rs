@@ -125,7 +125,7 @@ async fn generated_iv_reaches_the_caller_and_its_own_goes_to_another_member() {
     assert_eq!(application.request_error(&own), "0x71", "CKR_MECHANISM_PARAM_INVALID");
     let (mut plain, session) = log_in(&group, 0..1, "timeout_ms = 3000");
     let key = plain.request_ok(&format!("find {session} disk"));
-    let literal = format!("gcm {session} {} 0", key.trim_matches(['[', ']']));
+    let literal = format!("gcm {session} {} 5", key.trim_matches(['[', ']']));
     assert_eq!(plain.request_error(&literal), "0x71");
 
     let [clear, encrypted] = ["clear", "encrypted"].map(|name| group.path(name).display().to_string());
@@ -137,7 +137,7 @@ async fn generated_iv_reaches_the_caller_and_its_own_goes_to_another_member() {
     assert_eq!(application.request_ok(&own), format!("{:?}", [7; 12]));
     assert!(ivs.insert(application.request_ok(&zeroed)), "a zeroed IV is still replaced: {ivs:?}");
 
-    assert_eq!(plain.request_ok(&literal), format!("{:?}", [0; 12]), "it has not asked for an IV");
+    assert_eq!(plain.request_ok(&literal), format!("{:?}", [5; 12]), "it has not asked for an IV");
 
     group.stop(1).await;
     assert_eq!(plain.request_error(&literal), "0x30", "it is repeated until its deadline");
