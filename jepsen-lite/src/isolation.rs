@@ -1,9 +1,9 @@
 //! Periods with weaker guarantees for reads. In serve mode, a member without a quorum answers from its own
 //! state and reports this only in its log. Reads at such a member, or at an unknown member during that time,
-//! are not checked. In fence mode everything is checked.
+//! are not checked, except for a search that finds nothing. In fence mode everything is checked.
 
 use crate::edn::Value;
-use crate::history::{Function, History, Operation};
+use crate::history::{Function, History, Operation, OperationOutcome};
 use std::collections::BTreeSet;
 
 /// The behaviour of members without a quorum.
@@ -89,7 +89,11 @@ impl IsolationPeriods {
             Function::Find | Function::Use | Function::ReadAttribute | Function::Read
         );
         let to = operation.returned.unwrap_or(usize::MAX);
-        reads && self.may_serve_isolated(operation.member, operation.called, to)
+        // Without a quorum, a search for a label that no object has is an error.
+        let finds_nothing = operation.function == Function::Find
+            && operation.outcome == OperationOutcome::Ok
+            && operation.output.list().is_some_and(<[Value]>::is_empty);
+        reads && !finds_nothing && self.may_serve_isolated(operation.member, operation.called, to)
     }
 }
 

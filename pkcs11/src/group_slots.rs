@@ -7,7 +7,7 @@ use keyraft_client::clock::Clock;
 use keyraft_client::domain::{LogIndex, PartitionId};
 use keyraft_client::limits;
 use keyraft_client::protocol::SlotAnswer;
-use keyraft_client::session::Reply;
+use keyraft_client::session::{Memory, Reply};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +21,9 @@ const RANGES: u64 = 64;
 const LIST_REUSE_MAX: Duration = Duration::from_secs(5);
 /// How long C_GetSlotList waits for a group of which it has a list, or after other groups have used up its time.
 pub(crate) const LIST_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The memory of each slot, by the configured slot's number and the partition.
+pub(crate) type SlotMemories = BTreeMap<(u64, PartitionId), Memory>;
 
 /// The slots of a group.
 pub(crate) struct GroupSlots {
@@ -92,7 +95,7 @@ impl GroupSlots {
         if is_certain || state.partitions.len() >= limits::PARTITIONS_MAX {
             return state.partitions.get(&partition).cloned();
         }
-        // A program that starts during an outage gets its session and a pending login. Members decide later.
+        // During an outage, the program gets the error of its next call, and not one that says that the slot is gone.
         self.slot_of(&mut state, partition)
     }
 
@@ -104,6 +107,25 @@ impl GroupSlots {
         state.granted.clone_from(&known.granted);
         for (partition, parent) in &known.partitions {
             self.slot_of(&mut state, *partition).iter().for_each(|slot| slot.inherit(parent));
+        }
+    }
+
+    /// In a forked child, without those that another thread was changing.
+    pub fn memories(&self, is_forked: bool) -> SlotMemories {
+        let state = if is_forked { self.state.try_lock() } else { Some(self.state.lock()) };
+        let configured = self.configured().map(|slot| ((slot.id, PartitionId::DEFAULT), slot));
+        let partitions = state.iter().flat_map(|state| &state.partitions);
+        let slots = configured.chain(partitions.map(|(id, slot)| ((self.default.id, *id), slot)));
+        slots.filter_map(|(name, slot)| Some((name, slot.client.memory(is_forked)?))).collect()
+    }
+
+    pub fn inherit_memories(&self, memories: &SlotMemories) {
+        for ((number, partition), memory) in memories {
+            let slot = match *number == self.default.id {
+                true => self.slot_of(&mut self.state.lock(), *partition),
+                false => self.members.iter().find(|slot| slot.id == *number).cloned(),
+            };
+            slot.iter().for_each(|slot| slot.client.inherit(memory.clone()));
         }
     }
 

@@ -4,6 +4,7 @@
 //! this process may read it, because some daemons reload their configuration this way.
 
 use crate::config::{self, Config, ConfigNotFound};
+use crate::group_slots::SlotMemories;
 use crate::module::Module;
 use crate::rv::{Result, Rv, debug_log, enable_debug, note_standard_error, print_message};
 use arc_swap::ArcSwapOption;
@@ -23,6 +24,8 @@ struct Initialised {
     inherited: bool,
     /// None after C_Finalize.
     module: Option<Arc<Module>>,
+    /// What that module had learned until C_Finalize.
+    memories: SlotMemories,
 }
 
 /// Read without a lock, because a lock that another thread holds during a fork would never be released in the
@@ -71,9 +74,12 @@ pub(crate) fn initialize(arguments: Option<CK_C_INITIALIZE_ARGS>) -> Result<()> 
     let forked = before.as_ref().filter(|before| before.process != process);
     if let Some(parent) = forked.and_then(|parent| parent.module.as_ref()) {
         module.inherit(parent);
+        module.inherit_memories(&parent.memories(true));
+    } else if let Some(finalized) = &before {
+        module.inherit_memories(&finalized.memories);
     }
-    let module = Some(Arc::new(module));
-    let next = Arc::new(Initialised { process, config, inherited: inherited.is_some(), module });
+    let (module, memories) = (Some(Arc::new(module)), SlotMemories::new());
+    let next = Arc::new(Initialised { process, config, inherited: inherited.is_some(), module, memories });
     let found = CURRENT.compare_and_swap(&before, Some(next));
     if found.as_ref().map(Arc::as_ptr) != before.as_ref().map(Arc::as_ptr) {
         // Another thread has initialised the module at the same time.
@@ -154,9 +160,9 @@ fn check_arguments(arguments: CK_C_INITIALIZE_ARGS) -> Result<()> {
 /// C_Finalize. Calls in progress are completed. The configuration is kept, because a child process that is
 /// forked now may be unable to read the file.
 pub(crate) fn finalize() -> Result<()> {
-    current(std::process::id())?;
+    let memories = current(std::process::id())?.memories(false);
     let finalized = CURRENT.load_full().map(|initialised| {
-        Arc::new(Initialised { config: initialised.config.clone(), module: None, ..*initialised })
+        Arc::new(Initialised { config: initialised.config.clone(), module: None, memories, ..*initialised })
     });
     CURRENT.store(finalized);
     Ok(())

@@ -2,7 +2,7 @@
 
 use crate::attribute::{self, Unreadable};
 use crate::config::Config;
-use crate::group_slots::GroupSlots;
+use crate::group_slots::{GroupSlots, SlotMemories};
 use crate::object::{Object, ObjectContent};
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::output::{Output, OutputBuffer};
@@ -49,6 +49,16 @@ impl Module {
     /// Takes over the state of the groups and objects from the module of a forked process's parent.
     pub fn inherit(&self, parent: &Self) {
         self.groups.iter().zip(&parent.groups).for_each(|(group, parent)| group.inherit(parent));
+    }
+
+    /// What this process, or the parent of a forked one, has learned about each slot.
+    pub fn memories(&self, is_forked: bool) -> SlotMemories {
+        self.groups.iter().flat_map(|group| group.memories(is_forked)).collect()
+    }
+
+    /// Continues with the memories of an earlier module.
+    pub fn inherit_memories(&self, memories: &SlotMemories) {
+        self.groups.iter().for_each(|group| group.inherit_memories(memories));
     }
 
     /// Removes the logins and idle connections that a forked child has inherited.
@@ -207,7 +217,9 @@ pub(crate) fn init_pin(session: &Session, pin: &[u8]) -> Result<()> {
         return Err(Rv(CKR_USER_NOT_LOGGED_IN));
     }
     let pin = secret(pin);
-    session.slot.change(|change| SlotRequest::InitPin { change, pin: pin.clone() }).map(|_| ())
+    session.slot.change(|change| SlotRequest::InitPin { change, pin: pin.clone() })?;
+    session.slot.client.record_new_pin(Role::User, &pin.0, None);
+    Ok(())
 }
 
 /// C_SetPIN.

@@ -8,7 +8,8 @@ use keyraft_client::clock::Clock;
 use keyraft_client::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectId};
 use keyraft_client::health::CallClass;
 use keyraft_client::protocol::{Role, SlotRequest};
-use keyraft_client::session::{CallResult, Found};
+use keyraft_client::run_blocking;
+use keyraft_client::session::{CallResult, Found, key_names};
 use std::collections::VecDeque;
 
 /// C_FindObjectsInit.
@@ -54,13 +55,9 @@ fn start(session: &Session, mut template: Attributes) -> Result<Search> {
         found.extend(session.slot.session_objects.find(&template, session.slot.role() == Some(Role::User)));
     }
     template.remove(&A::TOKEN);
-    let start = Some(ObjectId(0));
-    let mut search =
-        Search { found, template, continue_after: start, started: Clock.now(), page: Vec::new() };
-    if is_token == Some(false) {
-        search.continue_after = None;
-    } else {
-        match find_more(session, &mut search) {
+    let mut search = Search { found, template, continue_after: None, started: Clock.now(), page: Vec::new() };
+    if is_token != Some(false) {
+        match first_page(session, &search.template) {
             // Programs search for their keys again after a fork, and never retry if that fails. So the known
             // objects are returned. Members still check every operation. In a group with fencing the search
             // fails, because the objects may have been deleted.
@@ -72,7 +69,10 @@ fn start(session: &Session, mut template: Attributes) -> Result<Search> {
                 }
                 search.found.extend(known.iter().map(|object| object.0));
             }
-            result => result?,
+            result => {
+                let page = confirm_absence(session, &search, result?)?;
+                add_page(&mut search, page);
+            }
         }
     }
     Ok(search)
@@ -84,14 +84,42 @@ fn cached_objects(session: &Session, template: &Attributes) -> Vec<ObjectId> {
     session.slot.attribute_cache.matching(template, with_private)
 }
 
+/// A confirmed result also shows which of the known objects are gone.
+fn first_page(session: &Session, template: &Attributes) -> CallResult<Found> {
+    let (slot, known) = (&session.slot, cached_objects(session, template));
+    let reply =
+        slot.request(SlotRequest::Find { template: template.clone(), after: None }, CallClass::Search)?;
+    let (index, page) = (reply.body.index, reply.found()?);
+    if page.is_confirmed && !page.more {
+        for object in known.into_iter().filter(|object| page.objects.binary_search(object).is_err()) {
+            slot.attribute_cache.remove(object);
+            slot.client.record_missing(object, index);
+        }
+    }
+    Ok(page)
+}
+
+/// The group does not know the session objects, whose labels and ids count too.
+fn confirm_absence(session: &Session, search: &Search, page: Found) -> CallResult<Found> {
+    let slot = &*session.slot;
+    let has_session_object = |name: &Attributes| !slot.session_objects.find(name, true).is_empty();
+    if page.is_confirmed || key_names(&search.template).iter().any(has_session_object) {
+        return Ok(page);
+    }
+    run_blocking(slot.client.confirm_absence(slot, &search.template, page))
+}
+
 fn find_more(session: &Session, search: &mut Search) -> CallResult<()> {
-    let after = search.continue_after.take().filter(|after| *after != ObjectId(0));
-    let request = SlotRequest::Find { template: search.template.clone(), after };
-    let Found { objects, more, .. } = session.slot.request(request, CallClass::Search)?.found()?;
+    let request =
+        SlotRequest::Find { template: search.template.clone(), after: search.continue_after.take() };
+    add_page(search, session.slot.request(request, CallClass::Search)?.found()?);
+    Ok(())
+}
+
+fn add_page(search: &mut Search, Found { objects, more, .. }: Found) {
     search.continue_after = objects.last().copied().filter(|_| more);
     search.found.extend(objects.iter().map(|object| object.0));
     search.page = objects;
-    Ok(())
 }
 
 /// C_FindObjects: returns at most `max` handles.

@@ -261,12 +261,11 @@ impl Slot {
     /// Changes the PIN of the role that is logged in, or that of the user.
     pub fn set_pin(&self, old: &SecretBytes, new: &SecretBytes) -> Result<()> {
         let _changing = self.pin_change.lock();
+        let role = self.role().unwrap_or(Role::User);
         let answer =
             self.change(|change| SlotRequest::SetPin { change, old: old.clone(), new: new.clone() })?;
         // The old ticket became invalid with the old PIN. The login continues with the new one.
-        if let Ok(ticket) = answer.ticket() {
-            self.client.replace_ticket(ticket);
-        }
+        self.client.record_new_pin(role, &new.0, answer.ticket().ok());
         Ok(())
     }
 

@@ -124,6 +124,19 @@ mod tests {
     }
 
     #[test]
+    fn isolated_member_may_miss_a_key_but_may_not_find_nothing() {
+        for (found, passes) in [(&[1][..], true), (&[], false)] {
+            let mut history = HistoryBuilder::new("serve");
+            history.create(1);
+            history.find(&[1]);
+            history.fault("partition", true, &[1]);
+            history.create(2);
+            history.find(found);
+            assert_eq!(history.check_with(check).passes(), passes, "{found:?}");
+        }
+    }
+
+    #[test]
     fn run_without_searches_fails() {
         let mut history = HistoryBuilder::new("serve");
         history.create(1);

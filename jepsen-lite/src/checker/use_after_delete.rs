@@ -1,12 +1,13 @@
 //! A key cannot be used successfully after its deletion was acknowledged. In serve mode an isolated member
-//! may still use it, so that time is excluded. In fence mode it is not.
+//! may still use it, so that time is excluded, but not for a process that has learned of the deletion.
 
 use super::{Analysis, Finding};
 use crate::edn::Value;
 use crate::history::{Function, OperationOutcome};
+use std::collections::BTreeMap;
 
 pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
-    let mut complaints = Vec::new();
+    let mut complaints = uses_of_known_deletions(analysis);
     let mut count = 0;
     for operation in &analysis.operations {
         let uses = matches!(operation.function, Function::Use | Function::ReadAttribute);
@@ -35,10 +36,38 @@ pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
     Finding::requiring_events("no use after delete", count, "uses", complaints)
 }
 
+/// A process neither uses nor finds a key that it has deleted, or for which it got "no such key".
+fn uses_of_known_deletions(analysis: &Analysis<'_>) -> Vec<String> {
+    let (mut learned, mut complaints) = (BTreeMap::new(), Vec::new());
+    for operation in &analysis.operations {
+        let (process, is_ok) = (operation.process, operation.outcome == OperationOutcome::Ok);
+        let named = operation.arguments.int();
+        let used = match operation.function {
+            Function::Use | Function::ReadAttribute if is_ok => Vec::from_iter(named),
+            Function::Find if is_ok => operation.output.ints().unwrap_or_default(),
+            Function::Use | Function::ReadAttribute | Function::Delete if is_ok || operation.absent() => {
+                learned.extend(named.map(|id| ((process, id), operation.called)));
+                continue;
+            }
+            _ => continue,
+        };
+        for id in used {
+            if let Some(when) = learned.get(&(process, id)) {
+                let [when, used] = [*when, operation.called].map(|at| analysis.describe_position(at));
+                complaints.push(format!(
+                    "process {process} learned at {when} that key {id} is gone, and had it at {used}"
+                ));
+            }
+        }
+    }
+    complaints
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::history_builder::{HistoryBuilder, assert_complaint, correct_run};
-    use super::check;
+    use super::{Function, Value, check};
+    use crate::history::EventKind;
 
     fn run_with_partition(mode: &str) -> HistoryBuilder {
         let mut history = HistoryBuilder::new(mode);
@@ -67,6 +96,23 @@ mod tests {
         assert_complaint(&check_probe("fence", "ok"), "and member 1 used it");
         assert!(check_probe("fence", "absent").passes() && check_probe("fence", "silent").passes());
         assert!(check_probe("serve", "ok").passes(), "it was isolated");
+    }
+
+    #[test]
+    fn isolation_does_not_excuse_a_process_that_knows_of_the_deletion() {
+        for function in [Function::Delete, Function::Use] {
+            let mut history = run_with_partition("serve");
+            history.fault("partition", true, &[1]);
+            let process = history.call(function.clone(), Value::Int(2));
+            match function {
+                Function::Delete => history.end(process, EventKind::Ok, function, Value::Int(2)),
+                _ => history.absent(process, function, Value::Int(2)),
+            }
+            for kind in [EventKind::Invoke, EventKind::Ok] {
+                history.end(process, kind, Function::Use, Value::Int(2));
+            }
+            assert_complaint(&history.check_with(check), "that key 2 is gone");
+        }
     }
 
     #[test]

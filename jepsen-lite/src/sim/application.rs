@@ -158,7 +158,11 @@ impl Application {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
             let request = SlotRequest::Find { template: template.clone(), after };
-            let Found { objects, more, .. } = self.request(request, CallClass::Search).await?.found()?;
+            let mut page = self.request(request, CallClass::Search).await?.found()?;
+            if after.is_none() {
+                page = self.session.confirm_absence(self, &template, page).boxed().await?;
+            }
+            let Found { objects, more, .. } = page;
             found.extend(objects.iter().copied().map(number));
             after = objects.last().copied();
             if !more || after.is_none() {

@@ -191,8 +191,8 @@ impl<R: SendRequest> ObjectClient<R> {
     }
 
     /// The ids of objects after `after` whose attributes are equal to those in the template, ascending. True if
-    /// there are more. What is not found without a quorum may exist, so this is an error for operators. Users get
-    /// an empty result after all members were asked.
+    /// there are more. What is not found without a quorum may exist, so this is an error for operators, and for
+    /// users as [`Session::confirm_absence`] says.
     ///
     /// # Errors
     /// The group does not answer in time.
@@ -209,7 +209,11 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// Like [`ObjectClient::find`].
     pub async fn search(&self, template: &Attributes, after: Option<ObjectId>) -> Result<Found, ApiError> {
-        Ok(self.call(SlotRequest::Find { template: template.clone(), after }).await?.found()?)
+        let found = self.call(SlotRequest::Find { template: template.clone(), after }).await?.found()?;
+        if found.is_confirmed || after.is_some() {
+            return Ok(found);
+        }
+        Ok(Box::pin(self.session.confirm_absence(self, template, found)).await?)
     }
 
     /// The first `max` of these objects with their attributes. True if there are more.
@@ -285,7 +289,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The group refuses it, or does not answer in time.
     pub async fn call(&self, request: SlotRequest) -> Result<Reply, ApiError> {
-        Ok(self.session.call(self, CallClass::of_slot(&request), || request.clone()).await?)
+        self.session.call(self, CallClass::of_slot(&request), || request.clone()).await.map_err(failure_of)
     }
 
     /// Sends any change, which is executed once even if it has to be repeated.
@@ -296,7 +300,7 @@ impl<R: SendRequest> ObjectClient<R> {
         &self,
         request: impl Fn(Change) -> Result<SlotRequest, ApiError>,
     ) -> Result<Reply, ApiError> {
-        Ok(self.session.change(self, |change| Ok(request(change)?)).await?)
+        self.session.change(self, |change| Ok(request(change)?)).await.map_err(failure_of)
     }
 
     /// Calls `send` with the id for a change that is no call to the virtual slot.
@@ -332,19 +336,20 @@ impl<R: SendRequest> SendRequest for ObjectClient<R> {
         };
         // Erases the large future of the failover, which each step of the session would otherwise contain.
         let answer: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(self.requests.send(request));
-        Ok(match answer.await {
-            Ok(answer) => Reply::try_from(answer).map_err(ApiError::from),
-            // PKCS#11 has a different constant for each function.
-            Err(failure) if failure.is_not_found() => {
-                Err(ApiError { kind: FailureKind::NotFound, ..failure })
-            }
-            Err(failure) => Err(failure),
-        }?)
+        Ok(Reply::try_from(answer.await?).map_err(ApiError::from)?)
     }
 
     async fn new_client_id(&self, session: &Session) -> CallResult<ClientId> {
         let info = session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
         Ok(ClientId { born: info.applied, nonce: self.nonce })
+    }
+}
+
+/// PKCS#11 has a different constant for the missing object of each function.
+fn failure_of(error: GroupCallError) -> ApiError {
+    match ApiError::from(error) {
+        failure if failure.is_not_found() => ApiError { kind: FailureKind::NotFound, ..failure },
+        failure => failure,
     }
 }
 

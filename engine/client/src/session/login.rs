@@ -1,13 +1,15 @@
 //! The login of an application to a slot. It survives the loss of members. If no member can be reached during
-//! C_Login, the login is completed later.
+//! C_Login, the login is completed later, provided that a member has accepted this PIN before.
 
 use crate::failover::GroupCallError;
 use cryptoki_sys::{CKR_USER_ALREADY_LOGGED_IN, CKR_USER_ANOTHER_ALREADY_LOGGED_IN};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::RequestId;
+use keyraft_core::hash::sha256;
 use keyraft_protocol::{ApiError, Role, SecretBytes, Ticket};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
+use zeroize::Zeroizing;
 
 /// The state of the login.
 #[derive(Default)]
@@ -84,4 +86,29 @@ pub(super) struct KeptPin {
     pub pin: SecretBytes,
     /// A wrong PIN is tried once, because each attempt counts.
     pub refusal: OnceLock<ApiError>,
+}
+
+/// Salted hashes of the PIN that a member has accepted last for each role.
+#[derive(Clone, Default)]
+pub(super) struct AcceptedPins(Vec<(Role, u64, Zeroizing<[u8; 32]>)>);
+
+impl AcceptedPins {
+    pub fn insert(&mut self, role: Role, pin: &[u8], salt: u64) {
+        self.remove(role);
+        self.0.push((role, salt, salted_hash(salt, pin)));
+    }
+
+    pub fn remove(&mut self, role: Role) {
+        self.0.retain(|(of, ..)| *of != role);
+    }
+
+    pub fn contains(&self, login: &PinLogin) -> bool {
+        self.0
+            .iter()
+            .any(|(role, salt, hash)| *role == login.role && salted_hash(*salt, &login.pin.0) == *hash)
+    }
+}
+
+fn salted_hash(salt: u64, pin: &[u8]) -> Zeroizing<[u8; 32]> {
+    sha256(&Zeroizing::new([&salt.to_be_bytes()[..], pin].concat())).into()
 }

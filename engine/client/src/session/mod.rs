@@ -2,14 +2,18 @@
 //! and its login. The PKCS#11 module, the library, the command line, KMIP and the simulated applications differ
 //! only in their [`SendRequest`]. No lock is held during a call.
 
+mod deletions; // the objects that are known to be deleted (pure)
 mod login; // tickets, and PINs that wait for a member
 mod reply; // answers by their type
+mod unconfirmed; // answers of members that may be behind
 
 pub use reply::{Found, Reply, UnexpectedAnswer};
+pub use unconfirmed::key_names;
 
 use crate::failover::GroupCallError;
 use crate::health::CallClass;
 use cryptoki_sys::{CKR_RANDOM_NO_RNG, CKR_USER_NOT_LOGGED_IN};
+use deletions::{Deletions, Subject};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ClientId, LogIndex, RequestId};
 use keyraft_core::limits;
@@ -17,7 +21,7 @@ use keyraft_protocol::{
     Answer, ApiError, Change, ClientRequest, FailureKind, Role, SecretBytes, SlotAnswer, SlotCall,
     SlotRequest, Ticket,
 };
-use login::{KeptPin, Login, PinLogin};
+use login::{AcceptedPins, KeptPin, Login, PinLogin};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,6 +64,14 @@ pub struct Session {
     ids: Mutex<RequestIds>,
     login: Mutex<Login>,
     kept_pin: Option<KeptPin>,
+    memory: Mutex<Memory>,
+}
+
+/// What a process has learned about a partition. It outlasts a login, a fork and C_Finalize.
+#[derive(Clone, Default)]
+pub struct Memory {
+    deletions: Deletions,
+    accepted_pins: AcceptedPins,
 }
 
 #[derive(Default)]
@@ -151,8 +163,34 @@ impl Session {
         request: SlotRequest,
         class: CallClass,
     ) -> CallResult {
-        let reply = group.send_call(self.slot_call(ticket, request), class).await;
-        reply.inspect(|reply| self.record_index(reply))
+        let subject = Subject::of(&request, ticket.as_ref().is_some_and(|ticket| ticket.role == Role::User));
+        let to_prove = self.memory.lock().deletions.to_prove(subject);
+        for missing in to_prove {
+            Box::pin(self.prove_existence(group, ticket.clone(), missing)).await?;
+        }
+        let mut result = group.send_call(self.slot_call(ticket, request), class).await;
+        match &mut result {
+            Ok(reply) => {
+                self.record_index(reply);
+                self.memory.lock().deletions.record_reply(subject, &mut reply.body);
+            }
+            Err(GroupCallError::Failed(failure)) => {
+                self.memory.lock().deletions.record_failure(subject, failure)
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// What this session has learned. In a forked child, the thread that holds its lock does not exist, so it is None then.
+    pub fn memory(&self, is_forked: bool) -> Option<Memory> {
+        let memory = if is_forked { self.memory.try_lock()? } else { self.memory.lock() };
+        Some(memory.clone())
+    }
+
+    /// Continues with what an earlier session of this process or of its parent has learned.
+    pub fn inherit(&self, memory: Memory) {
+        *self.memory.lock() = memory;
     }
 
     /// The call for a request, for callers that send it themselves.
@@ -188,16 +226,21 @@ impl Session {
         self.login.lock().ticket().cloned()
     }
 
-    /// C_Login. If no member can be reached, the PIN is kept and the function succeeds, because libp11, and
-    /// therefore nginx and Apache, never retry a failed C_Login. Replaces a login that the group does not
-    /// accept any more, and a pending one with another PIN.
+    /// C_Login. If no member can be reached, a PIN that one has accepted before is kept and the function succeeds,
+    /// because libp11, and therefore the workers of nginx and Apache, never retry a failed C_Login. Replaces a login
+    /// that the group does not accept any more, and a pending one with another PIN.
     pub async fn log_in(&self, group: &impl SendRequest, role: Role, pin: &[u8]) -> CallResult<()> {
         self.revalidate_login(group).await;
         let pin_login = Arc::new(PinLogin::new(role, pin));
         let replaced = self.login.lock().check_replaceable(&pin_login)?;
         let next = match self.request_ticket(group, &pin_login).await {
             Ok(ticket) => Login::logged_in(ticket),
-            Err(error) if error.is_temporary() => Login::Pending(pin_login.clone()),
+            Err(error) if error.is_temporary() => {
+                if !self.memory.lock().accepted_pins.contains(&pin_login) {
+                    return Err(error);
+                }
+                Login::Pending(pin_login.clone())
+            }
             Err(error) => {
                 if let Some(replaced) = replaced {
                     self.end_login_if(group, |login| login.is_pending(&replaced));
@@ -229,9 +272,13 @@ impl Session {
         }
     }
 
-    /// Replaces the ticket after the PIN was changed.
-    pub fn replace_ticket(&self, ticket: Ticket) {
-        *self.login.lock() = Login::logged_in(ticket);
+    /// Records that this client has changed a PIN. A client that is logged in gets a ticket for the new one.
+    pub fn record_new_pin(&self, role: Role, pin: &[u8], ticket: Option<Ticket>) {
+        let salt = self.ids.lock().client.map_or(0, |client| client.nonce);
+        self.memory.lock().accepted_pins.insert(role, pin, salt);
+        if let Some(ticket) = ticket {
+            *self.login.lock() = Login::logged_in(ticket);
+        }
     }
 
     /// The ticket for the next call, after a login if one is pending or the PIN is kept.
@@ -320,7 +367,7 @@ impl Session {
         let login = PinLogin::new(Role::User, &kept.pin.0);
         let ticket = self.request_ticket(group, &login).await;
         match &ticket {
-            Ok(ticket) => self.replace_ticket(ticket.clone()),
+            Ok(ticket) => *self.login.lock() = Login::logged_in(ticket.clone()),
             // Without a request id, the PIN was not sent.
             Err(error) if is_final(error) && login.request_id.get().is_some() => {
                 kept.refusal.get_or_init(|| error.clone().into());
@@ -334,10 +381,21 @@ impl Session {
         let next = self.open_change(group).await?.change.request;
         let attempt = *login.request_id.get_or_init(|| next);
         let request = SlotRequest::Login { role: login.role, pin: login.pin.clone(), attempt };
-        Ok(self.send(group, self.ticket(), request, CallClass::Slow).await?.ticket()?)
+        let reply = self.send(group, self.ticket(), request, CallClass::Slow).await;
+        let accepted = &mut self.memory.lock().accepted_pins;
+        match &reply {
+            Ok(_) => accepted.insert(login.role, &login.pin.0, attempt.client.nonce),
+            Err(error) if is_final(error) && accepted.contains(login) => accepted.remove(login.role),
+            Err(_) => {}
+        }
+        Ok(reply?.ticket()?)
     }
 
+    /// The group has rejected this ticket, so its PIN is no longer valid either.
     fn end_login(&self, group: &impl SendRequest, ticket: &Ticket) {
+        if self.ticket().as_ref() == Some(ticket) {
+            self.memory.lock().accepted_pins.remove(ticket.role);
+        }
         self.end_login_if(group, |login| login.ticket() == Some(ticket));
     }
 

@@ -51,9 +51,14 @@ fn a_thousand_tokens_are_listed_with_one_call_and_inherited_by_a_child() {
 
 #[test]
 fn a_login_to_a_partition_waits_for_a_member_and_for_its_grant() {
-    let members = [SimulatedMember::new(Behaviour::Fails(&FailureKind::NoQuorum))];
-    let module = module(&members);
-    let handle = module.open_session(PartitionId(7).slot_id(), CKF_SERIAL_SESSION).expect("opens");
+    let members = [SimulatedMember::new(THOUSAND)];
+    let (earlier, module) = (module(&members), module(&members));
+    let open =
+        |module: &Module| module.open_session(PartitionId(7).slot_id(), CKF_SERIAL_SESSION).expect("opens");
+    earlier.login(open(&earlier), CKU_USER, Some(b"1234")).expect("logs in");
+    module.inherit_memories(&earlier.memories(false));
+    members[0].set_behaviour(Behaviour::Fails(&FailureKind::NoQuorum));
+    let handle = open(&module);
     module.login(handle, CKU_USER, Some(b"1234")).expect("is pending");
     assert_eq!(module.slots(true, true), [0]);
     let session = module.session(handle).expect("is open");

@@ -87,6 +87,7 @@ impl CommandRunner {
                 format_done(module.login(session()?, CKU_USER, words.get(2).unwrap_or(&self.pin.as_str())))
             }
             "login-so" => format_done(module.login(session()?, CKU_SO, words.get(2)?)),
+            "restart" => format_done(module.finalize().and_then(|()| module.initialize())),
             "logout" => format_done(module.logout(session()?)),
             "aes" => format_value(module.aes(session()?, is_token_object()?, words.get(3)?)),
             "ec" => format_value(module.ec(session()?, is_token_object()?, words.get(3)?)),

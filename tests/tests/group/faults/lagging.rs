@@ -66,11 +66,49 @@ async fn search_without_a_quorum_has_the_result_of_the_newest_state() {
     Target::group_as("older", &group, "older.toml", 3..4, "");
     let older = group.members[3].dir.join("sock");
     Target::group_as("both", &group, "both.toml", 2..4, &format!("weights = {{ {older:?} = 0 }}"));
-    for (config, label, count) in [("older", "new", 1), ("newest", "deleted", 0), ("both", "deleted", 0)] {
+    let search = |config: &str, label: &str| {
         let (mut process, session) = log_in(&group.path(&format!("{config}.toml")));
-        let found: Vec<u64> =
-            serde_json::from_str(&process.request_ok(&format!("find {session} {label}"))).expect("is a list");
-        assert_eq!(found.len(), count, "{label} at {config}");
+        process.request(&format!("find {session} {label}"))
+    };
+    assert!(search("older", "new").starts_with("ok [") && search("older", "new") != "ok []");
+    for (config, label) in [("newest", "deleted"), ("both", "deleted"), ("both", "unknown")] {
+        let answer = search(config, label);
+        assert!(answer.starts_with("error 0x30"), "{label} at {config}: {answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn process_that_has_learned_of_a_deletion_uses_only_other_keys_at_a_member_that_missed_it() {
+    let mut group = Group::form(&[Embedded; 3]).await;
+    set_user_pin(&group).await;
+    Target::group_as("all", &group, "client.toml", 0..3, "");
+    let start = || log_in(&group.path("client.toml"));
+    let (mut deleting, mut using, mut searching, mut unaware) = (start(), start(), start(), start());
+    let [deleted, other] =
+        ["deleted", "other"].map(|label| deleting.0.request_ok(&format!("aes {} token {label}", deleting.1)));
+    for (process, session) in [&mut using, &mut searching] {
+        assert_eq!(process.request_ok(&format!("find {session} deleted")), format!("[{deleted}]"));
+    }
+    group.wait_applied().await;
+    group.stop(2).await;
+    deleting.0.request_ok(&format!("destroy {} {deleted}", deleting.1));
+    assert_eq!(using.0.request_error(&format!("encrypt {} {deleted}", using.1)), "0x60");
+    assert_eq!(searching.0.request_ok(&format!("find {} deleted", searching.1)), "[]");
+    group.kill(0);
+    group.kill(1);
+    group.start(2).await;
+
+    unaware.0.request_ok(&format!("encrypt {} {deleted}", unaware.1));
+    deleting.0.request_ok("restart");
+    deleting.1 = deleting.0.login();
+    for (process, session) in [&mut deleting, &mut using, &mut searching] {
+        assert_eq!(
+            process.request_error(&format!("encrypt {session} {deleted}")),
+            "0x60",
+            "CKR_KEY_HANDLE_INVALID"
+        );
+        assert_eq!(process.request_error(&format!("find {session} deleted")), "0x30", "CKR_DEVICE_ERROR");
+        process.request_ok(&format!("encrypt {session} {other}"));
     }
 }
 

@@ -81,17 +81,24 @@ async fn unanswered_login_is_executed_later() {
     let mut first = start();
     let session = first.login();
     let key = first.request_ok(&format!("ec {session} token later"));
-    let (mut correct, mut wrong, mut logged_out, mut corrected) = (start(), start(), start(), start());
-    let sessions = [&mut correct, &mut wrong, &mut logged_out, &mut corrected]
+    let (mut correct, mut new, mut logged_out, mut corrected) = (start(), start(), start(), start());
+    for application in [&mut correct, &mut logged_out, &mut corrected] {
+        application.login();
+        application.request_ok("restart");
+    }
+    let sessions = [&mut correct, &mut new, &mut logged_out, &mut corrected]
         .map(|application| application.request_ok("open"));
     (0..2).for_each(|index| group.kill(index));
 
     // libp11 does not retry a failed C_Login.
     correct.send(&format!("login {}", sessions[0]));
-    wrong.send(&format!("login {} no-such-pin", sessions[1]));
     logged_out.send(&format!("login {}", sessions[2]));
-    corrected.send(&format!("login {} no-such-pin", sessions[3]));
-    for application in [&mut correct, &mut wrong, &mut logged_out, &mut corrected] {
+    let unchecked = [
+        new.request_error(&format!("login {}", sessions[1])),
+        corrected.request_error(&format!("login {} no-such-pin", sessions[3])),
+    ];
+    assert_eq!(unchecked, ["0x32"; 2], "CKR_DEVICE_REMOVED, because no member has accepted these PINs");
+    for application in [&mut correct, &mut logged_out] {
         application.receive_ok("login");
     }
     corrected.request_ok(&format!("login {}", sessions[3]));
@@ -111,8 +118,7 @@ async fn unanswered_login_is_executed_later() {
     group.wait_in_sync().await;
     correct.request_ok(&format!("sign {} {key}", sessions[0]));
     corrected.request_ok(&format!("sign {} {key}", sessions[3]));
-    assert_eq!(wrong.request_error(&format!("find {} later", sessions[1])), NOT_LOGGED_IN);
-    wrong.login();
+    new.login();
     assert!(
         logged_out.request(&format!("sign {} {key}", sessions[2])).starts_with("error"),
         "C_Logout discards the PIN"

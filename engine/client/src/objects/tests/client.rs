@@ -180,3 +180,38 @@ fn client_that_the_group_has_dropped_gets_a_new_identity() {
     assert_eq!(poll_once(client.delete(ObjectId(2))), Ok(()));
     assert_eq!(*client.requests.calls.lock(), ["Info", "Login", "Destroy2", "Info", "Destroy2"]);
 }
+
+/// A member without a quorum, whose only object is a certificate with the id 1.
+struct Isolated;
+
+impl SendRequest for Isolated {
+    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        let ClientRequest::Slot(call) = &request else { panic!("{request:?}") };
+        let SlotRequest::Find { template, .. } = &call.request else {
+            return Logins::default().send(request).await;
+        };
+        let is_match = *template == [(AttributeType::ID, AttributeValue::Bytes(vec![1]))].into();
+        let found =
+            SlotAnswer::Found { objects: Vec::from_iter(is_match.then_some(ObjectId(1))), more: false };
+        Ok(Answer::Slot(Box::new(SlotReply { may_be_stale: true, ..SlotReply::new(LogIndex(1), found) })))
+    }
+}
+
+#[test]
+fn unconfirmed_search_for_a_key_fails_only_if_no_object_has_its_name() {
+    let client = ObjectClient::new(Isolated, 9).with_pin(SecretBytes(b"1234".to_vec().into()));
+    let find = |class: ObjectClass, id| {
+        let class = (AttributeType::CLASS, AttributeValue::Number(class.number()));
+        let template = [class, (AttributeType::ID, AttributeValue::Bytes(vec![id]))].into();
+        poll_once(client.find(&template, None)).map(|(found, _)| found.len()).map_err(|failure| failure.kind)
+    };
+    assert_eq!(find(ObjectClass::PrivateKey, 2), Err(FailureKind::NoQuorum));
+    assert_eq!([find(ObjectClass::PrivateKey, 1), find(ObjectClass::Certificate, 2)], [Ok(0), Ok(0)]);
+}
+
+#[test]
+fn id_of_a_deleted_object_works_again_once_a_quorum_has_found_it() {
+    let client = user(&[(3, FailureKind::NotFound)]);
+    assert_eq!([read(&client), read(&client), read(&client)], [Err(FailureKind::NotFound), Ok(()), Ok(())]);
+    assert_eq!(*client.requests.calls.lock(), ["Info", "Login", "Read2", "Read2", "Find2", "Read2", "Read2"]);
+}

@@ -13,7 +13,7 @@ pub struct AttributeType(pub u64);
 
 /// The value of an attribute, by its PKCS#11 type. The order of the variants is the log format: add new ones
 /// at the end.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AttributeValue {
     /// CK_BBOOL
     Bool(bool),
