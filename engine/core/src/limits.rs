@@ -60,6 +60,10 @@ pub const CLIENTS_MAX: usize = 4096;
 pub const OUTCOMES_PER_CLIENT_MAX: usize = 1024;
 /// Applications that may have a certificate.
 pub const APPLICATIONS_MAX: usize = 1024;
+/// The revoked TLS keys that a group remembers.
+pub const RETIRED_TLS_KEYS_MAX: usize = 16_384;
+/// The labels of keys that have left their partitions, as far as a group remembers them.
+pub const RETIRED_LABELS_MAX: usize = 16_384;
 /// Length of an application's name, bytes.
 pub const APPLICATION_NAME_MAX_BYTES: usize = 64;
 /// Invitations that may be open at once.

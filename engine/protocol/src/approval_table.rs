@@ -82,7 +82,7 @@ impl ClientRequest {
                 }
                 M::Enroll(_, enrollment) => Some(Guarded::Enrollment(enrollment)),
                 M::Settings | M::Operators | M::ReadOnlyOperators | M::OperatorRoles | M::Quotas => None,
-                M::Places | M::Partitions | M::ClientDetails => None,
+                M::Places | M::Partitions | M::ClientDetails | M::Retired => None,
             },
             Self::KeyCopy(step) => match &**step {
                 K::Export { target, objects } => action(A::Copy(objects.clone(), target.group)),

@@ -386,6 +386,8 @@ pub enum Answer {
     OperatorRoles(std::collections::BTreeMap<Name, keyraft_core::domain::OperatorRole>),
     /// The answer to Audit.
     Audit(super::AuditAnswer),
+    /// The answer to [`ManagementRequest::Retired`].
+    Retired(keyraft_core::domain::Retired),
 }
 
 /// The action of `synchronize` for one object on one member.

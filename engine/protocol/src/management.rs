@@ -58,6 +58,8 @@ pub enum ManagementRequest {
     ClientDetails,
     /// The roles of the operators, at the read index.
     OperatorRoles,
+    /// The revoked TLS keys, and the labels that keys have left, at the read index.
+    Retired,
 }
 
 /// A client's new certificate.

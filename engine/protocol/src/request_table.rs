@@ -162,6 +162,7 @@ impl ClientRequest {
                     listing(Base)
                 }
                 ManagementRequest::ReadOnlyOperators => listing(ReadOnlyOperators),
+                ManagementRequest::Retired => listing(Retirements),
                 ManagementRequest::OperatorRoles => listing(OperatorRoles),
                 ManagementRequest::Places => diagnostic(Places),
             },

@@ -154,6 +154,7 @@ requests! {
     settings() -> GroupSettings = R::Management(ManagementRequest::Settings.into()), A::Settings(all) => *all;
     client_details() -> BTreeMap<Name, ClientDetails> =
         R::Management(ManagementRequest::ClientDetails.into()), A::ClientDetails(rows) => rows;
+    retired() -> keyraft_core::domain::Retired = R::Management(ManagementRequest::Retired.into()), A::Retired(all) => all;
     quotas() -> Vec<QuotaRow> = R::Management(ManagementRequest::Quotas.into()), A::Quotas(rows) => rows;
     partitions() -> Vec<super::PartitionRow> =
         R::Management(ManagementRequest::Partitions.into()), A::Partitions(rows) => rows;

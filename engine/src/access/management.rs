@@ -76,6 +76,10 @@ impl Access {
                     names.filter_map(|name| Some((name.clone(), state.operator_role(name).ok()?))).collect()
                 })))
             }
+            ManagementRequest::Retired => {
+                self.quorum.wait_read_index_with_retry().await?;
+                Ok(Answer::Retired(self.cx.state.read(State::retired)))
+            }
             ManagementRequest::Quotas => self.quotas.list_quotas().await,
             ManagementRequest::Operators | ManagementRequest::ReadOnlyOperators => {
                 let all = matches!(request, ManagementRequest::Operators);
@@ -136,6 +140,9 @@ impl Access {
             && from != to
         {
             self.check_moved_keys(from, objects, to).await?;
+            if let Ok(from) = self.cx.state.read(|state| state.partition_named(from).map(|(id, _)| id)) {
+                Box::pin(self.keyring.retire_labels(keyraft_state::Author::operator(from), objects)).await?;
+            }
         }
         if matches!(change, ManagementChange::Partition(_, PartitionChange::Purge(_))) {
             self.cx.check_no_conflicts()?;

@@ -4,6 +4,7 @@ mod dependencies; // what only some members have (pure)
 mod exclusions; // the members that do not get a new key (pure)
 mod generations; // the generations that requests use
 mod lock_status; // whether a locked group keeps its promise (pure)
+mod retirements; // records the labels that keys leave
 mod smk_status; // the generations in `status` (pure)
 mod waiting; // waits until a generation is imported
 

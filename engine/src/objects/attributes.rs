@@ -216,6 +216,9 @@ impl Objects {
             if grows {
                 self.quotas.assign_owner(std::slice::from_mut(&mut object), &permit.author())?;
             }
+            if before.bytes(A::LABEL) != content.record.bytes(A::LABEL) {
+                Box::pin(self.keyring.retire_labels(permit.author(), &[swap.object])).await?;
+            }
             let locks = !was_locked && content.locked_smk().is_some();
             let change = match locks || usages::permits_less(&before, &content.record) {
                 true => ObjectChange::Restrict { object, locks },

@@ -30,6 +30,7 @@ impl Objects {
             None => ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
         };
         let remove = Command::of_objects(request, permit.author(), removal);
+        Box::pin(self.keyring.retire_labels(permit.author(), &[object])).await?;
         failpoints::point("delete.checked").await;
         let state = match self.cx.repeated(&request)? {
             Some(state) => state,

@@ -92,6 +92,7 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
                 ObjectChange::Value(write) => state.write_value(&request, &author, write),
             }
         }
+        Command::RetireLabels(author, labels) => state.retire_labels(&author, labels),
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
         Command::AgeKept { since, elapsed_ms } => Ok(state.age_kept(since, elapsed_ms)),
         Command::SetOption(option) => state.set_option(index, option),

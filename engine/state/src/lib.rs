@@ -16,6 +16,7 @@ mod members; // members, invitations and the in-sync set
 mod objects; // objects
 mod partitions; // partitions and their objects
 pub mod raft; // openraft's types
+mod retirements; // revoked TLS keys, and labels that keys have left
 mod shared; // deserializes maps
 mod smk; // generations of the SMK, and locked groups
 pub mod store; // what Raft needs of a store
@@ -211,6 +212,7 @@ pub struct State {
     quotas: Quotas,
     deleted: objects::deleted::Deleted,
     tombstones: objects::tombstones::Tombstones,
+    retirements: retirements::Retirements,
     erasure: Erasure,
     backups: objects::backups::Backups,
     values: objects::values::Values,

@@ -236,7 +236,7 @@ fn of_management(request: &ManagementRequest) -> Coverage {
         | R::ReadOnlyOperators
         | R::ClientDetails => READS,
         R::AddOperator { .. } => CERTIFIES,
-        R::OperatorRoles => READS,
+        R::OperatorRoles | R::Retired => READS,
         R::Certify { .. } | R::Enroll(..) => Missing("'client add' is drawn only without options"),
     }
 }

@@ -8,11 +8,12 @@ use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
 use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_core::domain::{
-    AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, OPTIONS, OptionValue, Principal, Resource,
-    Server, UNLIMITED, has_usage,
+    AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS, OptionValue,
+    Principal, Resource, Server, UNLIMITED, has_usage,
 };
 
-/// Print the group's present state as a file for 'keyraft apply'. It has no secrets, and is not a backup
+/// Print the group's present state as a file for 'keyraft apply'. It has no secrets, generates no keys, and is not a
+/// backup
 #[derive(Debug, Args)]
 pub struct Export {}
 
@@ -120,14 +121,23 @@ fn partition(
     for namesakes in keys.chunk_by(|a, b| label_of(a) == label_of(b)) {
         let first = namesakes[0];
         if let Some(name) = ring_of(first) {
-            let ring =
-                table.key_rings.entry(name).or_insert(RingTable { generate: None, protected: Some(true) });
+            let ring = table.key_rings.entry(name).or_insert(RingTable {
+                generate: Some(false),
+                replaces: None,
+                protected: Some(true),
+            });
             ring.protected = ring.protected.filter(|_| namesakes.iter().all(|key| protection(key).is_some()));
         } else if let Some((label, declared)) = key(first).filter(|_| namesakes.len() == 1) {
             // Protection implies it, so only an exception is written.
             let audit_uses =
                 Some(contents.is_recorded(first)).filter(|is_on| *is_on != protection(first).is_some());
-            table.keys.insert(label, KeyTable { protected: protection(first), audit_uses, ..declared });
+            // The file must not let its readers test guesses of a secret.
+            let fingerprint = match contents.fingerprints.get(&first.object) {
+                Some(KeyFingerprint::Public(fingerprint)) => Some(fingerprint.to_string()),
+                _ => None,
+            };
+            let (protected, generate) = (protection(first), fingerprint.is_none().then_some(false));
+            table.keys.insert(label, KeyTable { protected, audit_uses, fingerprint, generate, ..declared });
         } else {
             left_out += namesakes.len();
         }
@@ -158,10 +168,8 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
         extractable: unless(false, A::EXTRACTABLE),
         sensitive: unless(true, A::SENSITIVE),
         modifiable: unless(true, A::MODIFIABLE),
-        protected: None,
-        audit_uses: None,
-        generate: None,
         only: (!is_usual).then_some(only),
+        ..KeyTable::default()
     };
     Some((label, table))
 }

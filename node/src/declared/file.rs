@@ -67,11 +67,14 @@ tables! {
         protected: Option<bool>,
         audit_uses: Option<bool>,
         only: Option<Vec<String>>,
+        fingerprint: Option<String>,
         generate: Option<bool>,
+        replaces: Option<u64>,
     }
     /// `[partitions.NAME.key_rings.NAME]`
     RingTable {
         generate: Option<bool>,
+        replaces: Option<u64>,
         protected: Option<bool>,
     }
     /// `[clients.NAME]`

@@ -3,13 +3,14 @@
 use super::file::{Declared, PartitionTable};
 use crate::command::diagnose::audit::uses::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
+use crate::command::key::fingerprint;
 use crate::command::prelude::*;
 use crate::setup::machine_client;
 use keyraft::operations::clients::quotas_of;
 use keyraft::operations::key_rings::{ID_PREFIX, version_of};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, ObjectClass, Principal,
-    Resource,
+    AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, KeyFingerprint,
+    NoFingerprint, ObjectClass, Principal, Resource, Retired,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;
@@ -23,6 +24,8 @@ pub struct Present {
     pub(super) details: BTreeMap<Name, ClientDetails>,
     pub(super) quotas: Vec<QuotaRow>,
     pub(super) is_locked: bool,
+    /// Only for a file.
+    pub(super) retired: Retired,
 }
 
 pub(super) struct Partition {
@@ -37,6 +40,8 @@ pub(super) struct Contents {
     named: BTreeMap<(A, Vec<u8>), Vec<ObjectRow>>,
     /// For an export: all secret and private keys.
     pub keys: Vec<ObjectRow>,
+    /// Those of `keys`, or of the keys for which the file names one.
+    pub fingerprints: BTreeMap<ObjectId, KeyFingerprint>,
     pub protected: BTreeSet<ObjectId>,
     pub deleted: Vec<ObjectRow>,
     pub refuses_unlocked: bool,
@@ -49,7 +54,16 @@ impl Present {
         let empty = |row: PartitionRow| (row.name.clone(), Partition { row, contents: Contents::default() });
         let (partitions, (clients, details, quotas)) =
             (rows.into_iter().map(empty).collect(), Default::default());
-        Self { status, settings, partitions, clients, details, quotas, is_locked: false }
+        Self {
+            status,
+            settings,
+            partitions,
+            clients,
+            details,
+            quotas,
+            is_locked: false,
+            retired: Retired::default(),
+        }
     }
 
     /// With a file, it reads only the objects that the file names.
@@ -80,6 +94,11 @@ impl Present {
             contents.protected.extend(objects.protected().await?);
             contents.refuses_unlocked =
                 present.is_locked && objects.locks(&[]).await?.is_some_and(|locks| locks.refuses_unlocked);
+        }
+        // This comes last, so that it has every key and client that has left before it was looked for.
+        if file.is_some() {
+            present.retired =
+                client.request_if_allowed(&present.status, typed::retired()).await?.unwrap_or_default();
         }
         Ok(present)
     }
@@ -146,6 +165,25 @@ impl Contents {
         if self.named.values().any(|rows| !rows.iter().any(|row| row.class.is_resident())) {
             self.deleted = objects.deleted().await?.iter().map(output::deleted_row).collect();
         }
+        let pinned = table.keys.iter().filter(|(_, key)| key.fingerprint.is_some());
+        let rows = pinned.flat_map(|(label, _)| self.with(A::LABEL, label.as_bytes()));
+        let ids = rows.filter(|row| row.class.is_resident()).map(|row| row.object).collect();
+        self.read_fingerprints(objects, ids).await?;
+        // The key may well be the right one, so this is no fault of the file.
+        for (object, fingerprint) in &self.fingerprints {
+            if let Err(why @ (NoFingerprint::Token(_) | NoFingerprint::Gone | NoFingerprint::OlderGroup)) =
+                fingerprint.value()
+            {
+                let what = format!("the fingerprint of object {object} cannot be compared, because {why}");
+                return Err(CommandError::new(Exit::TryAgain, what, "see 'keyraft status', and try again"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_fingerprints(&mut self, objects: &Objects<'_>, ids: Vec<ObjectId>) -> Result<()> {
+        let found = fingerprint::fetch(objects, &ids).await?;
+        self.fingerprints = ids.into_iter().zip(found).collect();
         Ok(())
     }
 
@@ -154,7 +192,8 @@ impl Contents {
             self.keys
                 .extend(objects.list(&[(A::CLASS, V::Number(class.number()))].into(), usize::MAX).await?.0);
         }
-        Ok(())
+        let ids = self.keys.iter().filter(|key| ring_of(key).is_none()).map(|key| key.object).collect();
+        self.read_fingerprints(objects, ids).await
     }
 }
 

@@ -59,8 +59,16 @@ fn file_is_applied_once_and_its_export_builds_an_equal_group() {
     assert_eq!(member.json("apply f.toml")["changes"][1]["detail"], "login pin -> certificate");
     member.json("key-ring rotate orders --partition tls");
     let other = member_with(&export(&member));
+    other.expect_error("apply f.toml --prune --out out", 4, "lacks this key");
+    let without_identities = |member| {
+        let is_identity = |line: &&str| line.starts_with("fingerprint = ") || *line == "generate = false";
+        Vec::from_iter(export(member).lines().filter(|line| !is_identity(line))).join("\n")
+    };
+    declare(&other, &without_identities(&member));
     other.json("apply f.toml --prune --out out");
-    assert_eq!(export(&other), export(&member));
+    assert_eq!(without_identities(&other), without_identities(&member));
+    declare(&other, &export(&member));
+    other.expect_error("apply f.toml", 4, "fingerprint");
     for options in ["", "--label twice", "--label twice --allow-duplicate", "--label a\"b'c\\ --only encrypt"]
     {
         member.json(&format!("key create aes:128 {options}"));
@@ -187,4 +195,96 @@ fn remote_operator_without_storage_adds_a_usable_client() {
     member.expect_error("apply f.toml --prune", 4, "another TLS key");
     declare(&member, &files[0].replace("clients.app", "clients.another"));
     member.expect_error("apply f.toml --dry-run", 4, "the client app has this TLS key");
+}
+
+/// Expects a refusal, and returns the line that it offers for the file.
+fn offered_replacement(member: &Member, why: &str) -> String {
+    let output = member.run("apply f.toml", b"");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(4) && error.contains(why), "{output:?}");
+    error[error.find("replaces = ").expect(&error)..].lines().next().expect("is a line").into()
+}
+
+/// No command changes a label.
+fn rename(member: &Member) {
+    use keyraft_core::domain::{AttributeType, AttributeValue, ObjectId};
+    let object = ObjectId(member.json("key show k --partition p")["object"].as_u64().expect("has an id"));
+    tokio::runtime::Runtime::new().expect("starts").block_on(async {
+        let socket = keyraft_node::engine::SocketClient::new(member.path("sock"));
+        let client = keyraft_node::member_client::Requests::new(&socket, Duration::from_secs(20));
+        let objects =
+            client.objects().expect("is a client").in_partition_named(&"p".parse().expect("is a name")).await;
+        let label = [(AttributeType::LABEL, AttributeValue::Bytes(b"renamed".into()))].into();
+        objects.expect("exists").set_attributes(object, &label).await.expect("is changed");
+    });
+}
+
+#[test]
+fn no_key_is_generated_where_one_has_left_unless_the_file_names_it() {
+    let file =
+        "[partitions.other]\n[partitions.p]\nkeep_deleted = 'off'\n[partitions.p.keys.k]\ntype = 'aes:256'\n";
+    let member = member_with(file);
+    member.json("apply f.toml");
+    let mut offers = Vec::new();
+    for lines in [
+        "key move k --partition p --to other",
+        "key delete k --partition p",
+        "rename; key delete renamed --partition p",
+        "key delete k --partition p; partition delete p",
+        "partition set p --keep-deleted 1d; key delete k --partition p; key purge k --partition p",
+    ] {
+        let exported = export(&member);
+        let fingerprint = member.json("key show k --partition p")["fingerprint"].take();
+        assert!(exported.contains(&format!("fingerprint = {fingerprint}")), "{exported}");
+        lines
+            .split("; ")
+            .for_each(|line| if line == "rename" { rename(&member) } else { drop(member.json(line)) });
+        // The file has the replacement of the round before.
+        let offer = offered_replacement(&member, "was deleted, moved or renamed");
+        assert!(!offers.contains(&offer), "{lines}");
+        declare(&member, &exported);
+        member.expect_error("apply f.toml", 4, "by its fingerprint");
+        declare(&member, &format!("{file}{offer}"));
+        member.json("apply f.toml");
+        assert_ne!(member.json("key show k --partition p")["fingerprint"], fingerprint);
+        assert_eq!(member.json("apply f.toml")["differs"], false);
+        offers.push(offer);
+    }
+
+    declare(&member, "[partitions.p.key_rings.r]\n");
+    member.json("apply f.toml");
+    let keys = member.json("key list --partition p");
+    let labels = keys["objects"].as_array().expect("has rows").iter().filter_map(|row| row["label"].as_str());
+    let version = labels.max_by_key(|label| label.len()).expect("is there");
+    member.json(&format!("key delete {version} --partition p"));
+    let offer = offered_replacement(&member, "was deleted, moved or renamed");
+    declare(&member, &format!("[partitions.p.key_rings.r]\n{offer}"));
+    assert_eq!(member.json("apply f.toml")["changes"][0]["kind"], "key-ring");
+}
+
+#[test]
+fn revoked_tls_key_returns_only_if_the_file_names_it_and_only_once() {
+    let key = rcgen::KeyPair::generate().expect("generates");
+    let request = rcgen::CertificateParams::default().serialize_request(&key).expect("signs");
+    let csr = to_pem("CERTIFICATE REQUEST", request.der());
+    let file = format!(
+        "[clients.web]\ngrants = [{{ partition = 'default', role = 'user' }}]\ncsr = '''\n{csr}'''\n"
+    );
+    let member = member_with(&file);
+    member.json("apply f.toml");
+    member.json("client remove web");
+    let offer = offered_replacement(&member, "this TLS key was revoked");
+    declare(&member, &file.replace("clients.web", "clients.renamed"));
+    member.expect_error("apply f.toml", 4, "this TLS key was revoked");
+    assert_eq!(member.json("client list")["clients"], json!([]));
+
+    declare(&member, &format!("{file}{offer}"));
+    member.json("apply f.toml");
+    assert_eq!(member.json("apply f.toml")["differs"], false);
+    member.json("client remove web");
+    member.expect_error("apply f.toml", 4, "this TLS key was revoked");
+
+    member.json("client add web --out web");
+    declare(&member, &format!("{file}replaces = {}", member.json("client show web")["key"]));
+    member.expect_error("apply f.toml", 4, "this TLS key was revoked");
 }

@@ -64,6 +64,15 @@ pub fn responses() -> Vec<Response> {
         Answer::Approval(ApprovalAnswer::Request(Some(row.into()))),
         Answer::Approval(ApprovalAnswer::Rules(rules)),
         Answer::OperatorRoles([(name(), OperatorRole::BackupOnly)].into()),
+        Answer::Retired(keyraft_core::domain::Retired {
+            tls_keys: [(keyraft_core::domain::Fingerprint([5; 32]), keyraft_core::domain::Revoked::Again)]
+                .into(),
+            labels: [(
+                keyraft_core::domain::LabelDigest::of(&name(), b"web"),
+                keyraft_core::domain::ObjectId(7),
+            )]
+            .into(),
+        }),
     ];
     answers.map(Response::Client).into()
 }

@@ -134,6 +134,7 @@ pub fn requests() -> Vec<ClientRequest> {
         requests.push(ClientRequest::Management(ManagementRequest::Enroll(change, enrollment).into()));
     }
     requests.push(ClientRequest::Management(ManagementRequest::ClientDetails.into()));
+    requests.push(ClientRequest::Management(ManagementRequest::Retired.into()));
     requests
 }
 

@@ -70,8 +70,11 @@ pub fn responses() -> [Response; 5] {
     ]
 }
 
-pub fn commands() -> [Command; 3] {
+pub fn commands() -> [Command; 4] {
+    use keyraft_core::domain::{Fingerprint, LabelDigest, ObjectId, PartitionId};
+    let labels = vec![(LabelDigest(Fingerprint([6; 32])), ObjectId(7))];
     [
+        Command::RetireLabels(keyraft_state::Author::operator(PartitionId::DEFAULT), labels),
         Command::MarkFormed,
         Command::MarkTerm([7; 16]),
         Command::LeaveInSync { member: MEMBER, reason: LeaveReason::HistoryDiffers },

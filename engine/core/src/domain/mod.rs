@@ -18,6 +18,7 @@ pub mod name; // names that operators choose
 pub mod option_table; // options as commands know them
 pub mod options; // the options of a group
 pub mod places; // where members are named, and what former ones have left
+mod retirement; // revoked TLS keys, and labels that keys have left
 pub mod roles; // the roles of members
 pub mod rotation; // the rotation of the SMK
 mod tokens; // mechanisms and capabilities
@@ -81,6 +82,7 @@ pub use options::{
 pub use partition::{ClientRole, PartitionChange, PartitionId, PartitionSettings};
 pub use places::{Place, Places};
 pub use quota::{QuotaUsage, Resource, UNLIMITED};
+pub use retirement::{LabelDigest, Retired, Revoked};
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use rotation::{Recipient, RotationInterval, RotationReason};
 pub use value::{Revision, ValueOutcome};

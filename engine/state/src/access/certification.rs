@@ -49,7 +49,8 @@ impl State {
             return Err(Rejection::NoSuchClient(name));
         }
         if let Some(old) = self.clients.old_keys.get_mut(&name) {
-            old.valid.clear();
+            let revoked = std::mem::take(&mut old.valid);
+            self.retire_unlisted_keys(&name, revoked);
         }
         self.forget_unlisted_keys(&name);
         Ok(())
@@ -101,9 +102,16 @@ impl State {
             .or_insert(OldKeys { first: previous, valid: Vec::new() });
         old.valid.push(previous);
         let kept = if keep_old { OLD_CLIENT_KEYS_MAX } else { 0 };
-        old.valid.drain(..old.valid.len().saturating_sub(kept));
+        let revoked = old.valid.drain(..old.valid.len().saturating_sub(kept)).collect();
+        self.retire_unlisted_keys(&name, revoked);
         self.forget_unlisted_keys(&name);
         Ok(())
+    }
+
+    /// An old key can also be the client's newest one.
+    fn retire_unlisted_keys(&mut self, name: &ApplicationName, mut keys: Vec<Fingerprint>) {
+        keys.retain(|tls| !self.lists_client_key(name, *tls));
+        self.retire_tls_keys(keys);
     }
 }
 

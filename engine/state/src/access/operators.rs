@@ -89,7 +89,9 @@ impl State {
         // The others replace their own keys too, which must not end the invitations of the group.
         let may_invite = self.operator_role(&name)? == OperatorRole::of_group(false)
             || !self.supports(Feature::OperatorRoles);
-        if self.access.operators.insert(name.clone(), tls) != Some(tls) {
+        let previous = self.access.operators.insert(name.clone(), tls);
+        if previous != Some(tls) {
+            self.retire_tls_keys(previous);
             match may_invite {
                 true => self.revoke_what_was_prepared_by(&name),
                 false => self.drop_requests_of(&Principal::of_operator(&name)),
@@ -102,7 +104,8 @@ impl State {
         self.operator_role(&name)?;
         self.remove_approver(&name)?;
         self.access.read_only_operators.remove(&name);
-        self.access.operators.remove(&name);
+        let revoked = self.access.operators.remove(&name);
+        self.retire_tls_keys(revoked);
         self.revoke_what_was_prepared_by(&name);
         self.set_limit(name, None);
         Ok(())

@@ -171,6 +171,8 @@ pub enum Command {
         /// The compared version. Refused if the object was changed in the meantime.
         version: Version,
     },
+    /// Records the labels of keys that this author is about to delete, move or rename.
+    RetireLabels(Author, Vec<(keyraft_core::domain::LabelDigest, ObjectId)>),
     /// Finalizes creations and deletions.
     Finalize {
         /// One per request.

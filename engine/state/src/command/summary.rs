@@ -70,6 +70,7 @@ impl fmt::Display for Command {
             Self::Lock(change) => write!(f, "Lock {change}"),
             Self::Approval(_, change) => write!(f, "Approval {change}"),
             Self::MarkTerm(_) => f.write_str("MarkTerm"),
+            Self::RetireLabels(_, labels) => write!(f, "RetireLabels {}", labels.len()),
             Self::MarkFormed => f.write_str("MarkFormed"),
             Self::SetWeight { member, weight } => write!(f, "SetWeight {member} {weight}"),
             Self::SetPriority { member, priority } => write!(f, "SetPriority {member} {priority}"),

@@ -26,6 +26,7 @@ struct NewerParts {
     recorded_uses: crate::partitions::recorded_uses::RecordedUses,
     erasure: Erasure,
     tombstones: Tombstones,
+    retirements: crate::retirements::Retirements,
     values: Values,
     recovery: RecoveryChanges,
     is_marked_formed: bool,
@@ -33,7 +34,8 @@ struct NewerParts {
 
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
-    6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits
+    6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
+    20 => retirements
 });
 
 impl NewerParts {
@@ -45,6 +47,7 @@ impl NewerParts {
             recorded_uses: state.recorded_uses.clone(),
             erasure: state.erasure.clone(),
             tombstones: state.tombstones.clone(),
+            retirements: state.retirements.clone(),
             values: state.values.clone(),
             recovery: state.recovery.clone(),
             is_marked_formed: state.is_marked_formed,
@@ -59,6 +62,7 @@ impl NewerParts {
             recorded_uses: state.recorded_uses,
             erasure: state.erasure,
             tombstones: state.tombstones,
+            retirements: state.retirements,
             values: state.values,
             recovery: state.recovery,
             is_marked_formed: state.is_marked_formed,
@@ -99,6 +103,7 @@ released_parts! {
         },
         clients: Clients { details, old_keys },
         partitions: Partitions { all: partitions, last: last_partition, placements, grants },
+        retirements: _,
         pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
     },
     Base: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),

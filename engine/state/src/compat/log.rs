@@ -159,6 +159,7 @@ log_format! {
     42 MarkTerm(random) needs Histories;
     43 MarkFormed {} needs Formation;
     44 Approval(at, change) needs Approvals;
+    45 RetireLabels(author, labels) needs Retirements;
 }
 
 keyraft_core::released_variants! {

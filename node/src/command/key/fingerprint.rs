@@ -28,7 +28,7 @@ pub(crate) async fn add_to_list(objects: &Objects<'_>, view: &mut CommandOutput)
 }
 
 /// Asks the other members in sync for those that the first one's token has not computed.
-async fn fetch(objects: &Objects<'_>, ids: &[ObjectId]) -> Result<Vec<KeyFingerprint>> {
+pub(crate) async fn fetch(objects: &Objects<'_>, ids: &[ObjectId]) -> Result<Vec<KeyFingerprint>> {
     let needs_other_token = |found: &KeyFingerprint| matches!(found.value(), Err(NoFingerprint::Token(_)));
     let mut all = objects.fingerprints(ids).await?;
     if !all.iter().any(needs_other_token) {

@@ -10,7 +10,7 @@ use keyraft::operations::clients::quotas_of;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     CertificateUse, ClientChange, ClientRole, Fingerprint, KeyDefaults, LoginMethod, ManagementChange,
-    NewClient, PartitionChange, Principal, Resource,
+    NewClient, PartitionChange, Principal, Resource, Revoked,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
@@ -164,6 +164,7 @@ impl Planner<'_> {
             login,
             keys,
         };
+        self.check_not_revoked(&client)?;
         let request = match &client.own_key {
             Some(key) => self.enrollment(&client, key, EnrollmentPurpose::Add(new))?,
             None => Request::AddClient { name: name.clone(), new, is_for_kmip: table.kmip },
@@ -177,6 +178,25 @@ impl Planner<'_> {
             ));
         }
         Ok((partition, role))
+    }
+
+    /// Refuses a TLS key that was revoked, unless the file names it as the one that it replaces. That works only once,
+    /// because the unchanged file would otherwise undo every later revocation too.
+    fn check_not_revoked(&self, client: &Application<'_>) -> Planned {
+        let Some(OwnKey { tls, .. }) = &client.own_key else { return Ok(()) };
+        let (named, is_new) = (hex(&tls.0), !self.group.clients.contains_key(&client.name));
+        let help = "give the client a new key, or take it out of the file";
+        let help = match self.group.retired.tls_keys.get(tls) {
+            None => return Ok(()),
+            Some(Revoked::Once) if is_new && client.table.replaces.as_ref() == Some(&named) => return Ok(()),
+            Some(Revoked::Once) if is_new => {
+                format!("{help}. To admit the key again, add replaces = \"{named}\"")
+            }
+            Some(_) => {
+                format!("{help}. Only 'keyraft client add' and 'keyraft client renew' admit the key again")
+            }
+        };
+        Err(client.at.refused("this TLS key was revoked", help))
     }
 
     fn enrollment(
@@ -242,6 +262,9 @@ impl Planner<'_> {
                 "take an outdated csr or certificate out of the file. For a new one, add replaces = \"{present}\""
             );
             return Err(client.at.refused("the group has another TLS key for this client", help));
+        }
+        if key.tls != row.tls {
+            self.check_not_revoked(client)?;
         }
         if key.tls != row.tls || key.expires > self.group.details.get(&row.name).and_then(|it| it.expires()) {
             let purpose = EnrollmentPurpose::Renew { overlap_seconds: OVERLAP_DAYS * 86_400 };

@@ -12,8 +12,8 @@ use crate::output::describe_object;
 use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ClientId, Feature, FipsMixed, KeyAlgorithm, LogIndex,
-    PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys, can_have_usage,
+    AttributeType as A, AttributeValue as V, ClientId, Feature, FipsMixed, KeyAlgorithm, LabelDigest,
+    LogIndex, PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys, can_have_usage,
 };
 use std::collections::BTreeSet;
 
@@ -59,6 +59,7 @@ impl Planner<'_> {
                 check_generation(&at, ring.generate)?;
                 self.check_support(&at, KeyAlgorithm::Aes { bits: 256 })?;
                 target.admit(&at, (A::ID, id.as_bytes()), 1)?;
+                self.check_succession(&at, (target.name, &id), ring.replaces)?;
                 let (protect, partition) = (ring.protected == Some(true), target.name.clone());
                 let request =
                     Request::CreateRing { ring: RingName { name: name.clone(), partition }, protect };
@@ -102,22 +103,35 @@ impl Planner<'_> {
 
     fn put_key(&mut self, at: &KeyPath, label: &str, table: &KeyTable, target: &mut Target<'_>) -> Planned {
         let (algorithm, traits) = parse(at, label, table)?;
+        let fingerprint = at.parse("fingerprint", &table.fingerprint, parse_fingerprint)?;
         let (rows, shown) =
             (target.contents.with(A::LABEL, label.as_bytes()), format!("{}/{label}", target.name));
         match Vec::from_iter(rows.iter().filter(|row| row.class.is_resident()))[..] {
             [] => {
+                if fingerprint.is_some() {
+                    let help = "restore or import it, or move it back. For a new key, remove the fingerprint";
+                    return Err(at.refused(
+                        "the partition lacks this key, which the file names by its fingerprint",
+                        help,
+                    ));
+                }
                 check_generation(at, table.generate)?;
                 check_spelling(at, label)?;
                 self.check_support(&at.join("type"), algorithm)?;
                 target.check_new_key(at, algorithm, &traits)?;
                 target.admit(at, (A::LABEL, label.as_bytes()), 1 + u64::from(algorithm.is_pair()))?;
+                self.check_succession(at, (target.name, label), table.replaces)?;
                 let detail = format!("{algorithm}{}", if traits.protect { ", protected" } else { "" });
                 let request = Request::CreateKey { partition: target.name.clone(), algorithm, traits };
                 self.add(Verb::Create.of("key", shown, detail), request);
                 Ok(())
             }
             [key] => {
-                if let Some(field) = difference(key, table, algorithm, &traits) {
+                let present = target.contents.fingerprints.get(&key.object).and_then(|it| it.value().ok());
+                let is_other = fingerprint.is_some() && fingerprint != present.map(|it| it.to_string());
+                if let Some(field) =
+                    difference(key, table, algorithm, &traits).or(is_other.then_some("fingerprint"))
+                {
                     let why =
                         format!("{} differs in this, and a key is never replaced", describe_object(key));
                     let help =
@@ -140,6 +154,23 @@ impl Planner<'_> {
                 Err(at
                     .refused("several keys have this label", "give each key its own: see 'keyraft key list'"))
             }
+        }
+    }
+
+    /// Refuses a new key in the place of one that has left, unless the file names that one. It cannot name the
+    /// successor too, so the same file never generates a second one.
+    fn check_succession(
+        &self,
+        at: &KeyPath,
+        (partition, label): (&Name, &str),
+        replaces: Option<u64>,
+    ) -> Planned {
+        match self.group.retired.labels.get(&LabelDigest::of(partition, label.as_bytes())) {
+            Some(former) if replaces != Some(former.0) => Err(at.refused(
+                format!("object {former} had this name, and was deleted, moved or renamed. A new key would take its place"),
+                format!("bring it back, or take it out of the file. For a new key, add replaces = {}", former.0),
+            )),
+            _ => Ok(()),
         }
     }
 
@@ -265,6 +296,13 @@ fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, 
         allow_duplicate: false,
     };
     Ok((algorithm, traits))
+}
+
+fn parse_fingerprint(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_valid
+        .then(|| text.to_ascii_lowercase())
+        .ok_or("expected the 64 hexadecimal digits of 'keyraft key show'")
 }
 
 fn check_generation(at: &KeyPath, generate: Option<bool>) -> Planned {

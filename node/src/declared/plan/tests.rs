@@ -48,6 +48,7 @@ fn fault_is_reported_with_its_line() {
         ("[clients.c]\ngrants = [\n{ partition = 'b', role = 'user' }]", 3, "[partitions.b]"),
         ("[clients.c]\ncsr = 'c.csr'", 2, "PEM"),
         ("[partitions.a.keys]\nk = { type = 'aes:256', generate = false }", 2, "lacks this key"),
+        ("[partitions.a.keys]\nk = { type = 'aes:256', fingerprint = 'ab' }", 2, "64 hexadecimal"),
         ("[partitions.a.key_rings]\nr.generate = false", 2, "lacks this key"),
         ("\n[clients.build-m1]", 2, "members' machines"),
         ("\n[clients.c]", 2, "needs a grant"),

@@ -187,6 +187,7 @@ fn management(setup: &Setup) -> Vec<(M, Row)> {
         M::Settings => [(M::Settings, LISTS)];
         M::Operators => [(M::Operators, LISTS)];
         M::ReadOnlyOperators => [(M::ReadOnlyOperators, LISTS)];
+        M::Retired => [(M::Retired, LISTS)];
         M::OperatorRoles => [(M::OperatorRoles, LISTS)];
         M::Quotas => [(M::Quotas, LISTS)];
         M::Places => [(M::Places, LISTS)];
