@@ -40,7 +40,9 @@ class Container:
             return re.sub(r"\$\((\w+)\)", lambda match: variables.get(match[1], match[0]), text)
 
         for entry in spec.get("env", []):
-            variables[entry["name"]] = expand(entry["value"]) if "value" in entry else pod.resolve(entry["valueFrom"])
+            value = expand(entry["value"]) if "value" in entry else pod.resolve(entry["valueFrom"])
+            if value is not None:
+                variables[entry["name"]] = value
         command = [expand(word) for word in spec.get("command", entry_point) + spec.get("args", [])]
 
         root = pod.directory / "root"

@@ -71,8 +71,11 @@ class Nodes(threading.Thread):
                 raise
 
     def provide_volumes(self):
+        """Like most storage classes, it waits for a claim's first pod."""
+        volumes = [it for pod in self.api.get("pods")["items"] for it in pod["spec"].get("volumes", [])]
+        wanted = {it["persistentVolumeClaim"]["claimName"] for it in volumes if "persistentVolumeClaim" in it}
         for claim in self.api.get("persistentvolumeclaims")["items"]:
-            if "volumeName" not in claim["spec"]:
+            if "volumeName" not in claim["spec"] and claim["metadata"]["name"] in wanted:
                 name = f"volume-{claim['metadata']['uid']}"
                 self.update("POST", "/api/v1/persistentvolumes", {"metadata": {"name": name}, "spec": {
                     "accessModes": claim["spec"]["accessModes"],

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from http.client import HTTPConnection, HTTPException
 
 from container import Container
-from control_plane import CORE
+from control_plane import CORE, ApiError
 from processes import run
 
 GATEWAY = "10.77.0.1"
@@ -131,7 +131,11 @@ class Pod(threading.Thread):
 
     def resolve(self, source):
         if reference := source.get("configMapKeyRef"):
-            return self.files({"configMap": reference})[reference["key"]].decode()
+            try:
+                return self.files({"configMap": reference})[reference["key"]].decode()
+            except ApiError as error:
+                assert error.code == 404 and reference["optional"]
+                return None
         assert source["fieldRef"]["fieldPath"] == "metadata.name"
         return self.name
 

@@ -61,11 +61,22 @@ class Release:
             return False
         return True
 
-    def lose_quorum_of_volumes(self, *names):
-        """The new pods must form no group, and an upgrade must not report success."""
+    def lose_volumes(self, *names):
         with self.holding(*names):
             run("kubectl", "delete", "pvc", "--wait=false", *(f"data-{name}" for name in names))
             run("kubectl", "delete", "pod", *names)
+
+    def expect_no_new_group(self):
+        """All pods are empty and have found each other."""
+        def waits(pod):
+            return pod.is_alive() and pod.container and "--create-now" in pod.log("keyraft")
+
+        eventually("the first pod waits for a request", lambda: self.ready() or waits(self.pod("keyraft-0")))
+        assert not self.ready()
+
+    def lose_quorum_of_volumes(self, *names):
+        """The new pods must form no group, and an upgrade must not report success."""
+        self.lose_volumes(*names)
 
         def waits(pod):
             return pod.is_alive() and pod.container and "KR1313" in pod.log("keyraft")

@@ -47,7 +47,7 @@ def no_member_crashes(nodes):
 def backup(release):
     follow("Back up")
     assert "the backup is intact" in follow("Fetch and verify the backups")
-    return min(Path("backups").glob("first-backup-*.backup"))
+    return min(Path("backups").glob("keyraft-*Z.backup"))
 
 
 def test_first_install_forms_one_group_under_the_restricted_policy(release):
@@ -263,6 +263,13 @@ def test_lost_majority_is_recovered(release):
 def test_backup_is_restored_without_the_private_key_in_the_cluster(release, backup):
     shutil.copy(backup, "keys.backup")
     release.lose_quorum_of_volumes("keyraft-0", "keyraft-1", "keyraft-2")
+    release.expect_no_new_group()
+    values = run("helm", "get", "values", "keyraft", "--output=json")
+    assert json.loads(values)["createGroup"]
+    run("helm", "uninstall", "keyraft", "--wait", "--cascade=foreground")
+    run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/component=member")
+    assert "has had a group" in refusal("helm", "install", "keyraft", CHART, "--values=-", stdin=values)
+    run("helm", "install", "keyraft", CHART, "--no-hooks", "--values=-", "--set=createGroup=false", stdin=values)
     follow("All volumes are lost", "kubernetes-recover")
     release.expect_group(3)
     run("kubectl", "delete", "secret", "web-keyraft")
@@ -279,3 +286,23 @@ def test_backup_is_restored_without_the_private_key_in_the_cluster(release, back
     stored = b"".join(gzip.decompress(b64decode(b64decode(it["data"]["release"]))) for it in revisions)
     assert Path("recovery/recovery.pem").read_bytes().splitlines()[2] in stored
     assert parts[0] not in stored
+
+
+def test_rendered_chart_creates_a_group_only_on_request(release):
+    run("helm", "uninstall", "keyraft", "--wait", "--cascade=foreground")
+    run("kubectl", "delete", "pvc,job,configmap", "--selector=app.kubernetes.io/instance=keyraft")
+    options = ("keyraft", CHART, "--set-file=recoveryKey=recovery/recovery.pem")
+    assert "createGroup=true" in refusal("helm", "install", *options)
+
+    def render():
+        text = run("helm", "template", *options, "--no-hooks", "--set=createGroup=true")
+        run("kubectl", "apply", "--filename=-", stdin=text)
+
+    render()
+    release.expect_no_new_group()
+    follow("Install with `helm template`")
+    eventually("3 pods are ready", lambda: len(release.ready()) == 3)
+    release.lose_volumes("keyraft-0", "keyraft-1", "keyraft-2")
+    render()
+    eventually("the old pods are gone", lambda: not release.ready())
+    release.expect_no_new_group()

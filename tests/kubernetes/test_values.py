@@ -74,3 +74,17 @@ def test_label_stays_text():
     label = 'a": {{ b }} #$(POD_NAME)'
     objects = yaml.safe_load_all(run(*TEMPLATE, f"--set-literal=label={label}"))
     assert [it["data"]["label"] for it in objects if it["kind"] == "ConfigMap"] == [label]
+
+
+def test_rendering_contains_no_request_to_create_a_group():
+    assert run(*TEMPLATE, "--set=createGroup=true") == run(*TEMPLATE, "--set=groupExists=true") == run(*TEMPLATE)
+
+
+@pytest.mark.parametrize(("option", "kinds"), [
+    ("label=default", {"CronJob", "PersistentVolumeClaim"}),
+    ("backup.claimName=mine", {"CronJob"}),
+    ("backup.enabled=false", set()),
+])
+def test_backups_are_on_by_default(option, kinds):
+    objects = yaml.safe_load_all(run(*TEMPLATE, f"--set={option}"))
+    assert {it["kind"] for it in objects} & {"CronJob", "PersistentVolumeClaim"} == kinds

@@ -104,7 +104,8 @@ impl MemberOptions {
         let (config, token) = (self.clone().or_domain_of(&secret).config()?, self.new_token()?);
         let peers = check_peers(&addresses, &config.advertise);
         let peers = peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?;
-        let formation = Formation { peers, secret, rejoin, only_join, operators: Vec::new() };
+        let formation =
+            Formation { peers, secret, rejoin, only_join, creation_request: None, operators: Vec::new() };
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
         if !only_join && !self.exists() {
             self.check_recovery_choice()?;

@@ -30,6 +30,8 @@ pub struct Formation {
     pub rejoin: bool,
     /// True if the group is known to exist, so that empty peers wait for it instead of creating one.
     pub only_join: bool,
+    /// A file without which the first peer creates no group. It can appear while the peers wait.
+    pub creation_request: Option<std::path::PathBuf>,
     /// The operators whose certificates a holder of the secret may get.
     pub operators: Vec<Name>,
 }

@@ -25,6 +25,9 @@ const REFUSALS_MAX: u32 = 4;
 /// How soon a changed reason for waiting is logged, and how soon the same one.
 const LOG_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
+const NOT_REQUESTED: &str = "no peer has a group. If they have lost it, restore a backup. To create a new, empty \
+                             group, run 'keyraft setup --create-now' on this machine";
+
 /// How the search has ended.
 #[derive(Debug)]
 pub enum Found {
@@ -113,7 +116,16 @@ async fn wait_for_invitation(
             }
             answers.insert(peer, answer);
         }
-        match decide(own, &formation.peers, applicant.expects.as_ref().filter(|_| is_new), &answers) {
+        let decision =
+            match decide(own, &formation.peers, applicant.expects.as_ref().filter(|_| is_new), &answers) {
+                Decision::Create
+                    if formation.creation_request.as_ref().is_some_and(|file| !file.exists()) =>
+                {
+                    Decision::Wait(NOT_REQUESTED.into())
+                }
+                decision => decision,
+            };
+        match decision {
             Decision::Create => return Ok(None),
             Decision::Join(text, role) => {
                 return Ok(Some((

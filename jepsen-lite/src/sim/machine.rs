@@ -292,6 +292,7 @@ impl Machine {
             secret: JoinSecret::new(format!("{number:032}").as_bytes()).expect("is long enough"),
             rejoin: true,
             only_join: false,
+            creation_request: None,
             operators: Vec::new(),
         });
     }

@@ -12,7 +12,7 @@ use std::path::Path;
 /// A [`Formation`] whose secret is not read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormationSection {
-    peers: BTreeSet<String>,
+    pub(crate) peers: BTreeSet<String>,
     secret: SecretSource,
     /// See [`Formation::rejoin`].
     pub rejoin: bool,
@@ -62,6 +62,13 @@ impl FormationSection {
 
     pub(super) fn read(&self) -> Result<Formation> {
         let Self { peers, secret, rejoin, only_join, operators } = self.clone();
-        Ok(Formation { peers, secret: secret.read_join_secret()?.1, rejoin, only_join, operators })
+        Ok(Formation {
+            peers,
+            secret: secret.read_join_secret()?.1,
+            rejoin,
+            only_join,
+            creation_request: None,
+            operators,
+        })
     }
 }

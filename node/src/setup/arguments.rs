@@ -44,6 +44,16 @@ pub struct Setup {
     /// With --peers: never create a group, even if all peers are empty. Add it once the group exists
     #[arg(long, env = "KEYRAFT_ONLY_JOIN", value_parser = BoolishValueParser::new())]
     pub only_join: bool,
+    /// With --peers: create a group only on the request of 'keyraft setup --create-now', so that peers which have all
+    /// lost their disks wait
+    #[arg(long, env = "KEYRAFT_CREATE_ON_REQUEST", value_parser = BoolishValueParser::new())]
+    pub create_on_request: bool,
+    /// With --create-on-request: a setup that begins before this time, in seconds since 1970, makes the request itself
+    #[arg(long, env = "KEYRAFT_CREATE_BEFORE", value_name = "TIME")]
+    pub create_before: Option<u64>,
+    /// Only ask the setup that waits on this machine, which is the first peer, to create a group if no peer has one
+    #[arg(long)]
+    pub create_now: bool,
     /// With --peers: the operators that 'keyraft operator enroll' may create, separated by commas
     #[arg(long, env = "KEYRAFT_ENROLL_OPERATORS", value_name = "NAME", value_delimiter = ',')]
     pub enroll_operators: Vec<String>,

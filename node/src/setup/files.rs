@@ -353,7 +353,7 @@ pub(super) fn absolute(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))
 }
 
-fn has_member(data: &Path) -> Result<bool> {
+pub(super) fn has_member(data: &Path) -> Result<bool> {
     match data_dir::check_vacant(data) {
         Ok(()) => Ok(false),
         Err(keyraft_engine::member::DataDirError::Occupied(_)) => Ok(true),

@@ -6,6 +6,7 @@
 
 mod address; // the default addresses of a member
 mod arguments; // the command line
+mod creation_request; // what lets peers create a group
 mod files; // the files of an installation, with their owners and modes
 mod group; // the steps that need a running member
 mod invitation; // an invitation with the secrets that a new machine needs
@@ -54,6 +55,9 @@ impl Action for Setup {
     }
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
+        if self.create_now {
+            return creation_request::make(global);
+        }
         std::process::exit(run(global, self, runtime(false)?)?.into())
     }
 }
@@ -131,7 +135,8 @@ fn prepare(
             if installation.uses_systemd {
                 sandbox::prepare(installation, &plan, options.module.is_some())?;
             }
-            processes::create_member(installation, &plan)?;
+            let request = creation_request::prepare(installation, options)?;
+            processes::create_member(installation, &plan, request)?;
             Ok((Some(plan.mode()), true))
         }
         Progress::Lost => Ok((None, repetition::update_files(installation, options, options.serve)?)),
@@ -178,6 +183,9 @@ fn complete(
     runtime: &Runtime,
 ) -> Result<u8> {
     let config = Config::load(&installation.config)?;
+    if mode.is_some_and(Mode::has_peers) {
+        creation_request::remove(&installation.config)?;
+    }
     // A service must not be reported as started before its client exists, so it gets a new process after that. Peers
     // do not: if all of them restarted, the last one would have no quorum for its own setup.
     let is_service = std::env::var_os("NOTIFY_SOCKET").is_some();

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 pub(super) const UNIT: &str = "keyraft.service";
@@ -43,7 +43,11 @@ pub(super) fn start_error(command: &Command, error: &std::io::Error) -> CommandE
 }
 
 /// Runs `init`, `join` or `setup-restore`.
-pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<()> {
+pub(super) fn create_member(
+    installation: &Installation,
+    plan: &Plan,
+    creation_request: Option<PathBuf>,
+) -> Result<()> {
     let mut command = keyraft(installation)?;
     command.stdin(Stdio::null());
     match &plan.group {
@@ -56,6 +60,9 @@ pub(super) fn create_member(installation: &Installation, plan: &Plan) -> Result<
             command.args(["--group-so-pin-env", "GROUP_SO_PIN"]).env("GROUP_SO_PIN", so_pin.as_str());
             if let Some(pin) = &plan.user_pin {
                 command.args(["--group-pin-env", "GROUP_PIN"]).env("GROUP_PIN", pin.as_str());
+            }
+            if let Some(file) = creation_request {
+                command.arg("--creation-request").arg(file);
             }
             command.args(lock.locked.then_some("--locked"));
             command.args(lock.accept_token.iter().map(|name| format!("--accept-token={name}")));

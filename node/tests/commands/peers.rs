@@ -177,6 +177,29 @@ fn faulty_options_of_peers_write_nothing() {
 }
 
 #[test]
+fn peers_that_need_a_request_create_one_group_for_it() {
+    let (mut peers, options) = (Peers::new(2), "--no-recovery-key --create-on-request --create-before 1");
+    let request =
+        |machine: &Member| machine.setup_command("--create-now").output().expect("runs").status.code();
+    (0..2).for_each(|at| peers.start(at, options));
+    peers.expect_log(0, "keyraft setup --create-now");
+    assert_eq!([1, 0].map(|at| request(&peers.machines[at])), [Some(4), Some(0)]);
+    (0..2).for_each(|at| peers.expect_log(at, "The group has 2 members"));
+    assert_eq!(request(&peers.machines[0]), Some(4));
+    assert!(!peers.machines[0].path("setup-create-group").exists());
+
+    for at in 0..2 {
+        peers.machines[at].stop();
+        peers.machines[at] = Peers::empty_machine();
+    }
+    (0..2).for_each(|at| peers.start(at, options));
+    peers.expect_log(0, "keyraft setup --create-now");
+    peers.machines[0].stop();
+    peers.start(0, &format!("{options}0000000000"));
+    peers.expect_log(0, "The group has 2 members");
+}
+
+#[test]
 fn repeated_setup_applies_what_has_changed_and_refuses_another_group() {
     let (mut machine, metrics) = (Member::bare(), format!("127.0.0.1:{}", ports::free_port()));
     machine.json("recovery-key create --out first");

@@ -6,8 +6,8 @@ recoveryKey: ""
 secretName: ""
 replicas: 3
 label: keyraft
-# Set this after the installation. Pods that have all lost their volumes then wait, and form no new group.
-groupExists: false
+# With true, `helm install` creates the group, once in this namespace. With false, the pods wait.
+createGroup: null
 
 image:
   repository: localhost/keyraft
@@ -26,9 +26,12 @@ apply:
   prune: false
   secretName: ""
 
-# There are no backups until you set claimName or upload.
+# Without claimName and upload, the chart creates a claim of this size, which outlives the release.
 backup:
+  enabled: true
   schedule: "17 2 * * *"
+  keep: 30
+  size: 4Gi
   claimName: ""
   upload: {}
   deadlineSeconds: 3600

@@ -40,6 +40,9 @@ pub struct Init {
     /// Internal: this machine has had a group, so it only joins that of its peers
     #[arg(long, hide = true)]
     pub again: bool,
+    /// Internal: the peers create a group only once this file exists
+    #[arg(long, hide = true, value_name = "FILE")]
+    pub creation_request: Option<PathBuf>,
     /// Internal: exit when the parent process, which has this id, exits
     #[arg(long, hide = true, value_name = "PID")]
     pub end_with_parent: Option<u32>,
@@ -141,7 +144,8 @@ impl Action for Init {
             ..InitGroup::default()
         };
         let member = member.ok_or_else(secrets_not_read)?;
-        if let Some(peers) = peers {
+        if let Some(mut peers) = peers {
+            peers.creation_request.clone_from(&self.creation_request);
             return form(global, &config, member.form(&peers, Some(group).filter(|_| !self.again)));
         }
         if self.again {

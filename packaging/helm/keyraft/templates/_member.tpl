@@ -34,7 +34,8 @@ spec:
         - {name: KEYRAFT_METRICS, value: "{{ $members.listenAddress }}:9464"}
         - {name: KEYRAFT_PEERS, valueFrom: {configMapKeyRef: {name: {{ $name }}, key: peers}}}
         - {name: KEYRAFT_LABEL, valueFrom: {configMapKeyRef: {name: {{ $name }}, key: label}}}
-        - {name: KEYRAFT_ONLY_JOIN, valueFrom: {configMapKeyRef: {name: {{ $name }}, key: only-join}}}
+        - {name: KEYRAFT_CREATE_ON_REQUEST, value: "true"}
+        - {name: KEYRAFT_CREATE_BEFORE, valueFrom: {configMapKeyRef: {name: {{ $name }}-creation, key: before, optional: true}}}
         - {name: KEYRAFT_REJOIN, value: "true"}
         - {name: KEYRAFT_ENROLL_OPERATORS, value: "admin,job-apply,job-backup,job-leave"}
         - {name: KEYRAFT_LOG_FORMAT, value: {{ $members.logFormat }}}

@@ -10,7 +10,8 @@ metadata:
   {{- include "keyraft.metadata" . | nindent 2 }}
 data:
   peers: {{ include "keyraft.peers" . }}
-  only-join: {{ quote .Values.groupExists }}
+  # Pods of release 0.3.0 read this until they are replaced.
+  only-join: "true"
   label: {{ quote .Values.label }}
   recovery.pem: {{ include "keyraft.recoveryKey" . | quote }}
   {{- with .Values.apply.state }}

@@ -1,4 +1,4 @@
-{{/* A backup never replaces a file, so each attempt takes the name of its pod. */}}
+{{/* A backup never replaces a file, so each attempt for an upload takes the name of its pod. */}}
 {{- define "keyraft.backupVariables" -}}
 {{ include "keyraft.podNameVariable" . }}
 - {name: BACKUP_FILE, value: /backups/$(POD_NAME).backup}
@@ -7,9 +7,13 @@
 {{- define "keyraft.backup" -}}
 - name: backup
   {{- include "keyraft.jobContainer" . | nindent 2 }}
+  {{- if .Values.backup.upload }}
   args: [--operator=/run/operator/folder, backup, create, $(BACKUP_FILE)]
   env:
     {{- include "keyraft.backupVariables" . | nindent 4 }}
+  {{- else }}
+  args: [--operator=/run/operator/folder, backup, create, /backups, --keep={{ int .Values.backup.keep }}]
+  {{- end }}
   volumeMounts:
     - {name: operator, mountPath: /run/operator, readOnly: true}
     - {name: backups, mountPath: /backups}
@@ -23,7 +27,7 @@
 - {{ mergeOverwrite (include "keyraft.restricted" . | fromYaml) $upload $own | toJson }}
 {{- end }}
 
-{{- if or .Values.backup.claimName .Values.backup.upload -}}
+{{- if .Values.backup.enabled -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -55,7 +59,7 @@ spec:
           volumes:
             {{- include "keyraft.jobVolumes" (list . "backup") | nindent 12 }}
             - name: backups
-              {{- with .Values.backup.claimName }}
+              {{- with .Values.backup.claimName | default (include "keyraft.ownClaim" .) }}
               persistentVolumeClaim: {claimName: {{ quote . }}}
               {{- else }}
               emptyDir: {}
