@@ -177,7 +177,7 @@ impl Backups {
         let writer = blocking::spawn_blocking(encode).await.map_err(internal)?.map_err(internal)?;
         let id =
             BackupId { member: self.cx.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };
-        self.open.open(id, writer);
+        self.open.open(id, writer.confirmed(has_quorum));
         info!(
             code = Event::BackupBegun.code(), index = %summary.index, objects = summary.objects, has_quorum,
             "an operator reads a backup"

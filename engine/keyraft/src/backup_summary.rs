@@ -1,5 +1,6 @@
 //! What is known about a backup.
 
+use crate::Error;
 use crate::operations::backups::Download;
 use keyraft_client::protocol;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ impl BackupSummary {
 pub struct Backup {
     /// What it contains.
     pub summary: BackupSummary,
-    /// False if it may lack the latest changes, because its member had no quorum.
+    /// Always true, because a backup without a quorum is [`Error::UnconfirmedBackup`].
     pub has_quorum: bool,
     /// True if the group counts it as its last backup.
     pub is_recorded: bool,
@@ -43,19 +44,16 @@ pub struct Backup {
 
 impl Backup {
     /// `recorded` is None if that was not tried yet.
-    pub(crate) fn new(download: Download, recorded: Option<Result<(), String>>) -> Self {
-        let is_recorded = matches!(recorded, Some(Ok(())));
-        let mut warnings = download.warnings(recorded.and_then(Result::err).as_deref());
-        warnings.extend(download.conflict.as_ref().map(|_| {
-            let member = download.opened.summary.member;
-            format!("the history of {member}, which has sent the backup, conflicts with the group's: see 'keyraft status'")
-        }));
-        Self {
-            summary: BackupSummary::new(&download.opened.summary),
-            has_quorum: download.opened.has_quorum && download.conflict.is_none(),
-            is_recorded,
-            warnings,
-            download: Arc::new(download),
+    pub(crate) fn new(download: Download, recorded: Option<Result<(), String>>) -> Result<Self, Error> {
+        if let Some((what, help)) = download.unconfirmed() {
+            return Err(Error::UnconfirmedBackup(format!("{what}: {help}")));
         }
+        Ok(Self {
+            summary: BackupSummary::new(&download.opened.summary),
+            has_quorum: true,
+            is_recorded: matches!(recorded, Some(Ok(()))),
+            warnings: download.warnings(recorded.and_then(Result::err).as_deref()),
+            download: Arc::new(download),
+        })
     }
 }

@@ -38,7 +38,7 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// Like the blocking function.
+    /// Like the blocking function. An error drops the writer, so use a file to keep an unconfirmed backup.
     pub async fn backup<W: Write + Send + 'static>(&self, mut writer: W) -> Result<(Backup, W), Error> {
         call(&self.0, move |admin| admin.backup(&mut writer).map(|backup| (backup, writer))).await
     }

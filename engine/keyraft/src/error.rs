@@ -51,6 +51,10 @@ pub enum Error {
     /// A file, a folder or a writer of this program cannot be used.
     #[error("{0}")]
     Io(String),
+    /// The backup was written completely, but no quorum has confirmed it, so it may lack acknowledged changes. The file
+    /// says so. Keep it, and create another one when the quorum is back.
+    #[error("{0}")]
+    UnconfirmedBackup(String),
     /// The ciphertext or the wrapped key was changed or truncated, or was made with another key, mechanism or associated
     /// data. Repeating the call does not help.
     #[error("the ciphertext was changed, or made with another key, mechanism or associated data: {0}")]

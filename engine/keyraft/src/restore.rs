@@ -37,6 +37,24 @@ pub struct Restored {
 }
 
 impl MemberOptions {
+    /// Lets [`MemberOptions::restore_group`] use a backup that [no quorum has confirmed](Error::UnconfirmedBackup). The
+    /// group may then lack keys and revocations from before the date of the backup.
+    ///
+    /// ```
+    /// # doc_group::with_member(async |lost| {
+    /// # lost.group().admin().backup_to_file("keys.backup").await?;
+    /// # lost.stop().await;
+    /// # let options = doc_group::options("new");
+    /// let options = options.accept_unconfirmed_backup();
+    /// options.restore_group("keys.backup", std::fs::read("recovery.key")?).await?;
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn accept_unconfirmed_backup(mut self) -> Self {
+        self.accepts_unconfirmed_backup = true;
+        self
+    }
+
     /// Creates a group from a backup, with this member as its only one, and starts it. This is for a group that is lost:
     /// its old members cannot return, and new ones join by invitation.
     ///
@@ -69,7 +87,9 @@ impl MemberOptions {
         let (path, key) = (backup.into(), recovery_key.into());
         let backup = spawn_blocking(move || blocking::open_backup(&path, &key))
             .await?
-            .accepting(&self.accepted_tokens);
+            .accepting(&self.accepted_tokens)
+            .accepting_unconfirmed(self.accepts_unconfirmed_backup)
+            .map_err(|error| Error::Refused(error.to_string()))?;
         let report =
             spawn(async move { setup::restore_group(&config, token.as_ref(), backup).await }).await?;
         let unsupported = report.unsupported.iter().map(|(object, why)| format!("object {object}: {why}"));

@@ -146,6 +146,18 @@ pub struct BackupStatus {
     pub newer_keys: u64,
 }
 
+impl BackupStatus {
+    /// Without a date in the future, which would hide for how long there has been no backup.
+    #[must_use]
+    pub fn as_of(self, now: UnixMillis) -> Self {
+        let ahead = |last: &UnixMillis| std::time::Duration::from_millis(last.0.saturating_sub(now.0));
+        Self {
+            last: self.last.filter(|last| ahead(last) <= keyraft_core::limits::BACKUP_DATE_AHEAD_MAX),
+            ..self
+        }
+    }
+}
+
 /// A step of a restore into the running group. The order of the variants is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(remote = "Self")]

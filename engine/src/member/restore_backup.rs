@@ -27,6 +27,7 @@ pub struct VerifiedBackup {
     /// The recovery key of the running group that gets objects of it.
     pub(super) current: Arc<RecoveryKey>,
     accepted: Vec<String>,
+    may_be_unconfirmed: bool,
 }
 
 /// What was restored.
@@ -64,13 +65,31 @@ impl VerifiedBackup {
             keys.insert(smk.generation, envelope_key(smk, &recovery)?);
         }
         reader.read_objects::<BackupError>(&keys, |_, _, _| Ok(()))?;
-        Ok(Self { reader, keys, current: recovery.clone(), recovery, accepted: Vec::new() })
+        Ok(Self {
+            reader,
+            keys,
+            current: recovery.clone(),
+            recovery,
+            accepted: Vec::new(),
+            may_be_unconfirmed: false,
+        })
     }
 
     /// Accepts the token of the member with one of these names for a locked group, even if it has ways out.
     #[must_use]
     pub fn accepting(self, names: &[String]) -> Self {
         Self { accepted: names.to_vec(), ..self }
+    }
+
+    /// Says whether a whole group may be restored from it even if no quorum has confirmed it. An error if it may not.
+    pub fn accepting_unconfirmed(mut self, is_accepted: bool) -> Result<Self, StartError> {
+        self.may_be_unconfirmed = is_accepted;
+        self.check_confirmed().map(|()| self)
+    }
+
+    fn check_confirmed(&self) -> Result<(), StartError> {
+        let is_refused = self.header().is_unconfirmed && !self.may_be_unconfirmed;
+        if is_refused { Err(BackupError::Unconfirmed.into()) } else { Ok(()) }
     }
 
     /// Names a recovery key of the running group, if that group no longer has the one that has opened the backup.
@@ -101,6 +120,7 @@ impl VerifiedBackup {
         mut log: L,
         store: Arc<dyn Store>,
     ) -> Result<RestoreReport, StartError> {
+        self.check_confirmed()?;
         data_dir::check_vacant(&config.dir)?;
         let backup = self.summary();
         let member = backup.member;

@@ -24,6 +24,7 @@ pub struct Backup {
     /// Its keys, except those whose value the model cannot tell.
     pub keys: BTreeMap<ObjectId, Key>,
     pub is_locked: bool,
+    is_unconfirmed: bool,
     pub recovery_keys: KeyNames,
 }
 
@@ -43,6 +44,7 @@ struct Listing {
     keys: BTreeMap<ObjectId, Key>,
     contents: BTreeMap<Place, u32>,
     is_locked: bool,
+    is_unconfirmed: bool,
     recovery_keys: KeyNames,
 }
 
@@ -66,7 +68,13 @@ fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
         };
         keys.extend((!object.deleted).then_some((object.name.object, key)));
     })?;
-    Ok(Listing { keys, contents, is_locked: backup.state().is_locked(), recovery_keys })
+    Ok(Listing {
+        keys,
+        contents,
+        is_locked: backup.state().is_locked(),
+        is_unconfirmed: backup.header().is_unconfirmed,
+        recovery_keys,
+    })
 }
 
 /// A restore suspends the approval rules.
@@ -85,15 +93,18 @@ impl Life<'_> {
     pub fn back_up(&mut self, at: usize, number: u32) -> Checked<bool> {
         // A member without a quorum first waits for one.
         let line = format!("backup create @backup-{number} --timeout {}", self.patience(10).as_secs());
-        let created = match self.command(at, &line) {
-            Ok(created) => created,
+        let (created, file) = (self.command(at, &line), self.site.dir().join(format!("backup-{number}")));
+        let has_quorum = match &created {
+            Ok(_) => true,
+            Err(error) if error.message.contains("is unconfirmed") => false,
             Err(_) => return Ok(false),
         };
-        let listed = list(&self.site.dir().join(format!("backup-{number}")));
-        let Listing { mut keys, contents, is_locked, recovery_keys } =
-            listed.or_else(|error| Check::Effects.fails(format!("the backup: {error}")))?;
-        let has_quorum = created["quorum"] == true;
-        if has_quorum && created["recorded"] == true && self.model.undecided() == 0 {
+        let Listing { mut keys, contents, is_locked, is_unconfirmed, recovery_keys } =
+            list(&file).or_else(|error| Check::Effects.fails(format!("the backup: {error}")))?;
+        if has_quorum && is_unconfirmed {
+            return Check::Effects.fails("the command has succeeded with an unconfirmed backup");
+        }
+        if created.is_ok_and(|created| created["recorded"] == true) && self.model.undecided() == 0 {
             self.has_newer_values = Some(false);
         }
         let possible = if has_quorum { self.model.possible() } else { self.model.possible_at(at) };
@@ -121,8 +132,10 @@ impl Life<'_> {
         });
         // A change that is in progress in the backup may be finished or dropped after a restore.
         let restored = if has_quorum && self.model.undecided() == 0 { versions.clone() } else { possible };
-        self.backups
-            .insert(number, Backup { versions: restored, listed: versions, keys, is_locked, recovery_keys });
+        self.backups.insert(
+            number,
+            Backup { versions: restored, listed: versions, keys, is_locked, is_unconfirmed, recovery_keys },
+        );
         Ok(true)
     }
 
@@ -192,7 +205,9 @@ impl Life<'_> {
         self.check_processes()?;
         self.install_newest(machine);
         let (name, key) = (self.site.name(machine), backup.key_option(machine));
-        let line = format!("backup restore @backup-{number} {key} {NEW_TOKEN} --accept-token {name}");
+        let unconfirmed = if backup.is_unconfirmed { " --accept-unconfirmed" } else { "" };
+        let line =
+            format!("backup restore @backup-{number} {key} {NEW_TOKEN} --accept-token {name}{unconfirmed}");
         let restored = self.command(machine, &line).or_else(|error| Check::Keys.fails(error))?;
         self.machines[machine].member = restored["member"].as_str().map(Into::into);
         self.is_damaged = false;

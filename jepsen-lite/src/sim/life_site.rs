@@ -141,8 +141,10 @@ impl SimulatedSite {
             Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => {
                 let key = read_key(&options.recovery_key);
                 let (file, accepted) = (options.file.clone(), options.accept_token.clone());
+                let unconfirmed = options.accept_unconfirmed;
                 Box::pin(async move {
-                    let backup = VerifiedBackup::open(std::fs::File::open(file)?, key)?;
+                    let backup = VerifiedBackup::open(std::fs::File::open(file)?, key)?
+                        .accepting_unconfirmed(unconfirmed)?;
                     data_dir::prepare(&config.dir)?;
                     let log = disk.log()?;
                     backup.accepting(accepted.as_slice()).restore(&config, log, disk.store()).await?;

@@ -8,7 +8,7 @@ use keyraft_protocol::BackupStatus;
 /// The line about the last backup in `status`.
 pub fn backup_status(status: BackupStatus, has_newer_values: bool, now: UnixMillis) -> CommandOutput {
     // The member that created it may have a faster clock.
-    let age = status.last.map(|last| now.0.saturating_sub(last.0));
+    let age = status.as_of(now).last.map(|last| now.0.saturating_sub(last.0));
     let keys = match (status.newer_keys, has_newer_values) {
         (0, true) => "some values or data objects are".into(),
         (1, true) => "1 key and some values or data objects are".into(),
@@ -18,6 +18,9 @@ pub fn backup_status(status: BackupStatus, has_newer_values: bool, now: UnixMill
     };
     let text = match age {
         Some(age) => format!("last backup: {} ago; {keys} newer", format_duration(age)),
+        None if status.last.is_some() => {
+            format!("last backup: age unknown, because it is dated in the future; {keys} newer")
+        }
         None if status.has_recovery_key => format!("last backup: never; {keys} in no backup"),
         None => "last backup: never, because the group has no recovery key".into(),
     };
@@ -43,7 +46,8 @@ mod tests {
     fn last_backup_has_an_age_or_a_reason() {
         for (has_recovery_key, last, expected) in [
             (true, Some(0), "3 h ago; 2 keys are newer"),
-            (true, Some(u64::MAX), "0 ms ago; 2 keys are newer"),
+            (true, Some(10_860_000), "0 ms ago; 2 keys are newer"),
+            (true, Some(u64::MAX), "age unknown, because it is dated in the future; 2 keys are newer"),
             (true, None, "never; 2 keys are in no backup"),
             (false, None, "never, because the group has no recovery key"),
         ] {

@@ -101,6 +101,9 @@ pub struct Setup {
     /// name. With --peers, separate their names by commas
     #[arg(long, env = "KEYRAFT_ACCEPT_TOKEN", value_name = "NAME")]
     pub accept_token: Option<String>,
+    /// With --restore: accept a backup that no quorum has confirmed, which may lack keys and revocations
+    #[arg(long, env = "KEYRAFT_ACCEPT_UNCONFIRMED", value_parser = BoolishValueParser::new())]
+    pub accept_unconfirmed: bool,
     /// Create a group without a recovery key. It cannot be backed up, and its keys are lost with its tokens
     #[arg(long, env = "KEYRAFT_NO_RECOVERY_KEY", value_parser = BoolishValueParser::new())]
     pub no_recovery_key: bool,

@@ -39,7 +39,9 @@ pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group> {
         return Err(CommandError::usage(what, "add --recovery-key FILE"));
     }
     let recovery_key = PrivateKeySource::read(&options.recovery_key)?;
-    let verified = verify_with(file, recovery_key.open()?)?;
+    let verified = verify_with(file, recovery_key.open()?)?
+        .accepting_unconfirmed(options.accept_unconfirmed)
+        .map_err(|error| CommandError::refused(error, ""))?;
     eprintln!("the backup is intact: {}", describe_backup(&verified.summary()));
     Ok(Group::Restored { backup: file.into(), recovery_key, accept_token: options.accept_token.clone() })
 }
@@ -90,7 +92,8 @@ impl Action for SetupRestore {
             .map_err(|e| CommandError::io("reading the backup", &e))?;
         let verify = || {
             VerifiedBackup::open(file.into(), key)
-                .map(|backup| backup.accepting(&self.accept_token))
+                // `setup` has refused an unconfirmed backup that was not accepted.
+                .and_then(|backup| backup.accepting(&self.accept_token).accepting_unconfirmed(true))
                 .map_err(|error| CommandError::refused(error, ""))
         };
         runtime

@@ -71,7 +71,9 @@ fn backup_header() {
     };
     let seeds = [None, Some(Origin { summary, records: 0, signer: vec![3; 91] })].map(|origin| {
         let mut seed = Vec::new();
-        Header { file_keys: vec![(vec![1; 40], vec![2; 40])], origin }.write(&mut seed).expect("encodes");
+        Header { file_keys: vec![(vec![1; 40], vec![2; 40])], origin, is_unconfirmed: false }
+            .write(&mut seed)
+            .expect("encodes");
         [&seed[..], &[0, 0, 0, 1, 4]].concat()
     });
     fuzz(seeds.into(), |mut bytes| check_signature(bytes).is_ok() || Header::read(&mut bytes).is_ok());

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const BACKUPS_OPEN_MAX: usize = 4;
 /// How long a member keeps the state of a backup that is not finished.
 pub const BACKUP_OPEN_TIME: Duration = Duration::from_secs(3600);
+/// By how much the date of the last backup may be ahead of a clock, because clocks differ.
+pub const BACKUP_DATE_AHEAD_MAX: Duration = Duration::from_secs(600);
 /// A page of a backup ends with the record that reaches this length.
 pub const BACKUP_PAGE_BYTES: usize = 256 * 1024;
 /// One record of a backup file: an envelope, or a part of the replicated state.

@@ -17,6 +17,8 @@ use std::io::{self, Read};
 const MAGIC: [u8; 8] = *b"KRBACKUP";
 /// Begins a header with an origin. Earlier releases take it for the version of the format, and ask for a newer release.
 const SIGNED: u8 = 2;
+/// The same for a backup that no quorum has confirmed. So release 0.3.0 does not mistake it for a complete one.
+const UNCONFIRMED: u8 = 3;
 /// The length of a part of the checkpoint.
 pub(super) const PART_BYTES: usize = 64 * 1024;
 
@@ -35,6 +37,13 @@ pub enum BackupError {
     /// Its author had the public recovery key, but not the group's keys.
     #[error("the backup was not created by a member of the group whose keys it contains. Do not use it")]
     Forged,
+    /// A whole group would silently lose what the backup lacks.
+    #[error(
+        "no quorum has confirmed this backup, so it may lack keys and revocations from before its date. Nothing was \
+         changed. Use a confirmed backup, and then restore newer keys from this one with --key. If there is none, add \
+         --accept-unconfirmed, or in a program MemberOptions::accept_unconfirmed_backup"
+    )]
+    Unconfirmed,
     /// The member has no key that signs.
     #[error("the member's TLS key does not sign the backup")]
     NotSigned,
@@ -56,6 +65,8 @@ pub struct Header {
     pub file_keys: Vec<(Vec<u8>, Vec<u8>)>,
     /// None in a file that is not signed, which has one recovery key.
     pub origin: Option<Origin>,
+    /// True if no quorum has confirmed that it has every acknowledged change. Only a signed file can say so.
+    pub is_unconfirmed: bool,
 }
 
 /// What the signer of a file says about it.
@@ -82,14 +93,16 @@ impl Header {
         if magic != MAGIC {
             return Err(BackupError::NotABackup);
         }
-        let (file_keys, origin): (Vec<_>, _) = match &read_frame(file)?[..] {
-            [SIGNED, rest @ ..] => {
+        let frame = read_frame(file)?;
+        let is_unconfirmed = frame.first() == Some(&UNCONFIRMED);
+        let (file_keys, origin): (Vec<_>, _) = match &frame[..] {
+            [SIGNED | UNCONFIRMED, rest @ ..] => {
                 codec::decode(rest, rest.len()).map(|(keys, origin)| (keys, Some(origin)))?
             }
             released => (vec![codec::decode(released, released.len())?], None),
         };
         let is_bounded = (1..=limits::RECOVERY_KEYS_MAX).contains(&file_keys.len());
-        is_bounded.then_some(Self { file_keys, origin }).ok_or(BackupError::Altered)
+        is_bounded.then_some(Self { file_keys, origin, is_unconfirmed }).ok_or(BackupError::Altered)
     }
 
     /// Appends the beginning of a file.
@@ -97,7 +110,8 @@ impl Header {
         out.extend(MAGIC);
         match (&self.file_keys[..], &self.origin) {
             (keys, Some(origin)) => {
-                write_frame(out, &[vec![SIGNED], codec::encode(&(keys, origin))?].concat())
+                let form = if self.is_unconfirmed { UNCONFIRMED } else { SIGNED };
+                write_frame(out, &[vec![form], codec::encode(&(keys, origin))?].concat())
             }
             ([only], None) => write_frame(out, &codec::encode(only)?),
             (_, None) => Err(BackupError::NotSigned),

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! "KRBACKUP"
-//! header      the public recovery keys, a random file key that is encrypted to each, and the origin
+//! header      the public recovery keys, a random file key that is encrypted to each, the origin, and
+//!             whether a quorum has confirmed the state
 //! record 0    the manifest
 //! records     the checkpoint, in as many parts as the manifest implies
 //! records     one envelope for each object of the checkpoint, in the order of their ids

@@ -86,3 +86,20 @@ fn signature_shows_every_cut_and_every_altered_byte_without_the_file_key() {
         assert!(check_signature(&altered[..]).is_err(), "altered at {at}");
     }
 }
+
+#[test]
+fn mark_of_an_unconfirmed_backup_cannot_be_removed() {
+    let signer: Arc<dyn Signer> = Arc::new(rcgen::KeyPair::generate().expect("generates"));
+    let writer = BackupWriter::new(
+        vec![Default::default()],
+        Some(signer),
+        key(9),
+        SUMMARY,
+        Arc::default(),
+        generations(&[1, 2]),
+    );
+    let mut file = writer.expect("encodes").confirmed(false).page(0, |_| Ok(None)).expect("has a page").bytes;
+    assert!(check_signature(&file[..]).expect("is intact").is_unconfirmed);
+    assert_eq!(std::mem::replace(&mut file[12], 2), 3);
+    assert!(matches!(check_signature(&file[..]), Err(BackupError::Altered)));
+}

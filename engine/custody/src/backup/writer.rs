@@ -52,7 +52,11 @@ impl BackupWriter {
         let records = 1 + encoded_checkpoint.len().div_ceil(PART_BYTES) + names.len();
         let public = signer.as_ref().map(|key| key.public_key().ok_or(BackupError::NotSigned)).transpose()?;
         Ok(Self {
-            header: Header { file_keys, origin: public.map(|signer| Origin { summary, records, signer }) },
+            header: Header {
+                file_keys,
+                origin: public.map(|signer| Origin { summary, records, signer }),
+                is_unconfirmed: false,
+            },
             signer,
             hashes: Mutex::new([(0, Sha256::new())].into()),
             signature: OnceLock::new(),
@@ -63,6 +67,13 @@ impl BackupWriter {
             keys,
             _checkpoint: checkpoint,
         })
+    }
+
+    /// Marks the file unless a quorum has confirmed the checkpoint.
+    #[must_use]
+    pub fn confirmed(mut self, has_quorum: bool) -> Self {
+        self.header.is_unconfirmed = !has_quorum;
+        self
     }
 
     /// The page that begins with a record. `stored` reads an envelope from the store.

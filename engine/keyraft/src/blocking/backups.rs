@@ -18,8 +18,8 @@ impl Admin {
     /// Writes a backup of the whole group to a new file, and records it as the last backup. It has all objects and
     /// settings, and only the private [recovery key](crate::MemberOptions::recovery_key) decrypts it.
     ///
-    /// The file has mode 600, and gets its name when it is complete and on disk. A member without a quorum sends what
-    /// it has, so read [`Backup::warnings`]. They also say why the group has not recorded it, which is no error.
+    /// The file has mode 600, and gets its name when it is complete and on disk. [`Backup::warnings`] say what it
+    /// lacks, or why the group has not recorded it, which is no error.
     ///
     /// This needs the feature `member` or `hsm-member`.
     ///
@@ -33,7 +33,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Io`] if the file exists or cannot be written, [`Error::Refused`] if the group has no recovery key, or
-    /// see [`Error`].
+    /// see [`Error`]. After [`Error::UnconfirmedBackup`], the file exists, and has what a member without a quorum knows.
     #[cfg(feature = "hsm-member")]
     pub fn backup_to_file(&self, path: impl AsRef<Path>) -> Result<Backup, Error> {
         let group = self.operator()?;
@@ -44,11 +44,11 @@ impl Admin {
         file.finish().map_err(file_error)?;
         run_blocking(download.check_conflict(group));
         let recorded = run_blocking(download.record(group)).map_err(|failure| failure.message);
-        Ok(Backup::new(download, Some(recorded)))
+        Backup::new(download, Some(recorded))
     }
 
     /// Writes a backup of the whole group to any writer, and flushes that. It has all objects and settings, and only
-    /// the private recovery key decrypts it. A member without a quorum sends what it has, so read [`Backup::warnings`].
+    /// the private recovery key decrypts it.
     ///
     /// Only the caller knows when the bytes are safe, so the group counts this backup after [`Admin::record_backup`].
     ///
@@ -63,7 +63,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Io`] if the writer fails, [`Error::Refused`] if the group has no recovery key, or see [`Error`]. What
-    /// was written until then is no backup.
+    /// was written until then is no backup, except after [`Error::UnconfirmedBackup`].
     pub fn backup(&self, mut writer: impl Write) -> Result<Backup, Error> {
         let (group, failed) = (self.operator()?, |error| Error::Io(format!("writing the backup: {error}")));
         let mut download = run_blocking(backups::download(&**group.requests(), true, |page| {
@@ -71,7 +71,7 @@ impl Admin {
         }))?;
         writer.flush().map_err(failed)?;
         run_blocking(download.check_conflict(group));
-        Ok(Backup::new(download, None))
+        Backup::new(download, None)
     }
 
     /// Tells the group that a backup is stored safely. The status then shows its age, and the number of newer keys.
@@ -88,7 +88,7 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// The backup is of another group or older than a restore, its member had no quorum, or see [`Error`].
+    /// The backup is of another group or older than a restore, or see [`Error`].
     pub fn record_backup(&self, backup: &mut Backup) -> Result<(), Error> {
         let _call = Call::begin();
         let (group, download) = (self.operator()?, &backup.download);

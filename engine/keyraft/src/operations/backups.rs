@@ -94,6 +94,27 @@ impl Download {
         Err(ApiError::new(FailureKind::Refused, why))
     }
 
+    /// Why the backup must not be taken for the group's present state, and what helps. None if a quorum has confirmed it.
+    pub fn unconfirmed(&self) -> Option<(String, &'static str)> {
+        let (cause, help) = match self.conflict {
+            Some(_) => (
+                "has another history than the group",
+                "keep the file for the keys that only this member has, and create a backup of the group at another member",
+            ),
+            None if !self.opened.has_quorum => {
+                ("has no quorum", "keep the file, and create another backup when the quorum is back")
+            }
+            None => return None,
+        };
+        let member = self.opened.summary.member;
+        Some((
+            format!(
+                "the backup was written, but is unconfirmed: {member} {cause}, so keys and revocations may be missing"
+            ),
+            help,
+        ))
+    }
+
     /// The members whose own objects are unknown.
     pub fn not_asked(&self) -> Vec<String> {
         let silent = self.opened.left_out.iter().filter(|(_, objects)| objects.is_none());
@@ -103,13 +124,6 @@ impl Download {
     /// What it lacks. `unrecorded` is the reason if the group has not learnt of it.
     pub fn warnings(&self, unrecorded: Option<&str>) -> Vec<String> {
         let (opened, not_asked, mut warnings) = (&self.opened, self.not_asked(), Vec::new());
-        if !opened.has_quorum && self.conflict.is_none() {
-            warnings.push(format!(
-                "{} has no quorum, so the backup may lack the latest changes, including deletions. Create another one \
-                 when the quorum is back",
-                opened.summary.member
-            ));
-        }
         for (member, objects) in &opened.left_out {
             for row in objects.iter().flatten() {
                 let why =

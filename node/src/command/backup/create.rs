@@ -9,14 +9,22 @@ use keyraft::operations::files::BackupFile;
 use keyraft_protocol::LeftOutObject;
 use std::io::{self, Write};
 
-/// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error. Also
-/// returns whether the group has recorded the backup.
+/// A backup that was written completely.
+pub(crate) struct Written {
+    pub view: CommandOutput,
+    /// True if the group counts it as its last one.
+    pub is_recorded: bool,
+    /// The error of the command if no quorum has confirmed it.
+    pub unconfirmed: Option<CommandError>,
+}
+
+/// Writes a backup to a file, or for `-` to standard output. The result is then printed on standard error.
 pub(crate) async fn create_backup(
     client: Requests<'_>,
     path: &Path,
     is_remote: bool,
     json: bool,
-) -> Result<(CommandOutput, bool)> {
+) -> Result<Written> {
     let file = streams::file(Some(path));
     let (mut backup, doubt, place) = match file {
         Some(path) => {
@@ -58,12 +66,12 @@ pub(crate) async fn create_backup(
             eprintln!("warning: {}", printable(&warning));
         }
     }
-    match file {
-        Some(_) => return Ok((view, unrecorded.is_none())),
-        None if json => eprintln!("{:#}", view.json),
-        None => eprintln!("{}", view.text),
+    if file.is_none() {
+        let view = std::mem::take(&mut view);
+        eprintln!("{}", if json { format!("{:#}", view.json) } else { view.text });
     }
-    Ok((CommandOutput::default(), unrecorded.is_none()))
+    let unconfirmed = backup.unconfirmed().map(|(what, help)| CommandError::new(Exit::TryAgain, what, help));
+    Ok(Written { view, is_recorded: unrecorded.is_none(), unconfirmed })
 }
 
 fn left_out(backup: &Download) -> Vec<LeftOut> {

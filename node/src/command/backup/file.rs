@@ -43,6 +43,9 @@ pub struct BackupRestore {
     /// In a locked group: accept this member's token even if keys can be taken from it. NAME is the member's name
     #[arg(long, value_name = "NAME", conflicts_with = "keys")]
     pub accept_token: Option<String>,
+    /// Restore the group even from a backup that no quorum has confirmed, which may lack keys and revocations
+    #[arg(long, conflicts_with = "keys")]
+    pub accept_unconfirmed: bool,
     /// With --key: the fingerprint of the group's current locked SMK. Required if the locked SMK was rotated after
     /// the backup
     #[arg(long, value_name = "FINGERPRINT", requires = "keys")]

@@ -106,7 +106,12 @@ impl Action for BackupCommand {
                 let config = self.prepare_offline(global)?;
                 let so_pin = new_token_so_pin(&options.token)?;
                 let accepted = options.accept_token.as_slice();
-                let verify = || Ok(verify_backup(&options.file, &options.recovery_key)?.accepting(accepted));
+                let verify = || {
+                    let backup = verify_backup(&options.file, &options.recovery_key)?.accepting(accepted);
+                    backup
+                        .accepting_unconfirmed(options.accept_unconfirmed)
+                        .map_err(|error| CommandError::refused(error, ""))
+                };
                 let so_pin = so_pin.as_ref().map(|pin| pin.as_str());
                 runtime(true)?.block_on(restore_group(&config, verify, so_pin))
             }
@@ -117,7 +122,8 @@ impl Action for BackupCommand {
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         match self {
             Self::Create { file, keep: None } => {
-                Ok(create_backup(client, file, global.operator.is_some(), global.json).await?.0)
+                let written = create_backup(client, file, global.operator.is_some(), global.json).await?;
+                with_problem(written.view, written.unconfirmed, global.json)
             }
             Self::Create { file, keep: Some(keep) } => series::create_in(client, file, *keep, global).await,
             Self::Verify { options, ask_group: true, .. } => {

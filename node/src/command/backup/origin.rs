@@ -59,6 +59,9 @@ pub(crate) fn describe_header(header: &Header, trusted: &Trusted<'_>) -> Result<
     }
     let signed = if json.signer_checked { "signed by the trusted key" } else { "signed by the key" };
     text.extend(json.signer.iter().map(|key| format!("\n{signed} {key}")));
+    if header.is_unconfirmed {
+        text += "\nUNCONFIRMED: its member had no quorum, so it may lack keys and revocations from before its date";
+    }
     Ok(CommandOutput::new(text, json))
 }
 
@@ -86,5 +89,6 @@ fields! {
         recovery_keys: Vec<String> = output::names(header.file_keys.iter().map(|(key, _)| Fingerprint::of(key))),
         signer: Option<String> = header.origin.as_ref().map(|origin| Fingerprint::of(&origin.signer).to_string()),
         signer_checked: bool = is_checked,
+        #[serde(skip_serializing_if = "Option::is_none")] unconfirmed: Option<bool> = header.is_unconfirmed.then_some(true),
     }
 }

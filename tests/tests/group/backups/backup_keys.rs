@@ -91,18 +91,33 @@ fn chosen_keys_return_to_a_cloning_group() {
 }
 
 #[tokio::test]
-async fn backup_without_a_quorum_says_so() {
+async fn backup_without_a_quorum_is_an_error_and_restores_a_group_only_on_request() {
     let mut group = form().await;
     run_lines(&group, "key create aes:256 --label web\noption set isolated_service fence").await;
     group.wait_applied().await;
     let lost = group.primary(0).await;
     group.kill(lost);
     let output = group.run(1 - lost, &["backup", "create", "local.backup"]).await;
-    assert_eq!((output.code, output.stdout.lines().count()), (0, 1), "{}", output.text());
+    assert_eq!((output.code, output.stdout.lines().count()), (6, 1), "{}", output.text());
     let text = output.stderr;
     assert!(text.contains("has no quorum") && text.contains("could not be asked"), "{text}");
-    let created = run_json(&group, "--operator ops backup create keys.backup").await;
+    let remote = group.run(0, &["--json", "--operator", "ops", "backup", "create", "keys.backup"]).await;
+    remote.assert_error(Exit::TryAgain, "is unconfirmed");
+    let created: serde_json::Value = serde_json::from_str(&remote.stdout).expect("is JSON");
     assert_eq!(json!([created["quorum"], created["recorded"]]), json!([false, false]));
     assert_eq!(created["not_asked"], json!([group.members[lost].id.to_string()]));
     assert_eq!(run_json(&group, &format!("backup verify {FILE}")).await["objects"], 1);
+    assert_eq!(run_json(&group, "backup verify keys.backup").await["unconfirmed"], true);
+
+    let options = keyraft::ConnectOptions::new().operator(group.path("ops")).expect("is a folder");
+    let admin = keyraft::Group::connect_with(options).expect("has members").admin();
+    let of_library = admin.backup_to_file(group.path("library.backup")).await;
+    assert!(matches!(of_library, Err(keyraft::Error::UnconfirmedBackup(_))), "{of_library:?}");
+    assert!(run(&group, 0, "backup verify library.backup", Exit::Done).await.contains("UNCONFIRMED"));
+
+    group.kill(1 - lost);
+    std::fs::remove_dir_all(group.members[0].data()).expect("is removed");
+    let restore = format!("backup restore {FILE} --create-token --token-so-pin-file so-pin");
+    assert!(run(&group, 0, &restore, Exit::Refused).await.contains("--accept-unconfirmed"));
+    run(&group, 0, &format!("{restore} --accept-unconfirmed"), Exit::Done).await;
 }

@@ -1,7 +1,7 @@
 //! What a nightly job does, which has no recovery key.
 
 use super::recovery_keys::expect;
-use keyraft_node::exit::Exit::{Done, Refused, Usage};
+use keyraft_node::exit::Exit::{Done, Refused, TryAgain, Usage};
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{remove_member, run, run_json};
@@ -43,6 +43,25 @@ async fn command_of_the_timer_prunes_only_after_a_confirmed_backup() {
     assert_eq!(run_json(&group, line).await["pruned"], json!([]));
     assert_eq!(run_json(&group, line).await["pruned"], json!([oldest]));
     group.kill(1);
-    expect(&group, line, Done, "no earlier backup was deleted").await;
+    expect(&group, line, TryAgain, "Z.unconfirmed\nno earlier backup was deleted").await;
     assert_eq!(fs::read_dir(group.path("nightly")).expect("lists").count(), 4);
+}
+
+#[tokio::test]
+async fn pruning_spares_files_of_another_group_and_ignores_wrong_dates() {
+    let (group, other) =
+        (Group::form_recoverable(&[Embedded]).await, Group::form_recoverable(&[Embedded; 2]).await);
+    fs::create_dir(group.path("nightly")).expect("creates");
+    let create = async || run_json(&group, "backup create nightly --keep 2").await;
+    let first = create().await["file"].as_str().expect("is named").to_string();
+    let (series, time) = first.rsplit_once('-').expect("has a time");
+    let [foreign, future] = ["2001", "2999"].map(|year| format!("{series}-{year}{}", &time[4..]));
+    fs::rename(group.path(&first), group.path(&future)).expect("renames");
+    run_json(&other, &format!("backup create {}", group.path(&foreign).display())).await;
+
+    let second = create().await;
+    assert_eq!(second["pruned"], json!([]));
+    assert_eq!(create().await["pruned"], json!([future]));
+    assert_eq!(create().await["pruned"], json!([second["file"]]));
+    assert!(group.path(&foreign).exists());
 }

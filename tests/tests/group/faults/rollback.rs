@@ -85,13 +85,13 @@ async fn merge(group: &Group, list: &str) {
 async fn keys_of_the_intact_member_return_after_two_were_rolled_back() {
     let group = group_in_conflict(false).await;
     assert!(run(&group, 2, "check", Exit::CheckFailed).await.contains("only this member has 'newca'"));
-    merge(&group, &run(&group, 2, "backup create saved.backup", Exit::Done).await).await;
+    merge(&group, &run(&group, 2, "backup create saved.backup", Exit::TryAgain).await).await;
 }
 
 #[tokio::test]
 async fn keys_return_although_the_lost_history_has_replaced_the_smk() {
     let group = group_in_conflict(true).await;
-    let saved = run(&group, 2, "backup create saved.backup", Exit::Done).await;
+    let saved = run(&group, 2, "backup create saved.backup", Exit::TryAgain).await;
     assert!(saved.contains("--compare GROUP_FILE") && !saved.contains("keyraft recover"), "{saved}");
     run_lines(&group, "backup create group.backup").await;
     let compare = "backup list saved.backup --recovery-key recovery.key --compare group.backup";
