@@ -7,6 +7,7 @@ SHIPPED := $(TARGET)/shipped
 PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine kmip policy protocol state storage token)
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/soak.sh dev/test.sh dev/tokens.sh \
+	dev/record-groups.sh \
 	$(wildcard packaging/*.sh packaging/rpm/*) $(patsubst %,packaging/test/%.sh,formats manual platforms reproducible steps) \
 	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh \
 	tests/tests/clients/migration/programs.sh
