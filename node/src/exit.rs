@@ -66,6 +66,8 @@ exits! {
     Differs = 15, "the group differs from the file";
     /// The command has opened a request for approval, or its request is not approved yet.
     NeedsApproval = 16, "the command waits for approval: run it again afterwards";
+    /// A deletion, revocation, removal or new PIN may be missing at a member.
+    NotFinal = 17, "not final: a member that is away may still serve without a revocation";
     /// The member's process has to be restarted.
     Again = 75, "restart needed: the member's token library hangs, or its disk is full";
     /// Ended by a signal.
@@ -185,6 +187,7 @@ impl From<ApiError> for CommandError {
     fn from(failure: ApiError) -> Self {
         let (exit, remedy) = match failure.kind {
             _ if failure.approval.is_some() => (Exit::NeedsApproval, ""),
+            _ if failure.is_not_final() => (Exit::NotFinal, ""),
             FailureKind::BadRequest => (Exit::Usage, ""),
             FailureKind::Forbidden => (
                 Exit::Refused,

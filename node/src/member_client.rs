@@ -4,13 +4,14 @@
 use crate::exit::Result;
 use crate::secret::fill_random;
 use futures::future::{BoxFuture, FutureExt};
+use keyraft::operations::finality;
 use keyraft::operations::requests::{SendLimited, request_if_allowed};
 use keyraft::operations::status::gather;
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{ApprovalId, ManagementChange, Name, ObjectId, PartitionId};
+use keyraft_core::domain::{ApprovalId, LogIndex, ManagementChange, Name, ObjectId, PartitionId};
 use keyraft_protocol::typed::{self, TypedRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApprovalRow, ClientRequest, FailureKind, GroupStatus, LockStatus, PartitionRow,
@@ -30,6 +31,8 @@ pub struct MemberClient {
     pub(crate) is_remote: bool,
     /// The newest refusal for lack of approval. Its request has the steps of all earlier ones of a command.
     pub(crate) unapproved: Arc<parking_lot::Mutex<Option<ApprovalId>>>,
+    /// An entry from before the first of its changes that may have taken access away.
+    revoked_after: Arc<parking_lot::Mutex<Option<LogIndex>>>,
 }
 
 impl MemberClient {
@@ -42,6 +45,7 @@ impl MemberClient {
             call: Arc::new(move |request, limit| Box::pin(call(request, limit))),
             is_remote: false,
             unapproved: Arc::default(),
+            revoked_after: Arc::default(),
         }
     }
 
@@ -97,9 +101,7 @@ pub struct Requests<'a> {
 impl<'a> Requests<'a> {
     /// See [`objects`].
     pub fn objects(self) -> Result<Objects<'a>> {
-        let mut nonce = [0; 8];
-        fill_random(&mut nonce)?;
-        Ok(ObjectClient::new(self, u64::from_be_bytes(nonce)).in_partition(self.partition))
+        Ok(ObjectClient::new(self, nonce()?).in_partition(self.partition))
     }
 
     /// The same requests for the objects of a partition.
@@ -139,6 +141,19 @@ impl<'a> Requests<'a> {
         Ok(self.request(typed::change(change)).await?)
     }
 
+    /// Succeeds if all that was taken away through this member since the last call is final.
+    pub async fn confirm_final(self) -> Result<()> {
+        let Some(after) = self.member.revoked_after.lock().take() else { return Ok(()) };
+        Ok(finality::confirm(&self, after).await?)
+    }
+
+    async fn send_as_it_is(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        if self.member.is_remote {
+            return self.member.call(request, self.limit).await;
+        }
+        GroupClient::new(self.member.clone(), ClientOptions::new(1, self.limit)).send(request).boxed().await
+    }
+
     /// Changes a setting of the group.
     pub async fn manage(self, change: ManagementChange) -> Result<()> {
         Ok(self.objects()?.manage(change).await?)
@@ -171,12 +186,25 @@ impl SendLimited for Requests<'_> {
 }
 
 impl SendRequest for Requests<'_> {
-    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        if self.member.is_remote {
-            return self.member.call(request, self.limit).await;
+    async fn send(&self, mut request: ClientRequest) -> Result<Answer, ApiError> {
+        if request.needs_id() {
+            let status = self.send_as_it_is(ClientRequest::Status).await.and_then(typed::status().read)?;
+            request = request.with_new_id(
+                status.applied,
+                nonce().map_err(|why| ApiError::new(FailureKind::Internal, why))?,
+            );
         }
-        GroupClient::new(self.member.clone(), ClientOptions::new(1, self.limit)).send(request).boxed().await
+        let revokes_after = request.may_revoke_after();
+        let answer = self.send_as_it_is(request).await?;
+        let mut first = self.member.revoked_after.lock();
+        *first = first.into_iter().chain(revokes_after).min();
+        Ok(answer)
     }
+}
+
+fn nonce() -> Result<u64> {
+    let mut nonce = [0; 8];
+    fill_random(&mut nonce).map(|()| u64::from_be_bytes(nonce))
 }
 
 impl Io for MemberClient {

@@ -157,6 +157,7 @@ pub(crate) mod tests {
             leader_changes: 0,
             feature_level: Default::default(),
             has_newer_values: false,
+            absent_machines: Vec::new(),
             removed: vec![],
         }
     }

@@ -33,7 +33,7 @@ pub enum Operation {
     Purge { upto: LogId },
     /// Removes the purged entries that share a file with others.
     ErasePurged,
-    /// Records up to which position the envelopes are synced.
+    /// Records up to which position the envelopes are synced, and up to which entry the log is committed.
     EnvelopesSynced { end: u64 },
 }
 
@@ -221,7 +221,8 @@ impl Worker {
             }
             Operation::EnvelopesSynced { end } => {
                 let envelopes_end = self.marks.envelopes_end.max(end);
-                self.write_watermarks(Watermarks { envelopes_end, ..self.marks.clone() })
+                let committed = self.tail.lock().committed;
+                self.write_watermarks(Watermarks { envelopes_end, committed, ..self.marks.clone() })
             }
         }
     }

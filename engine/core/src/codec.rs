@@ -46,6 +46,21 @@ pub enum CodecError {
     },
 }
 
+/// For `#[serde(deserialize_with)]` on a field that has the type of what contains it. Without a limit on the depth, a short
+/// message could overflow the stack.
+///
+/// # Errors
+/// The field contains such a field again.
+pub fn not_nested<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+    thread_local!(static IS_INSIDE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) });
+    if IS_INSIDE.replace(true) {
+        return Err(serde::de::Error::custom("a value is nested too deeply"));
+    }
+    let value = T::deserialize(from);
+    IS_INSIDE.set(false);
+    value
+}
+
 /// The first size of a buffer, which most messages and envelopes fit into, bytes.
 const USUAL_BYTES: usize = 512;
 

@@ -79,6 +79,17 @@ pub enum Error {
     /// List them, and watch from the revision of that listing.
     #[error("{0}")]
     ForeignRevision(String),
+    /// An operator's deletion, revocation, removal or new PIN was made, and holds at all members that the primary reaches.
+    /// But another member may still serve without it. Do not repeat the call: the change becomes final when that member
+    /// has caught up, or is [removed](crate::Admin::remove_member) and [declared off](crate::Admin::declare_off).
+    #[error("{message}")]
+    #[non_exhaustive]
+    NotFinal {
+        /// The names of those members.
+        members: Vec<String>,
+        /// What is not final, and what helps.
+        message: String,
+    },
 }
 
 impl Error {
@@ -106,6 +117,9 @@ impl From<ApiError> for Error {
     fn from(error: ApiError) -> Self {
         let message = error.message.clone();
         match &error.kind {
+            _ if error.is_not_final() => {
+                Self::NotFinal { members: error.lacking.into_iter().map(|(_, name)| name).collect(), message }
+            }
             FailureKind::NotFound => Self::NotFound(message),
             FailureKind::Pkcs11 { code: CKR_SIGNATURE_INVALID | CKR_SIGNATURE_LEN_RANGE } => {
                 Self::InvalidSignature

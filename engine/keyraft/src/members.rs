@@ -93,6 +93,62 @@ impl Admin {
         call(&self.0, move |admin| admin.force_remove_member(&name)).await
     }
 
+    /// States that the machine of a removed member is off. See [`blocking::Admin::declare_off`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    ///
+    /// ```
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let admin = a.group().admin();
+    /// # admin.force_remove_member("b").await?;
+    /// admin.declare_off("b").await?;
+    /// # Ok(()) });
+    /// ```
+    pub async fn declare_off(&self, name: impl Into<String>) -> Result<(), Error> {
+        let name = name.into();
+        call(&self.0, move |admin| admin.declare_off(&name)).await
+    }
+
+    /// States that the machine of a removed member is wiped. See [`blocking::Admin::declare_wiped`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    ///
+    /// ```
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let admin = a.group().admin();
+    /// # admin.force_remove_member("b").await?;
+    /// admin.declare_wiped("b").await?;
+    /// # Ok(()) });
+    /// ```
+    pub async fn declare_wiped(&self, name: impl Into<String>) -> Result<(), Error> {
+        let name = name.into();
+        call(&self.0, move |admin| admin.declare_wiped(&name)).await
+    }
+
+    /// Succeeds if all revocations are final. See [`blocking::Admin::confirm_final`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    ///
+    /// ```
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let admin = a.group().admin();
+    /// # admin.force_remove_member("b").await?;
+    /// admin.confirm_final().await?;
+    /// # Ok(()) });
+    /// ```
+    pub async fn confirm_final(&self) -> Result<(), Error> {
+        call(&self.0, |admin| admin.confirm_final()).await
+    }
+
     /// Lets a member serve only while no active member does. See [`blocking::Admin::standby_member`].
     ///
     /// # Errors

@@ -2,8 +2,9 @@
 
 use crate::error::{Error, fill_random};
 use crate::long_polls::LongPolls;
+use crate::operations::finality;
 use crate::requests::Requests;
-use keyraft_client::domain::Name;
+use keyraft_client::domain::{LogIndex, Name};
 use keyraft_client::objects::ObjectClient;
 use keyraft_client::protocol::SecretBytes;
 use keyraft_client::run_blocking;
@@ -98,6 +99,14 @@ impl PartitionClient {
         }
         let objects = self.new_client()?;
         Ok(self.operator.get_or_init(|| objects))
+    }
+
+    /// Tells an operator if a deletion is not final. Applications must not notice a member that is away.
+    pub fn confirm_deletion(&self) -> Result<(), Error> {
+        if self.is_operator() {
+            run_blocking(finality::confirm(self.requests(), LogIndex(0)))?;
+        }
+        Ok(())
     }
 
     /// False for a client that logs in with a PIN.

@@ -8,7 +8,7 @@ use keyraft_client::clock::Clock;
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::{
-    Answer, ApiError, ClientRequest, FailureKind, InDoubt, RetryAdvice, SlotRequest,
+    Answer, ApiError, ClientRequest, FailureKind, InDoubt, RetryAdvice, SlotRequest, typed,
 };
 use keyraft_client::{limits, run_blocking};
 use parking_lot::Mutex;
@@ -103,6 +103,7 @@ impl Requests {
         };
         let is_without_pin = matches!(request, ClientRequest::Operator(_));
         let result = match &request {
+            _ if request.needs_id() => self.send_with_id(left, request),
             ClientRequest::Slot(call) if matches!(call.request, SlotRequest::Login { .. }) => {
                 self.log_in(left, request)
             }
@@ -122,6 +123,13 @@ impl Requests {
             }
             _ => error,
         })
+    }
+
+    /// The failover may repeat a request, which must not be executed again.
+    fn send_with_id(&self, left: impl Fn() -> Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+        let status = self.send_in_time(left(), ClientRequest::Status).and_then(typed::status().read)?;
+        let nonce = getrandom::u64().map_err(|error| ApiError::new(FailureKind::Internal, error))?;
+        self.send_in_time(left(), request.with_new_id(status.applied, nonce))
     }
 
     fn log_in(&self, left: impl Fn() -> Duration, request: ClientRequest) -> Result<Answer, ApiError> {

@@ -82,6 +82,10 @@ impl Admitted<'_> {
             | Caller::Recovering(_)
             | Caller::Unproven => restrict_to_grants(state, &self.who, status),
         }
+        // Revocations name the clients and objects of all partitions.
+        if !self.is_read_only || self.limit.is_some() {
+            status.absent_machines.clear();
+        }
         status.recovery.clear();
         for member in &mut status.members {
             member.domains.clear();

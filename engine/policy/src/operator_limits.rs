@@ -16,7 +16,7 @@ pub(crate) fn permits(state: &State, operator: &Name, limit: &OperatorLimit, req
         R::Status | R::StatusAtReadIndex | R::Standing | R::Topology { .. } | R::FixedMember | R::Copies => {
             true
         }
-        R::Lock(LockRequest::Status) | R::Backup(BackupRequest::Status) => true,
+        R::Lock(LockRequest::Status) | R::Backup(BackupRequest::Status) | R::AwaitFinality(_) => true,
         R::Management(request) => matches!(**request, M::Settings),
         R::Operator(call) => matches!(
             (&call.request, limit),

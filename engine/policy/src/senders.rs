@@ -8,8 +8,8 @@
 use crate::{Caller, operator_limits};
 use keyraft_core::domain::{Certification, ManagementChange, Principal};
 use keyraft_protocol::{
-    ApiError, ApiResult, ApprovalCall, ClientRequest, ConflictRequest, FailureKind, ManagementRequest,
-    MemberRequest, Request, Senders,
+    ApiError, ApiResult, ApprovalCall, Change, ClientRequest, ConflictRequest, FailureKind,
+    ManagementRequest, MemberRequest, Request, Senders,
 };
 use keyraft_state::{OperatorLimit, State};
 
@@ -22,6 +22,7 @@ pub struct Admitted<'a> {
     pub(crate) limit: Option<OperatorLimit>,
     /// True for an operator's call in a partition with an approval rule.
     pub(crate) is_guarded: bool,
+    id: Option<Change>,
 }
 
 impl Admitted<'_> {
@@ -33,6 +34,11 @@ impl Admitted<'_> {
     /// Its name in records.
     pub fn who(&self) -> &Principal {
         &self.who
+    }
+
+    /// The id that came with a change that has none of its own.
+    pub fn id(&self) -> Option<Change> {
+        self.id
     }
 
     /// For what a member does at the request of a peer. Approvers must not take it for a local person's command.
@@ -67,10 +73,12 @@ pub fn may_send(caller: &Caller, request: &Request) -> bool {
 }
 
 /// Checks a client's request against the request table, and replaces the name that the client has claimed in it.
+/// Takes the request out of [`ClientRequest::Once`], so that no later step can overlook it there.
 ///
 /// # Errors
 /// [`FailureKind::Forbidden`].
 pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest) -> ApiResult<Admitted<'a>> {
+    let id = request.take_id().filter(|_| request.needs_id());
     let senders =
         if replaces_own_key(caller, request) { Senders::AllOperators } else { request.info().senders };
     let is_read_only = check_sender(state, caller, senders)?;
@@ -90,7 +98,7 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
         }
         _ => {}
     }
-    Ok(Admitted { caller, who, is_read_only, limit, is_guarded })
+    Ok(Admitted { caller, who, is_read_only, limit, is_guarded, id })
 }
 
 /// True if the caller's certificate is no longer listed after this request.

@@ -58,6 +58,7 @@ impl ClientRequest {
             Self::Slot(call) => {
                 call.who.is_operator().then(|| guarded_call(call.partition(), &call.request))?
             }
+            Self::Once(_, request) => request.guarded(),
             Self::CompareAndSet(request) => Some(Guarded::CompareAndSet(request)),
             Self::Invite { life_seconds, serving_role } => action(A::Invite(*life_seconds, *serving_role)),
             Self::RemoveMember(member) => action(A::RemoveMember(*member)),
@@ -117,7 +118,7 @@ impl ClientRequest {
             Self::SetServingRole { .. } | Self::SetPriority { .. } | Self::SetWeight { .. } => None,
             Self::ChangeAddress(_) | Self::SetMemberAddress { .. } | Self::Scrub(_) => None,
             // These only read.
-            Self::Audit(_) => None,
+            Self::Audit(_) | Self::AwaitFinality(_) => None,
             Self::Status | Self::StatusAtReadIndex | Self::Standing | Self::Check | Self::HealthReports => {
                 None
             }

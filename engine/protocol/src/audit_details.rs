@@ -104,6 +104,7 @@ impl AuditDetails {
             C::SetQuotas { client, quotas } => new.with_some("principal", client).quotas(quotas),
             C::ResetQuotas(client) => new.with_some("principal", client),
             C::ForgetMember(member) => new.with("member", member),
+            C::DeclareMachine(member, machine) => new.with("member", member).with("machine", machine),
             C::Partition(_, change) => new.partition(change),
             C::Certify(name, key, purpose) => new.certification(name, purpose).with("tls_key", key),
             C::SetOperatorScope(name, OperatorScope::Group) => new.with("operator", name),

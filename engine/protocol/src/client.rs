@@ -196,6 +196,10 @@ pub enum ClientRequest {
     Approval(Box<super::ApprovalCall>),
     /// Reads audit logs, or what they record. Needs a member with feature level 8.
     Audit(super::AuditRequest),
+    /// A change with an id. However often it is repeated, it is executed once, and has the same result.
+    Once(super::Change, #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>),
+    /// Succeeds when the revocations after this entry are final. An error names the members that lack one.
+    AwaitFinality(keyraft_core::domain::LogIndex),
 }
 
 impl ClientRequest {

@@ -111,6 +111,8 @@ pub struct ApiError {
     pub tombstone: Option<Tombstone>,
     /// The request that has to be approved before this can be repeated.
     pub approval: Option<keyraft_core::domain::ApprovalId>,
+    /// The members, with their names, because of which a revocation is not final.
+    pub lacking: Vec<(MemberId, String)>,
 }
 
 /// The result of a request, or of one of its steps.
@@ -126,6 +128,7 @@ impl ApiError {
             lacks_usage: false,
             tombstone: None,
             approval: None,
+            lacking: Vec::new(),
         }
     }
 
@@ -146,6 +149,23 @@ impl ApiError {
     pub fn needs_approval(id: keyraft_core::domain::ApprovalId) -> Self {
         let text = format!("this needs the approval of request {id}: see 'keyraft approval show {id}'");
         Self { approval: Some(id), ..Self::new(FailureKind::Refused, text) }
+    }
+
+    /// A revocation is not final, because these members may lack it. `what` says which.
+    pub fn not_final(what: &str, lacking: Vec<(MemberId, String)>) -> Self {
+        let named = Vec::from_iter(lacking.iter().map(|(member, name)| format!("{member} ('{name}')")));
+        let first = lacking.first().map(|(member, _)| member.to_string()).unwrap_or_default();
+        let text = format!(
+            "{what} is not final: {} may still serve without it. It becomes final when the member has caught up. If \
+             the member will not return, switch its machine off, and run 'keyraft member remove {first} --machine off'",
+            named.join(" and ")
+        );
+        Self { lacking, ..Self::new(FailureKind::Refused, text) }
+    }
+
+    /// True after [`ApiError::not_final`].
+    pub fn is_not_final(&self) -> bool {
+        !self.lacking.is_empty()
     }
 
     /// True if the token's return value does not show who caused the error ([`is_indeterminate`]). Another

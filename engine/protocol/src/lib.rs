@@ -31,6 +31,7 @@ mod large_keys; // requests that may take minutes
 mod management; // host configurations and operators
 mod member; // requests between members
 mod member_request_table; // describes each request between members
+mod operator_change; // the ids and the finality of operators' changes
 mod own_state; // lists without a quorum, and failed lookups
 mod partition; // how calls name their partition
 mod process; // which process runs a member, and where

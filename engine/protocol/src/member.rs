@@ -95,6 +95,8 @@ pub enum MemberRequest {
     ScrubStatus,
     /// Asks for an envelope that is damaged at the sender. Needs feature level 8.
     Envelope(keyraft_core::domain::ContentKey),
+    /// Asks this member to apply the log up to an entry, and to store that. The answer is Acknowledged.
+    StoreApplied(LogIndex),
 }
 
 /// The kinds of Raft requests.

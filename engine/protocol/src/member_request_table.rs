@@ -44,6 +44,7 @@ impl MemberRequest {
             R::Conflict(_) => (Histories, true),
             R::ScrubStatus => (Scrubs, true),
             R::Envelope(_) => (Scrubs, false),
+            R::StoreApplied(_) => (Finality, false),
         };
         MemberRequestInfo { feature, works_in_conflict }
     }

@@ -94,6 +94,9 @@ impl ClientRequest {
                 })
             }
             Self::CompareAndSet(_) => row(Base, Primary, Modification),
+            // Older members get the request without its id.
+            Self::Once(_, request) => request.info(),
+            Self::AwaitFinality(_) => row(Finality, Primary, Nothing).sent_by(Senders::AllOperators),
 
             Self::Invite { life_seconds, serving_role: ServingRole::Active } => {
                 change(Base).audited("invite", format!("for {life_seconds} s"))

@@ -50,6 +50,8 @@ pub struct GroupStatus {
     pub feature_level: FeatureLevel,
     /// True if a value was written after the last backup.
     pub has_newer_values: bool,
+    /// The machines that lack revocations, or knew secrets. Empty for callers that do not oversee the whole group.
+    pub absent_machines: Vec<keyraft_core::domain::AbsentMachine>,
 }
 
 /// A member in `status`.

@@ -64,6 +64,7 @@ requests! {
     change(change: ClientRequest) -> () = change, A::Done => ();
     status() -> GroupStatus = R::Status, A::Status(status) => *status;
     status_at_read_index() -> GroupStatus = R::StatusAtReadIndex, A::Status(status) => *status;
+    await_finality(after: keyraft_core::domain::LogIndex) -> () = R::AwaitFinality(after), A::Done => ();
     standing() -> super::Standing = R::Standing, A::Standing(standing) => standing;
     conflict_report() -> Option<Box<keyraft_core::domain::ConflictReport>> =
         R::ConflictReport, A::ConflictReport(report) => report;

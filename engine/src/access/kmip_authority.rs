@@ -8,13 +8,17 @@ use keyraft_core::domain::Generation;
 use keyraft_core::limits;
 use keyraft_custody::envelope::seal_bytes;
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, KmipAuthorityRequest};
-use keyraft_state::{Authority, Command, KmipAuthorityChange, State};
+use keyraft_state::{Authority, Command, KmipAuthorityChange, RequestContext, State};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
 impl Access {
     /// Answers with the certificates of the current CA, and of the next one if there is one.
-    pub async fn execute_kmip_authority(&self, request: KmipAuthorityRequest) -> ApiResult<Answer> {
+    pub async fn execute_kmip_authority(
+        &self,
+        request: KmipAuthorityRequest,
+        id: Option<RequestContext>,
+    ) -> ApiResult<Answer> {
         let change = match request {
             KmipAuthorityRequest::Show => return Ok(Answer::KmipAuthorities(self.kmip_authorities())),
             KmipAuthorityRequest::Create => {
@@ -33,7 +37,7 @@ impl Access {
                 )
             }
         };
-        self.cx.propose_simple(Command::ChangeKmipAuthority(change)).await?;
+        self.cx.propose_simple(Command::ChangeKmipAuthority(change).once(id)).await?;
         Ok(Answer::KmipAuthorities(self.kmip_authorities()))
     }
 

@@ -28,7 +28,11 @@ impl Access {
         self.cx.state.read(|state| state.access().has_operator(&operator.name, operator.tls))
     }
 
-    pub async fn execute_management(&self, request: ManagementRequest) -> ApiResult<Answer> {
+    pub async fn execute_management(
+        &self,
+        request: ManagementRequest,
+        once: Option<RequestContext>,
+    ) -> ApiResult<Answer> {
         match request {
             ManagementRequest::Change { id, change } => self.propose_management_change(id, change).await,
             ManagementRequest::Certify { id, name, signing_request, purpose } => {
@@ -58,7 +62,7 @@ impl Access {
             ManagementRequest::AddOperator { name, signing_request, is_read_only } => {
                 let (tls, certified) = self.certify_caller(pki::sign_operator, &name, &signing_request)?;
                 self.cx
-                    .propose_simple(Command::AddOperator { name: name.clone(), tls, is_read_only })
+                    .propose_simple(Command::AddOperator { name: name.clone(), tls, is_read_only }.once(once))
                     .await?;
                 let holder = if is_read_only { "a read-only operator" } else { "an operator" };
                 info!(code = Event::ClientCertified.code(), %name, "{holder} has a certificate");
@@ -101,9 +105,10 @@ impl Access {
         name: ApplicationName,
         signing_request: &[u8],
         host_config: Option<Name>,
+        id: Option<RequestContext>,
     ) -> ApiResult<Answer> {
         let (tls, certified) = self.certify_caller(pki::sign_application, &name, signing_request)?;
-        self.cx.propose_simple(Command::AddClient { name: name.clone(), tls, host_config }).await?;
+        self.cx.propose_simple(Command::AddClient { name: name.clone(), tls, host_config }.once(id)).await?;
         info!(code = Event::ClientCertified.code(), %name, "a client has a certificate");
         Ok(certified)
     }
@@ -144,8 +149,14 @@ impl Access {
                 Box::pin(self.keyring.retire_labels(keyraft_state::Author::operator(from), objects)).await?;
             }
         }
-        if matches!(change, ManagementChange::Partition(_, PartitionChange::Purge(_))) {
+        if let ManagementChange::Partition(_, PartitionChange::Purge(objects)) = &change {
             self.cx.check_no_conflicts()?;
+            // Until then, a member may still encrypt with them. The operator decides anew once that is over.
+            let deletion =
+                |state: &State| objects.iter().filter_map(|id| state.kept(*id)?.awaits_finality).max();
+            if let Some(deletion) = self.cx.state.read(deletion) {
+                self.primary.wait_for_finality(deletion, "nothing was purged, because the deletion").await?;
+            }
         }
         self.propose_in_context(request, change).await
     }

@@ -17,8 +17,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ApprovalAnswer, ApprovalCall, ApprovalRow, AuditDetails, ClientRequest,
-    FailureKind, Guarded, InDoubt,
+    Answer, ApiError, ApiResult, ApprovalAnswer, ApprovalCall, ApprovalRow, AuditDetails, Change,
+    ClientRequest, FailureKind, Guarded, InDoubt,
 };
 use keyraft_state::{Command, CommandResult, State};
 use std::sync::Arc;
@@ -47,6 +47,7 @@ impl Approvals {
         &self,
         requester: &Principal,
         request: &ClientRequest,
+        id: Option<Change>,
         noted: &mut AuditDetails,
     ) -> ApiResult<Option<Unfinished>> {
         let Some(guarded) = request.guarded() else { return Ok(None) };
@@ -66,7 +67,7 @@ impl Approvals {
         };
         let Some(step) = steps::step_of(&state, guarded, &keyed)? else { return Ok(None) };
         // A repeated change only gets its first result.
-        if steps::id_of(request).is_some_and(|id| state.request(id).is_some()) {
+        if steps::id_of(request).or(id.map(|id| id.request)).is_some_and(|id| state.request(id).is_some()) {
             return Ok(None);
         }
         let (requester, command) = (requester.clone(), steps::command_of(request));

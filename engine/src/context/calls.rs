@@ -57,6 +57,7 @@ calls! {
     rotation(what: RotationRequest) -> RotationAnswer: Ask::Rotation(Box::new(what)), Got::Rotation(done) => done;
     scrub_status() -> keyraft_protocol::ScrubStatus: Ask::ScrubStatus, Got::ScrubStatus(status) => *status;
     selected_as_primary(term: u64) -> (): Ask::SelectedAsPrimary(term), Got::Acknowledged => ();
+    store_applied(index: LogIndex) -> (): Ask::StoreApplied(index), Got::Acknowledged => ();
     sources(batch: SourceBatch) -> UnixMillis: Ask::Sources(batch), Got::SourcesStored { started } => started;
 }
 

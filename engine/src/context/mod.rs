@@ -103,11 +103,13 @@ impl Context {
 
     /// Proposes a command that is either applied or rejected, without a further result.
     pub async fn propose_simple(&self, command: Command) -> ApiResult<Answer> {
-        match self.propose(command).await? {
-            CommandResult::Applied => Ok(Answer::Done),
-            CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
-            other => Err(unexpected(&other)),
-        }
+        simple_answer(self.propose(command).await?)
+    }
+
+    /// The answer to an operator's change whose command was applied before.
+    pub fn earlier_answer(&self, id: Option<RequestContext>) -> Option<ApiResult<Answer>> {
+        let earlier = self.repeated(&id?).transpose()?;
+        Some(earlier.and_then(|state| simple_answer(CommandResult::Request(state))))
     }
 
     /// Executes work that has no effect yet, and stops it when its caller stops waiting. Calls that are still
@@ -156,6 +158,16 @@ impl Context {
 
     pub fn other_members(&self) -> Vec<MemberId> {
         self.members().into_iter().filter(|member| *member != self.me).collect()
+    }
+}
+
+fn simple_answer(result: CommandResult) -> ApiResult<Answer> {
+    match result {
+        CommandResult::Applied | CommandResult::Request(RequestState::Applied) => Ok(Answer::Done),
+        CommandResult::Rejected(rejection) | CommandResult::Request(RequestState::Rejected(rejection)) => {
+            Err(rejection_failure(&rejection))
+        }
+        other => Err(unexpected(&other)),
     }
 }
 

@@ -101,6 +101,7 @@ impl Diagnostics {
                 removed,
                 feature_level: state.feature_level(),
                 has_newer_values: state.has_values_newer_than_backup(),
+                absent_machines: state.absent_machines(),
             }
         })))
     }

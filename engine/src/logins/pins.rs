@@ -12,7 +12,7 @@ use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CK
 use keyraft_core::domain::{Generation, Name, PartitionId, Principal, RequestId, Role};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, Change, FailureKind, SecretBytes, SlotAnswer, SlotCall};
-use keyraft_state::{PinChange, PinHash, PinId, Rejection, State};
+use keyraft_state::{PinChange, PinHash, PinId, Rejection, RequestContext, State};
 
 /// The error for a text that is not allowed as a PIN, or cannot be checked here.
 pub(super) fn refused(error: PinError) -> ApiError {
@@ -127,10 +127,16 @@ impl Logins {
     }
 
     /// An operator sets a PIN. Runs at the primary.
-    pub async fn set_pin(&self, id: PinId, new: &SecretBytes) -> ApiResult<Answer> {
+    pub async fn set_pin(
+        &self,
+        id: PinId,
+        new: &SecretBytes,
+        request: Option<RequestContext>,
+    ) -> ApiResult<Answer> {
         let follows = self.cx.state.read(|state| state.pin(id).version);
         let hash = Some(self.hash_pin(id, new).await?);
-        self.put_pin(&Principal::operator(), id, PinChange::Set { hash, follows, by: None }).await
+        let change = PinChange::Set { hash, follows, by: None };
+        self.cx.propose_simple(self.pin_command(&Principal::operator(), id, change).once(request)).await
     }
 
     /// The same in a named partition. The old PIN stays valid for `seconds`.
@@ -140,6 +146,7 @@ impl Logins {
         role: Role,
         new: &SecretBytes,
         seconds: u64,
+        request: Option<RequestContext>,
     ) -> ApiResult<Answer> {
         pin::check_new(new).map_err(refused)?;
         if seconds > limits::KEEP_OLD_PIN_MAX_SECONDS {
@@ -147,11 +154,14 @@ impl Logins {
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }
         self.quorum.wait_read_index_with_retry().await?;
+        if let Some(answer) = self.cx.earlier_answer(request) {
+            return answer;
+        }
         let found =
             self.cx.state.read(|state| state.partition_named(name).map(|(partition, _)| (partition, role)));
         let id = found.map_err(|missing| rejection_failure(&missing.into()))?;
         if seconds == 0 || self.cx.state.read(|state| state.pin(id).hash.is_none()) {
-            return self.set_pin(id, new).await;
+            return self.set_pin(id, new, request).await;
         }
         let (current, old) = self.valid_pins(id, true)?;
         // A repeated request must not make the new PIN the old one.
@@ -167,7 +177,7 @@ impl Logins {
             Some(self.hash_pin(id, new).await?)
         };
         let change = PinChange::SetKeepingOld { hash, follows: current.version, seconds };
-        self.put_pin(&Principal::operator(), id, change).await
+        self.cx.propose_simple(self.pin_command(&Principal::operator(), id, change).once(request)).await
     }
 
     /// C_InitToken: deletes all objects and the user's PIN.

@@ -82,8 +82,8 @@ impl Monitor {
         let expiries = member.diagnostics.known_certificates().expiries;
         let lock = lock_status(&state, Clock.unix()).unwrap_or_default();
         let group = group_metrics(
+            &state,
             backup_status(&state).as_of(Clock.unix()),
-            state.has_values_newer_than_backup(),
             &lock,
             &partition_rows(member.cx.group, &state),
             &expiries,

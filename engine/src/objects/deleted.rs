@@ -32,7 +32,13 @@ impl Objects {
             }
             let mut record = visible(&self.keyring.record(row.content)?);
             remove_secret_value(&mut record);
-            let until = UnixMillis(row.deleted.0.saturating_add(row.keep_ms));
+            // The time may have begun late. The timer steps rarely, so the date from it is used only if it is clearly later.
+            let left = pinned
+                .state
+                .kept_for_ms(row)
+                .saturating_sub(2 * limits::KEPT_AGING_INTERVAL.as_millis() as u64);
+            let by_timer = if left > 0 { self.cx.clock.unix().0.saturating_add(left) } else { 0 };
+            let until = UnixMillis(row.deleted.0.saturating_add(row.keep_ms).max(by_timer));
             let listed = DeletedObject {
                 object: row.content.object,
                 record,

@@ -27,7 +27,7 @@ impl Primary {
         if !self.cx.leads() || self.cx.check_no_conflicts().is_err() {
             return false;
         }
-        match self.remove_member_if(member, Removal::KeepingQuorum).await {
+        match self.remove_member_if(member, Removal::KeepingQuorum, None).await {
             Ok(_) => {
                 self.audit.audit_event(
                     "member remove",

@@ -5,7 +5,7 @@ use crate::context::consensus_failure;
 use keyraft_core::domain::{GroupOption, IsolatedService, LogIndex, MemberId};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind};
-use keyraft_state::Command;
+use keyraft_state::{Command, RequestContext};
 use std::collections::BTreeSet;
 
 impl Primary {
@@ -77,8 +77,13 @@ impl Primary {
 
     /// Sets whether members without a quorum may serve. Enabling fencing is acknowledged once every member
     /// has stored it on disk.
-    pub(super) async fn set_isolated_service(&self, value: IsolatedService) -> ApiResult<Answer> {
-        let result = self.cx.propose_simple(Command::SetOption(GroupOption::IsolatedService(value))).await?;
+    pub(super) async fn set_isolated_service(
+        &self,
+        value: IsolatedService,
+        id: Option<RequestContext>,
+    ) -> ApiResult<Answer> {
+        let result =
+            self.cx.propose_simple(Command::SetOption(GroupOption::IsolatedService(value)).once(id)).await?;
         let mut applied = self.cx.state.applied();
         let unconfirmed =
             || self.cx.state.read(|s| s.fence().map(|fence| fence.unconfirmed.clone()).unwrap_or_default());

@@ -63,6 +63,8 @@ pub struct MemberReports {
     pub not_compared: BTreeSet<MemberId>,
     /// Members that have another history.
     pub diverged: BTreeSet<MemberId>,
+    /// The member that is being removed.
+    pub leaving: Option<MemberId>,
     /// Members that have left the in-sync set.
     pub departed: DepartedMembers,
     /// The term in which this member is the leader, to which all of this knowledge belongs.

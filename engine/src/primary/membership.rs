@@ -8,7 +8,7 @@ use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, FailureKind};
-use keyraft_state::Command;
+use keyraft_state::{Command, RequestContext};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +27,13 @@ pub(super) enum Removal {
 }
 
 impl Primary {
-    pub async fn remove_member(&self, member: MemberId) -> Result<Answer, ApiError> {
+    pub async fn remove_member(
+        &self,
+        member: MemberId,
+        id: Option<RequestContext>,
+    ) -> Result<Answer, ApiError> {
         self.cx.check_takes_no_recovery_key(member)?;
-        self.remove_member_if(member, Removal::Always).await
+        self.remove_member_if(member, Removal::Always, id).await
     }
 
     /// Removes a member without an operator's decision, so only a silent one, and only if the others are a quorum.
@@ -42,13 +46,14 @@ impl Primary {
             let text = format!("{named} has this name, and has not been silent for {seconds} s");
             return Err(ApiError::new(FailureKind::Busy, text));
         }
-        self.remove_member_if(member, Removal::KeepingQuorum).await
+        self.remove_member_if(member, Removal::KeepingQuorum, None).await
     }
 
     pub(super) async fn remove_member_if(
         &self,
         member: MemberId,
         removal: Removal,
+        id: Option<RequestContext>,
     ) -> Result<Answer, ApiError> {
         // A member that has not yet learned of a transfer forwards the request to the former leader.
         self.cx.consensus.check_leader().map_err(|e| consensus_failure(&e))?;
@@ -63,11 +68,15 @@ impl Primary {
             );
             return Err(ApiError::new(FailureKind::Refused, text));
         }
-        // Before it loses its vote.
-        let approved = self.cx.state.read(|state| state.check_approved(&Command::RemoveMember { member }));
-        approved.map_err(|rejection| rejection_failure(&rejection))?;
+        if let Some(answer) = self.cx.earlier_answer(id) {
+            return answer;
+        }
+        // Before it stops serving, and loses its vote.
+        let removable = self.cx.state.read(|state| state.check_removal(member));
+        removable.map_err(|rejection| rejection_failure(&rejection))?;
         let _voter_change = self.voter_change.lock().await;
         self.cx.record_formed().await?;
+        let stopped = if removal == Removal::Always { self.stop_member(member).await } else { None };
         // Members that were removed a moment ago may still be voters. Together with this one, they could leave the
         // others without a quorum.
         let view = self.cluster_view();
@@ -84,10 +93,9 @@ impl Primary {
                 return Err(ApiError::new(FailureKind::NoQuorum, "the other voters are no quorum"));
             }
         }
-        self.cx
-            .propose_simple(Command::RemoveMember { member })
-            .await
-            .inspect(|_| self.cx.log_domain_warnings())
+        let join_secret = self.cx.formation.as_ref().map(|formation| formation.secret.check_value());
+        let remove = Command::EndMembership { member, has_stopped: stopped.is_some(), join_secret };
+        self.cx.propose_simple(remove.once(id)).await.inspect(|_| self.cx.log_domain_warnings())
     }
 
     /// Only new reports count: a voter may have failed a moment ago, and a new primary has none yet.

@@ -3,6 +3,7 @@
 
 mod evict; // removes members whose data was rolled back
 mod fencing; // grants leases, and waits until they expire
+mod finality; // makes revocations final
 mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
 mod leader_transfer; // transfers the leadership to the best candidate
 mod lease; // the rules for leases (pure)
@@ -26,7 +27,7 @@ use keyraft_core::domain::{GroupOption, LogIndex, MemberId, ObjectId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{Answer, ApiResult, Report};
-use keyraft_state::{Command, CommandResult};
+use keyraft_state::{Command, CommandResult, RequestContext};
 use member_reports::MemberReports;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -56,6 +57,9 @@ pub(crate) struct Primary {
     /// Notified when the primary's task may have something to do.
     #[new(default)]
     work_available: Notify,
+    /// Notified when somebody waits for a revocation to become final.
+    #[new(default)]
+    finality_awaited: Notify,
     /// Held while a change of the voters is chosen and made, so that a member that is being removed gets no vote.
     #[new(default)]
     voter_change: tokio::sync::Mutex<()>,
@@ -75,6 +79,7 @@ pub(crate) struct Primary {
 impl Primary {
     pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
         tasks.spawn(self.clone().finalize_loop());
+        tasks.spawn(self.clone().finality_loop());
         tasks.spawn(self.clone().membership_loop());
         tasks.spawn(self.clone().node_health_loop());
         tasks.spawn(self.clone().leader_transfer_loop());
@@ -104,10 +109,10 @@ impl Primary {
     }
 
     /// Sets an option.
-    pub async fn set_option(&self, option: GroupOption) -> ApiResult<Answer> {
+    pub async fn set_option(&self, option: GroupOption, id: Option<RequestContext>) -> ApiResult<Answer> {
         match option {
-            GroupOption::IsolatedService(value) => self.set_isolated_service(value).await,
-            _ => self.cx.propose_simple(Command::SetOption(option)).await,
+            GroupOption::IsolatedService(value) => self.set_isolated_service(value, id).await,
+            _ => self.cx.propose_simple(Command::SetOption(option).once(id)).await,
         }
     }
 

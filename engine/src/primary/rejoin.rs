@@ -16,7 +16,7 @@ pub(super) fn readmit_to_in_sync_set(
     member: &Member,
 ) -> Option<Command> {
     let recovery = state.options().auto_recovery;
-    if member.awaits_operator(&state.options()) || state.lacks_locked_smk(id) {
+    if member.awaits_operator(&state.options()) || state.lacks_locked_smk(id) || reports.leaving == Some(id) {
         return None;
     }
     let interval = Duration::from_secs(recovery.interval_seconds.into());

@@ -446,6 +446,9 @@ impl Store for ModelStore {
     }
 
     fn sync(&self) -> io::Result<()> {
+        if mutant::is_on(Mutant::AcknowledgeBeforeFsync) {
+            return Ok(());
+        }
         self.with(|journal| journal.sync(journal.end()))
     }
 

@@ -5,16 +5,28 @@ use crate::audit::AuditedRequest;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
 use futures::FutureExt;
-use keyraft_core::domain::{Fingerprint, MemberId, Name, PartitionId};
+use keyraft_core::domain::{Fingerprint, Generation, MemberId, Name, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, Guard, admit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditDetails, ClientRequest, FailureKind, Route, Senders, SlotAnswer,
-    SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, AuditDetails, Change, ClientRequest, FailureKind, Route, Senders,
+    SlotAnswer, SlotCall, SlotRequest,
 };
-use keyraft_state::Command;
+use keyraft_state::{Command, RequestContext};
 use tracing::info;
+
+/// The parameters are those of the audit record. They contain no secret, so their digest needs no key.
+fn request_context(Change { request: id, watermark }: Change, request: &ClientRequest) -> RequestContext {
+    let (action, detail) = request.info().audit.unwrap_or_default();
+    let digest = Fingerprint::of(format!("{action} {detail}").as_bytes()).0;
+    RequestContext {
+        id,
+        watermark,
+        parameters: std::array::from_fn(|at| digest[at]),
+        generation: Generation(0),
+    }
+}
 
 impl Dispatcher {
     /// Executes a client's request at the right member. `by` is set to the member that executed it.
@@ -31,11 +43,16 @@ impl Dispatcher {
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.is_to_member_slot());
         let guard = Guard::of(&request);
+        // A caller without an id does not repeat its request, but this member may, at the next primary.
+        let id = match client.id() {
+            None if request.needs_id() => Some(Change { request: self.cx.own_request()?, watermark: 0 }),
+            id => id,
+        };
         let execute = || async {
             if self.approvals.may_apply_to(&request) {
-                return self.route_if_approved(client, request, audited, by).boxed().await;
+                return self.route_if_approved(client, request, id, audited, by).boxed().await;
             }
-            self.route_request(request, by).await
+            self.route_request(request.with_id(id), by).await
         };
         let mut result = self.guard(guard, execute).await;
         if let Ok(answer) = &mut result {
@@ -48,14 +65,15 @@ impl Dispatcher {
         &self,
         client: &Admitted<'_>,
         request: ClientRequest,
+        id: Option<Change>,
         audited: &mut AuditedRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
         let mut noted = AuditDetails::default();
-        let begun = self.approvals.begin(client.who(), &request, &mut noted).await;
+        let begun = self.approvals.begin(client.who(), &request, id, &mut noted).await;
         self.audit.add_approval(client, &request, audited, noted);
         let unfinished = begun?;
-        let answer = self.route_request(request, by).await?;
+        let answer = self.route_request(request.with_id(id), by).await?;
         let is_incomplete = matches!(&answer, Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::SendSealed(_)));
         if let Some(step) = unfinished.filter(|_| !is_incomplete) {
             self.approvals.finish(step).await?;
@@ -120,9 +138,13 @@ impl Dispatcher {
     }
 
     /// Executes a request at this member, or returns an error that names the right one.
-    pub(super) async fn execute_locally(&self, request: ClientRequest) -> ApiResult<Answer> {
+    pub(super) async fn execute_locally(&self, mut request: ClientRequest) -> ApiResult<Answer> {
+        let id = request.take_id().map(|id| request_context(id, &request));
         let until = self.cx.clock.now() + request.time_left();
+        let propose = |command: Command| self.cx.propose_simple(command.once(id));
         match request {
+            ClientRequest::Once(..) => Err(ApiError::new(FailureKind::BadRequest, "a request has one id")),
+            ClientRequest::AwaitFinality(after) => self.primary.await_finality(after).boxed().await,
             ClientRequest::Status => Ok(self.diagnostics.status()),
             ClientRequest::Standing => Ok(Answer::Standing(Box::pin(self.diagnostics.standing()).await)),
             ClientRequest::ConflictReport => {
@@ -144,12 +166,10 @@ impl Dispatcher {
                 self.admission.invite(life_seconds, serving_role).await
             }
             ClientRequest::SetServingRole { member, serving_role } => {
-                self.cx.propose_simple(Command::SetServingRole { member, serving_role }).await
+                propose(Command::SetServingRole { member, serving_role }).await
             }
-            ClientRequest::RecoverMember(member) => {
-                self.cx.propose_simple(Command::RequestReadmission { member }).await
-            }
-            ClientRequest::RemoveMember(member) => self.primary.remove_member(member).await,
+            ClientRequest::RecoverMember(member) => propose(Command::RequestReadmission { member }).await,
+            ClientRequest::RemoveMember(member) => self.primary.remove_member(member, id).boxed().await,
             ClientRequest::RotateSmk { after } => Box::pin(self.rotation.rotate_smk(after)).await,
             ClientRequest::StepDown { to } => self.primary.step_down(to).await,
             ClientRequest::Recover => self.diagnostics.recover(),
@@ -158,10 +178,8 @@ impl Dispatcher {
                 FailureKind::Forbidden,
                 "cloning domains are changed on the member's machine",
             )),
-            ClientRequest::SetOption(option) => self.primary.set_option(option).await,
-            ClientRequest::ChangeAddress(change) => {
-                self.cx.propose_simple(Command::ChangeAddress(change)).await
-            }
+            ClientRequest::SetOption(option) => self.primary.set_option(option, id).await,
+            ClientRequest::ChangeAddress(change) => propose(Command::ChangeAddress(change)).await,
             ClientRequest::Addresses => {
                 Ok(Answer::Addresses(self.cx.state.read(|state| state.access().addresses().to_vec())))
             }
@@ -172,26 +190,27 @@ impl Dispatcher {
             ClientRequest::SetPin { partition, role, pin, keep_old_seconds: 0 }
                 if partition.to_string() == PartitionId::DEFAULT_NAME =>
             {
-                let set = self.logins.set_pin((PartitionId::DEFAULT, role), &pin).await;
+                let set = self.logins.set_pin((PartitionId::DEFAULT, role), &pin, id).await;
                 self.primary.wait_until_final(set).await
             }
             ClientRequest::SetPin { partition, role, pin, keep_old_seconds } => {
                 let set =
-                    Box::pin(self.logins.set_partition_pin(&partition, role, &pin, keep_old_seconds)).await;
+                    Box::pin(self.logins.set_partition_pin(&partition, role, &pin, keep_old_seconds, id))
+                        .await;
                 self.primary.wait_until_final(set).await
             }
             ClientRequest::AddClient { name, signing_request, host_config } => {
-                self.access.add_client(name, &signing_request, host_config).await
+                self.access.add_client(name, &signing_request, host_config, id).await
             }
             ClientRequest::RemoveClient(name) => {
-                let removed = self.cx.propose_simple(Command::RemoveClient { name }).await;
+                let removed = propose(Command::RemoveClient { name }).await;
                 self.primary.wait_until_final(removed).await
             }
-            ClientRequest::Management(request) => self.access.execute_management(*request).await,
+            ClientRequest::Management(request) => self.access.execute_management(*request, id).await,
             ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,
             ClientRequest::Clients => self.access.clients().await,
             ClientRequest::SetWeight { member, weight } => {
-                self.cx.propose_simple(Command::SetWeight { member, weight }).await
+                propose(Command::SetWeight { member, weight }).await
             }
             ClientRequest::Audit(request) => self.audit.execute(request).boxed().await,
             ClientRequest::AuditHeads(member) => Ok(self.audit.audit_heads(member).await),
@@ -202,7 +221,7 @@ impl Dispatcher {
             ClientRequest::Activity => Ok(self.diagnostics.activity().await),
             ClientRequest::CoverageGaps => Box::pin(self.diagnostics.coverage_gaps()).await,
             ClientRequest::SetPriority { member, priority } => {
-                self.cx.propose_simple(Command::SetPriority { member, priority }).await
+                propose(Command::SetPriority { member, priority }).await
             }
             ClientRequest::SetMemberAddress { member, address } => {
                 Box::pin(self.processes.set_member_address(member, address)).await
@@ -213,7 +232,7 @@ impl Dispatcher {
             ClientRequest::Copies => Ok(self.processes.copies().await),
             ClientRequest::Certificates => Ok(Box::pin(self.diagnostics.certificates()).await),
             ClientRequest::KmipAuthority(request) => {
-                Box::pin(self.access.execute_kmip_authority(request)).await
+                Box::pin(self.access.execute_kmip_authority(request, id)).await
             }
             ClientRequest::KeyCopy(request) => {
                 Box::pin(self.key_copies.execute_key_copy(*request, until)).await

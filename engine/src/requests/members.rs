@@ -6,7 +6,9 @@ use crate::transport::ConnectionId;
 use futures::FutureExt;
 use keyraft_core::domain::MemberId;
 use keyraft_policy::Guard;
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, MemberAnswer, MemberRequest, ProcessRequest};
+use keyraft_protocol::{
+    ApiError, ApiResult, ClientRequest, FailureKind, MemberAnswer, MemberRequest, ProcessRequest,
+};
 
 impl Dispatcher {
     pub(super) async fn handle_process_request(
@@ -58,9 +60,11 @@ impl Dispatcher {
                 let index = self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
                 MemberAnswer::ReadIndex(index)
             }
-            MemberRequest::Forward(request) => {
-                let execute =
-                    |request| self.guard(Guard::of(&request), || self.execute_locally(request)).boxed();
+            MemberRequest::Forward(mut request) => {
+                let id = request.take_id();
+                let execute = |request: ClientRequest| {
+                    self.guard(Guard::of(&request), move || self.execute_locally(request.with_id(id))).boxed()
+                };
                 let result = self.audit.execute_forwarded(from, *request, execute).boxed().await;
                 let answer = self.quorum.wait_for_deletions(result).await?;
                 MemberAnswer::Forwarded(Box::new(answer))
@@ -81,6 +85,9 @@ impl Dispatcher {
             }
             MemberRequest::Lease { applied, fenced_since } => {
                 self.primary.grant(from, applied, fenced_since).await.map(|()| MemberAnswer::Acknowledged)?
+            }
+            MemberRequest::StoreApplied(index) => {
+                self.primary.store_applied(index).boxed().await.map(|()| MemberAnswer::Acknowledged)?
             }
             MemberRequest::AddressLeases(request) => {
                 MemberAnswer::AddressLeases(self.addresses.grant_addresses(from, request).await?)

@@ -7,9 +7,11 @@ pub(crate) use losses::Losses;
 use crate::audit::AuditLog;
 use crate::context::{Context, calls};
 use crate::raft::Leadership;
-use keyraft_core::domain::{AddressChange, MemberId};
+use keyraft_core::domain::{Feature, MemberId};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, RetryAdvice, SlotCall};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, InDoubt, RetryAdvice, SlotCall,
+};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -50,13 +52,9 @@ impl Router {
         let last_try = waits_until.min(started + patience);
 
         let mut losses = Losses::of_request(&request);
-        let is_removal = matches!(
-            request,
-            ClientRequest::RemoveClient(_)
-                | ClientRequest::RemoveMember(_)
-                | ClientRequest::ChangeAddress(AddressChange::Remove(_))
-        );
-        let in_doubt = request.in_doubt();
+        // With an id, a repeated removal gets its first result, so "not found" is true.
+        let has_id = matches!(request, ClientRequest::Once(..)) && self.cx.supports(Feature::Finality);
+        let in_doubt = if has_id { InDoubt::Modification } else { request.in_doubt() };
         // This request replaces the primary itself.
         let replaces_primary = matches!(request, ClientRequest::StepDown { .. });
         let mut uncertain = false;
@@ -81,10 +79,6 @@ impl Router {
             };
             let failure = match result {
                 Ok(answer) => return Ok(answer),
-                // The object was deleted by an earlier attempt whose answer was lost.
-                Err(failure) if is_removal && uncertain && failure.kind == FailureKind::NotFound => {
-                    return Ok(Answer::Done);
-                }
                 Err(failure) => failure,
             };
             losses.count(&failure)?;
@@ -173,7 +167,7 @@ impl Router {
 mod tests {
     use super::*;
     use crate::quorum::Quorum;
-    use FailureKind::{Busy, MemberLost, NotFound, NotPrimary, Suspect};
+    use FailureKind::{Busy, Deadline, MemberLost, NotFound, NotPrimary, Suspect};
     use keyraft_protocol::SlotRequest;
 
     async fn router() -> Router {
@@ -187,7 +181,8 @@ mod tests {
         let router = router().await;
         for (attempts, expected) in [
             ([Busy, NotFound], Some(NotFound)),
-            ([MemberLost, NotFound], None),
+            // Without an id, nobody can tell whether the first attempt has removed it.
+            ([MemberLost, NotFound], Some(Deadline)),
             ([MemberLost, MemberLost], Some(Suspect)),
         ] {
             let attempts = parking_lot::Mutex::new(attempts.into_iter());

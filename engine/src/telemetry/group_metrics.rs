@@ -1,9 +1,11 @@
-//! The metrics of backups, ceremonies, partitions and certificates. They are built at each scrape, so what is gone
+//! The metrics of backups, ceremonies, revocations, partitions and certificates. They are built at each scrape, so what is gone
 //! leaves no series. Pure.
 
 use keyraft_core::domain::Resource;
 use keyraft_protocol::{BackupStatus, Expiry, ExpiryKind, LockStatus, PartitionRow};
+use keyraft_state::State;
 use prometheus_client::encoding::prometheus_text;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
@@ -28,8 +30,8 @@ const COLUMNS: [Column; 6] = [
 
 /// The metrics in Prometheus' text format.
 pub fn group_metrics(
+    state: &State,
     backup: BackupStatus,
-    has_newer_values: bool,
     lock: &LockStatus,
     partitions: &[PartitionRow],
     expiries: &[Expiry],
@@ -37,6 +39,7 @@ pub fn group_metrics(
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let mut registry = Registry::with_prefix("keyraft");
     let last = backup.last.map_or(0, |at| at.0 / 1000);
+    let has_newer_values = state.has_values_newer_than_backup();
     let is_running = lock.ceremony.is_some();
     let is_due = lock.rotation_due || !lock.waiting.is_empty() || (lock.is_rewrapping && !is_running);
     for (name, help, value) in [
@@ -50,6 +53,21 @@ pub fn group_metrics(
     ] {
         registry.register(name, help, ConstGauge::new(signed(value)));
     }
+    let evicted = ConstCounter::new(state.evicted_keys());
+    registry.register(
+        "deleted_keys_evicted",
+        "Deleted keys that were erased early for lack of room",
+        evicted,
+    );
+    let lacking = Family::<[(&str, String); 1], Gauge>::default();
+    for machine in state.absent_machines().iter().filter(|machine| !machine.lacks.is_empty()) {
+        lacking.get_or_create(&[("absent", machine.member.to_string())]).set(1);
+    }
+    registry.register(
+        "revocation_not_final",
+        "1 for each member that may serve without a revocation",
+        lacking,
+    );
     for (name, help, read) in COLUMNS {
         let family = Family::<[(&str, String); 1], Gauge>::default();
         for (row, value) in partitions.iter().filter_map(|row| Some((row, read(row)?))) {

@@ -2,7 +2,7 @@
 
 use super::{
     Author, Authorship, Command, CommandResult, Effects, LeaveReason, ObjectChange, PinChange, Refusal,
-    Rejection, RequestState, State,
+    Rejection, RequestContext, RequestState, State,
 };
 use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, OperatorRole, PartitionId, Principal};
 use keyraft_core::limits::TEXT_MAX_BYTES;
@@ -39,19 +39,31 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
     // A repeated request gets its first result.
     if let Command::CompareFailed { request, .. }
     | Command::ChangeObjects { request, .. }
+    | Command::Once(request, _)
     | Command::Manage { request, .. } = &command
         && let Some(known) = state.requests.check(request, index)?
     {
         return Ok(Effects { outcome: CommandResult::Request(known), ..Effects::default() });
     }
-    let approved = state.approved_step(&command)?;
+    let (approved, revocation) = (state.approved_step(&command)?, state.revocation_by(&command));
     let effects = execute(state, index, command)?;
-    if let Some(step) = approved
-        && !matches!(effects.outcome, CommandResult::Request(RequestState::Rejected(_)))
-    {
-        state.use_up(step);
+    if !matches!(effects.outcome, CommandResult::Request(RequestState::Rejected(_))) {
+        approved.into_iter().for_each(|step| state.use_up(step));
+        revocation.into_iter().for_each(|revocation| state.record_revocation(revocation));
     }
     Ok(effects)
+}
+
+/// A rejection is recorded too, because a delayed copy of the request must not succeed after its sender was told that it
+/// had failed. The exceptions are those after which the same request is made again.
+fn execute_once(state: &mut State, index: LogIndex, request: &RequestContext, command: Command) -> Applied {
+    let (result, effects) = match dispatch(state, index, command) {
+        Ok(effects) => (RequestState::Applied, effects),
+        Err(again @ (Rejection::StaleGeneration(_) | Rejection::Approval(_))) => return Err(again),
+        Err(rejection) => (RequestState::Rejected(rejection), Effects::default()),
+    };
+    state.requests.record(request, index, result.clone());
+    Ok(Effects { outcome: CommandResult::Request(result), ..effects })
 }
 
 fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
@@ -62,35 +74,19 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::Admit { invite, at, info } => state.admit(index, invite, at, *info),
         Command::Announce { member, info } => state.announce(index, member, *info),
-        Command::RemoveMember { member } => state.remove_member(member),
+        Command::RemoveMember { member } => state.end_membership(member, false, None),
+        Command::EndMembership { member, has_stopped, join_secret } => {
+            state.end_membership(member, has_stopped, join_secret)
+        }
+        Command::ConfirmRevocations { members, up_to } => Ok(state.confirm_revocations(&members, up_to)),
+        Command::Once(request, command) => execute_once(state, index, &request, *command.0),
         Command::EnterInSync { member } => state.enter_in_sync(index, member),
         Command::ReachInSync { member, reached } => state.reach_in_sync(index, member, reached),
         Command::LeaveInSync { member, reason } => state.leave_in_sync(index, member, reason),
         Command::ReserveIds { member, count } => state.reserve_ids(member, count),
         Command::ChangeObjects { request, author, change } => {
             let author = state.author_with_role(author, ClientRole::Officer)?;
-            match change {
-                ObjectChange::Create { objects, protected } => {
-                    state.create_objects(index, &request, &author, objects, protected)
-                }
-                ObjectChange::CreateRecorded { objects, protected } => state
-                    .create_objects(index, &request, &author, objects, protected)
-                    .inspect(|created| state.record_uses_of_created(created)),
-                ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
-                ObjectChange::Restrict { object, locks } => {
-                    state.restrict_object(&request, &author, object, locks)
-                }
-                ObjectChange::Remove { objects, kind, at } => {
-                    state.delete_objects(index, &request, &author, objects, kind, at)
-                }
-                ObjectChange::Destroy(object, kind, tombstone) => {
-                    state.destroy_object(&request, &author, object, kind, tombstone)
-                }
-                ObjectChange::Restore { deleted, objects } => {
-                    state.restore_objects(&request, &author, &deleted, objects)
-                }
-                ObjectChange::Value(write) => state.write_value(&request, &author, write),
-            }
+            change_objects(state, index, request, author, change)
         }
         Command::RetireLabels(author, labels) => state.retire_labels(&author, labels),
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
@@ -142,6 +138,35 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::CompareFailed { request, object, version } => {
             state.record_failed_comparison(index, &request, object, version)
         }
+    }
+}
+
+fn change_objects(
+    state: &mut State,
+    index: LogIndex,
+    request: RequestContext,
+    author: Author,
+    change: ObjectChange,
+) -> Applied {
+    match change {
+        ObjectChange::Create { objects, protected } => {
+            state.create_objects(index, &request, &author, objects, protected)
+        }
+        ObjectChange::CreateRecorded { objects, protected } => state
+            .create_objects(index, &request, &author, objects, protected)
+            .inspect(|created| state.record_uses_of_created(created)),
+        ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
+        ObjectChange::Restrict { object, locks } => state.restrict_object(&request, &author, object, locks),
+        ObjectChange::Remove { objects, kind, at } => {
+            state.delete_objects(index, &request, &author, objects, kind, at)
+        }
+        ObjectChange::Destroy(object, kind, tombstone) => {
+            state.destroy_object(&request, &author, object, kind, tombstone)
+        }
+        ObjectChange::Restore { deleted, objects } => {
+            state.restore_objects(&request, &author, &deleted, objects)
+        }
+        ObjectChange::Value(write) => state.write_value(&request, &author, write),
     }
 }
 

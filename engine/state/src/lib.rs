@@ -197,6 +197,7 @@ pub struct State {
     next_member: u64,
     invites: OrdMap<InviteId, Invite>,
     fence: Option<Fence>,
+    finality: Arc<members::finality::Finality>,
     vacancies: Arc<Places>,
     is_marked_formed: bool,
     recovery: smk::recovery_keys::RecoveryChanges,

@@ -97,7 +97,8 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Makes all stored envelopes durable.
+    /// Makes all stored envelopes durable, and the log with its committed index. After that, a restart applies at least
+    /// the entries that were applied before this call.
     fn sync(&self) -> io::Result<()>;
 
     /// Makes all envelopes durable, then replaces the checkpoint durably.

@@ -243,6 +243,7 @@ impl Life<'_> {
 
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
         self.model.begin_epoch(versions);
+        self.deleted_keys.clear();
         self.unlocked_versions.clear();
         (self.approvals.is_later_approved, self.approvals.may_have_leftovers) = (Some(false), false);
         self.has_newer_values = None;

@@ -2,13 +2,14 @@
 
 use super::guards::decrypt_indirectly;
 use super::model::Outcome;
+use super::revocations::is_made_but_not_final;
 use super::run::{Check, Checked, Life};
 use super::script::Step;
 use super::site::block_on;
 use super::state::{Change, Client, Key, Permissions, Place};
 use super::view::{Values, encrypt, pin};
 use keyraft_client::objects::NewObject;
-use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ClientRole, KeyAlgorithm};
+use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ClientRole, Feature, KeyAlgorithm};
 use keyraft_core::limits::OVERALL;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::Requests;
@@ -19,9 +20,17 @@ const UNDECIDED_MAX: usize = 4;
 
 /// What an error tells its reader.
 pub fn outcome<T>(result: &Result<T, CommandError>) -> Outcome {
-    match result.as_ref().map_err(ToString::to_string) {
+    match result {
         Ok(_) => Outcome::Done,
-        Err(text) if text.contains("may still") || text.contains("may have happened") => Outcome::Undecided,
+        Err(error) if is_made_but_not_final(error) => Outcome::Done,
+        Err(error) if error.exit == Exit::NotFinal => Outcome::Failed,
+        Err(error)
+            if ["may still", "may have happened", "the change was made"]
+                .iter()
+                .any(|words| error.to_string().contains(words)) =>
+        {
+            Outcome::Undecided
+        }
         Err(_) => Outcome::Failed,
     }
 }
@@ -52,21 +61,28 @@ impl Life<'_> {
         let must_wait = !self.approvals.may_have_leftovers
             && self.model.possible().iter().all(|one| one.state.demands_approval(change));
         let result = execute(self);
-        if must_wait && result.is_ok() && !self.approvals.has_waited {
+        let outcome = outcome(&result);
+        if must_wait && outcome == Outcome::Done && !self.approvals.has_waited {
             return Check::Effects.fails(format!("{change:?} has succeeded without approval"));
         }
         if matches!(change, Change::SetRule(..) | Change::DeletePartition(_)) {
             self.approvals.is_later_approved = None;
         }
-        let outcome = outcome(&result);
         if !self.model.record(change, outcome, self.site.now()) {
             return Check::Effects.fails(format!("the model refuses {change:?}, but it has succeeded"));
         }
         match result {
-            Ok(()) => self.answered = Some(at),
+            Ok(()) => {
+                self.answered = Some(at);
+                self.note_final(change);
+            }
             // Processes on a busy machine can be too slow.
             Err(error) if is_due && (self.site.is_simulated() || error.exit != Exit::TryAgain) => {
                 return Check::Effects.fails(format!("the group is OK, but {change:?} fails: {error}"));
+            }
+            Err(_) if outcome == Outcome::Done => {
+                self.answered = Some(at);
+                self.count("changes that are not final");
             }
             Err(_) => {
                 self.count(if outcome == Outcome::Failed { "failed changes" } else { "undecided changes" })
@@ -161,12 +177,39 @@ impl Life<'_> {
         self.act_as_user(step.machine(0), &step.place(1), step.number(2), change)
     }
 
-    fn act_as_user(&mut self, at: usize, place: &Place, pin: u32, change: Change) -> Checked {
-        // Without a quorum, a member may answer from an old state.
-        if !self.confirmed.contains_key(&at) {
+    /// Such a member may answer from an old state, but not from one before a revocation that was final.
+    fn use_without_quorum(&mut self, at: usize, place: &Place, pin: u32, whole: &Change) -> Checked {
+        let socket = self.site.socket(at);
+        let (member, change) = (Requests::new(&socket, self.patience(3)), Change::Use(place.clone()));
+        let result = block_on(self.site, call_as_user(member, place, pin, &change, &self.values));
+        self.note(format_args!("m{at}: the user calls the slot without a quorum: {result:?}"));
+        let is_permitted =
+            self.model.possible_at(at).iter().any(|version| version.state.after(whole).is_some());
+        if result.is_ok() && !is_permitted && !self.is_damaged {
+            return Check::Finality
+                .fails(format!("m{at} permits {whole:?}, which no state that it may have does"));
+        }
+        Ok(())
+    }
+
+    pub fn keep_deleted(&mut self, at: usize, partition: &str, time: &str) -> Checked {
+        // The upgrade to this feature turns it on again, at a moment that the model does not know.
+        if time == "off" && !self.latest_status(at).is_some_and(|status| status.supports(Feature::Finality)) {
             return Ok(());
         }
+        let line = format!("partition set {partition} --keep-deleted {time}");
+        self.change(at, &line, &Change::KeepDeleted(partition.into(), time != "off"))
+    }
+
+    fn act_as_user(&mut self, at: usize, place: &Place, pin: u32, change: Change) -> Checked {
         let whole = Change::AsUser { partition: place.partition.clone(), pin, change: change.clone().into() };
+        if !self.confirmed.contains_key(&at) {
+            return if matches!(change, Change::Use(_)) {
+                self.use_without_quorum(at, place, pin, &whole)
+            } else {
+                Ok(())
+            };
+        }
         let mut used = None;
         self.change_by(at, &whole, true, |life| {
             let socket = life.site.socket(at);

@@ -117,7 +117,8 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
     match request {
         R::Slot(call) => of_slot_request(&call.request),
         R::Operator(call) => of_slot_request(&call.request),
-        R::Approval(_) => Drawn,
+        R::Once(_, request) => of_request(request),
+        R::Approval(_) | R::AwaitFinality(_) => Drawn,
         R::Management(request) => of_management(request),
         R::Synchronize
         | R::Scrub(ScrubRequest::Begin { .. })
@@ -268,7 +269,7 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
             CERTIFIES
         }
         C::SetOperatorScope(..) => CERTIFIES,
-        C::SetApprovalRule(..) => Drawn,
+        C::SetApprovalRule(..) | C::DeclareMachine(..) => Drawn,
         C::SetQuotas { .. } | C::ResetQuotas(_) => LIMITS,
     }
 }

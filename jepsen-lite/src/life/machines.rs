@@ -1,11 +1,12 @@
 //! What happens to machines and members: kills, rollbacks, joins, removals, rotations and upgrades.
 
 use super::changes::outcome;
+use super::checks::rows;
 use super::model::{Disk, Model, Outcome};
 use super::run::{Check, Checked, Life, NEW_TOKEN, Violation};
 use super::site::{Action, MACHINES, block_on};
 use super::state::DEFAULT;
-use keyraft_core::domain::{FeatureLevel, Release};
+use keyraft_core::domain::{Feature, FeatureLevel, Release};
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{GroupStatus, typed};
 use std::collections::BTreeMap;
@@ -114,11 +115,13 @@ impl Life<'_> {
         block_on(self.site, member.request(typed::status_at_read_index())).ok()
     }
 
-    pub fn init(&mut self, members: usize, is_locked: bool, is_previous_release: bool) -> Checked {
+    /// `release` is `current`, `previous` or `older`.
+    pub fn init(&mut self, members: usize, is_locked: bool, release: &str) -> Checked {
         if self.model.state().is_some() {
             return Ok(());
         }
-        let level = FeatureLevel(Release::BUILT.newest_level.0 - u16::from(is_previous_release));
+        let age = u16::from(release != "current") + u16::from(release == "older");
+        let level = FeatureLevel(Release::BUILT.newest_level.0 - age);
         (0..MACHINES).for_each(|machine| self.act(machine, Action::Install(level)));
         let lock =
             if is_locked { format!("--locked --accept-token {}", self.site.name(0)) } else { String::new() };
@@ -127,6 +130,11 @@ impl Life<'_> {
             created.or_else(|error| Check::Effects.fails(error))?["member"].as_str().map(Into::into);
         self.model.begin_epoch(Model::initial());
         self.start(&[0])?;
+        if !level.supports(Feature::Finality) {
+            // As the `setup` of those releases did.
+            self.command(0, "partition set default --keep-deleted 7d --timeout 30")
+                .or_else(|error| Check::Effects.fails(error))?;
+        }
         self.bring_to_ok(members).map(drop)
     }
 
@@ -165,7 +173,12 @@ impl Life<'_> {
         }
         let lists = |status: &GroupStatus| status.members.iter().any(|row| row.member.to_string() == member);
         let was_ok = std::mem::take(&mut self.is_ok);
-        let outcome = outcome(&self.command(at, &format!("member remove {member}")));
+        let result = self.command(at, &format!("member remove {member}"));
+        let outcome = outcome(&result);
+        let machine = self.statuses.get(&at).and_then(|status| {
+            rows(status).iter().find(|row| row["member"] == member).and_then(|row| self.machine_of(row))
+        });
+        machine.filter(|_| result.is_ok()).map_or(Ok(()), |machine| self.check_removed_machine(machine))?;
         self.is_damaged |= outcome == Outcome::Undecided;
         match (outcome, self.latest_status(at).as_ref().map(lists)) {
             (Outcome::Done, Some(true)) => Check::Effects.fails(format!("{member} is still a member")),

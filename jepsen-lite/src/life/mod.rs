@@ -17,6 +17,7 @@ mod operations; // the table of all operations
 mod peers; // members that leave, or are replaced with a join secret
 mod recovery_keys; // changes the recovery keys, and chooses the right one
 mod repair; // does what docs/how-to/recover.md says
+mod revocations; // what was reported as final holds everywhere
 mod ring; // a key ring of the library, with real members only
 mod run; // one life
 mod script; // steps as text (pure)

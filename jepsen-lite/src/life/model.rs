@@ -116,6 +116,12 @@ impl Model {
         versions
     }
 
+    /// These machines have applied every change that has certainly led to the present state.
+    pub fn note_applied_by(&mut self, machines: &[usize]) {
+        let certain = self.current.iter().map(|version| version.changes.clone()).reduce(|a, b| &a & &b);
+        machines.iter().for_each(|machine| self.disks[*machine].applied.extend(certain.iter().flatten()));
+    }
+
     /// True if no possible state refuses a change.
     pub fn permits(&self, change: &Change) -> bool {
         self.possible().iter().all(|version| version.state.after(change).is_some())

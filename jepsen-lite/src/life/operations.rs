@@ -64,8 +64,8 @@ const DELETE_IF: Argument = OneOf(&["always", "always", "if-current", "if-earlie
 
 operations! {
     Keys {
-        0 "init" [Below(5), OneOf(&["ordinary", "locked"]), OneOf(&["current", "previous"])]
-            |life, s| life.init(s.number(0) as usize, s.word(1) == "locked", s.word(2) == "previous");
+        0 "init" [Below(5), OneOf(&["ordinary", "locked"]), OneOf(&["current", "previous", "older"])]
+            |life, s| life.init(s.number(0) as usize, s.word(1) == "locked", s.word(2));
         8 "create" [Running, Partition, Serial, PROTECTION]
             |life, s| life.create(s.machine(0), s.word(1), s.number(2), s.word(3));
         6 "import" [Running, Partition, LABEL, Serial, PROTECTION]
@@ -78,10 +78,8 @@ operations! {
         2 "purge" [Running, DeletedKey] |life, s| life.purge(s);
         2 "protect" [Running, Key] |life, s| life.change_key(s, "protect", Change::Protect(s.place(1), true));
         2 "unprotect" [Running, Key] |life, s| life.change_key(s, "unprotect", Change::Protect(s.place(1), false));
-        2 "keep-deleted" [Running, Partition, OneOf(&["30d", "30d", "off"])] |life, s| {
-            let line = format!("partition set {} --keep-deleted {}", s.word(1), s.word(2));
-            life.change(s.machine(0), &line, &Change::KeepDeleted(s.word(1).into(), s.word(2) != "off"))
-        };
+        2 "keep-deleted" [Running, Partition, OneOf(&["30d", "off", "off"])]
+            |life, s| life.keep_deleted(s.machine(0), s.word(1), s.word(2));
         1 "synchronize" [Running] |life, s| life.attempt(s.machine(0), "synchronize");
         1 "check-deep" [Running] |life, s| life.attempt(s.machine(0), "check --deep");
         1 "option" [Running, OPTION]

@@ -1,6 +1,7 @@
 //! Machines that form a group with a join secret, leave it, and come back.
 
 use super::model::Model;
+use super::revocations::is_made_but_not_final;
 use super::run::{Check, Checked, Life, NEW_TOKEN};
 use super::site::{Action, MACHINES};
 use keyraft_core::domain::Release;
@@ -51,8 +52,9 @@ impl Life<'_> {
         };
         let was_ok = std::mem::take(&mut self.is_ok);
         match self.command(at, &format!("member leave {member}")) {
-            Ok(_) => self.erase(machine),
+            Ok(_) => self.check_removed_machine(machine).map(|()| self.erase(machine))?,
             Err(error) if was_ok => return Check::Effects.fails(format!("{member} cannot leave: {error}")),
+            Err(error) if is_made_but_not_final(&error) => self.erase(machine),
             Err(_) => {
                 // It may have been removed before the command failed.
                 self.is_damaged = true;

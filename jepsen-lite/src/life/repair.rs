@@ -3,6 +3,7 @@
 
 use super::checks::rows;
 use super::model::Outcome;
+use super::revocations::undeclared;
 use super::run::{Check, Checked, Life};
 use super::site::{Action, MACHINES};
 use super::state::{DEFAULT, Key, Place};
@@ -98,7 +99,9 @@ impl Life<'_> {
                 status["can_change"] == true
                     && status["confirmed"] != false
                     && rows(status).iter().any(|row| is_ready(row) && !is_gone(row))
-                    && (rows(status).iter().any(is_gone) || needs_ceremony(status) && all_are_ready)
+                    && (rows(status).iter().any(is_gone)
+                        || !undeclared(status).is_empty()
+                        || needs_ceremony(status) && all_are_ready)
             };
             let all = || self.statuses.values();
             if all().any(asks_for_operator)
@@ -151,6 +154,10 @@ impl Life<'_> {
             if self.remove_member(row["member"].as_str().unwrap_or_default(), at)? {
                 machine.iter().for_each(|machine| self.erase(*machine));
             }
+        }
+        // Their machines are erased by now.
+        for member in undeclared(&status) {
+            self.attempt(at, &format!("member remove {member} --machine wiped"))?;
         }
         if lost.is_empty() && strangers.is_empty() && needs_ceremony(&status) {
             let lock = &status["lock"];

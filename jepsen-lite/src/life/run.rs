@@ -39,6 +39,9 @@ pub enum Check {
     /// An acknowledged key is in the group, or it is named and can be got back, unless every copy is gone.
     #[display("no lost key")]
     Keys,
+    /// No member, however isolated, allows what a command has reported as taken away.
+    #[display("revocations are final")]
+    Finality,
     /// A watch gets every write once and in order, unless its revision is from an earlier epoch or the history is lost.
     #[display("watches")]
     Watches,
@@ -123,6 +126,8 @@ pub struct Life<'a> {
     pub earlier_revisions: BTreeMap<Place, Revision>,
     /// What `status` has to say after this step about values that the last backup lacks.
     pub has_newer_values: Option<bool>,
+    /// The last keys whose deletion was reported as final.
+    pub deleted_keys: Vec<(Place, keyraft_core::domain::ObjectId)>,
     pub ring: Ring,
     pub mac: Option<OpenMac>,
     pub approvals: Approvals,
@@ -162,6 +167,7 @@ pub fn live(
         watches: BTreeMap::new(),
         earlier_revisions: BTreeMap::new(),
         has_newer_values: None,
+        deleted_keys: Vec::new(),
         ring: Ring::default(),
         mac: None,
         approvals: Approvals::default(),
@@ -216,7 +222,8 @@ impl Life<'_> {
         (step.operation.run)(self, step)?;
         self.approvals.violation.take().map_or(Ok(()), |text| Check::Effects.fails(text))?;
         victims.into_iter().for_each(|machine| self.act(machine, Action::Kill));
-        self.check()
+        self.check()?;
+        self.check_deleted_keys()
     }
 
     pub fn count(&mut self, what: &str) {

@@ -149,8 +149,11 @@ fn require(holds: bool) -> Option<()> {
 impl State {
     /// That of a new group.
     pub fn initial() -> Self {
-        let default =
-            Partition { roles: [(Client::User, ClientRole::Officer)].into(), ..Partition::default() };
+        let default = Partition {
+            keeps_deleted: true,
+            roles: [(Client::User, ClientRole::Officer)].into(),
+            ..Partition::default()
+        };
         Self { partitions: [(DEFAULT.into(), default)].into(), ..Self::default() }
     }
 

@@ -317,6 +317,7 @@ mod tests {
             leader_changes: 0,
             feature_level: Default::default(),
             has_newer_values: false,
+            absent_machines: Vec::new(),
             removed: Vec::new(),
         }
     }

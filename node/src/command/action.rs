@@ -54,6 +54,9 @@ pub(crate) trait Action {
                 Err(problem) if problem.exit == Exit::NeedsApproval => {
                     Err(show_request(client, problem, global.json).await)
                 }
+                Ok(view) => {
+                    super::report::with_problem(view, client.confirm_final().await.err(), global.json)
+                }
                 result => result,
             }
         })

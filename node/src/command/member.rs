@@ -1,16 +1,14 @@
 //! `member`: the roles of members, and their removal, which leaves vacant places.
 
-mod leave; // removes members with their clients
+mod leave; // removes members without losing the quorum
+mod remove; // removes a member, and asks about its machine
 
-use super::dependencies::warn_if_last;
 use super::install::invite::{InviteLife, invitation};
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
-use super::repair::force_quorum::confirm_group;
 use keyraft::operations::members;
 use keyraft::operations::status::gather::risks;
 use keyraft_core::domain::{ManagementChange, Place, ServingRole};
-use std::io::stdin;
 
 /// Manage members: list, roles, recovery, removal
 #[derive(Debug, Subcommand)]
@@ -29,14 +27,12 @@ pub enum Member {
     /// Readmit a member to the in-sync set
     #[command(alias = "recover")]
     Readmit(OneMember),
-    /// Remove a member permanently. Its id is never used again. The next member that joins with the same name
-    /// inherits its weight, and its places in host configurations and in the orders of virtual addresses
-    Remove {
-        /// Name or id of the member
-        member: MemberName,
-    },
-    /// Remove members together with the clients that setup has added for their machines. Transfers the role of the
-    /// primary if necessary, and refuses if the others would have no quorum
+    /// Remove a member permanently, with the client that setup has added for its machine. Its id is never used again.
+    /// The next member that joins with the same name inherits its weight, and its places in host configurations and in
+    /// the orders of virtual addresses
+    Remove(remove::Remove),
+    /// Remove members as 'member remove' does. Transfers the role of the primary if necessary, and refuses if the others
+    /// would have no quorum
     Leave(leave::Leave),
     /// Drop a removed member's places in host configurations and virtual addresses. A later member with the same name
     /// then does not inherit them
@@ -90,6 +86,7 @@ impl Action for Member {
         "member set-priority berlin 1",
         "member set-weight berlin 40",
         "member remove berlin",
+        "member remove berlin --machine off",
         "member leave berlin --if-present",
         "member forget berlin",
     ];
@@ -113,7 +110,7 @@ impl Action for Member {
                 Ok(output::members(&output::with_refused_keys(group, &reports.unwrap_or_default())))
             }
             Self::CanStop(one) => can_stop(client, &one.member, global.json).await,
-            Self::Remove { member } => remove_member(client, member, global.should_ask()).await,
+            Self::Remove(remove) => remove.run(client, global).await,
             Self::Leave(leave) => leave.run(client, global).await,
             Self::Forget { member } => forget_member(client, member).await,
             Self::SetPriority { member, priority } => {
@@ -171,30 +168,6 @@ async fn can_stop(client: Requests<'_>, member: &MemberName, json: bool) -> Resu
         CommandError::new(Exit::CheckFailed, format!("{member} cannot stop now"), "see 'keyraft status'");
     let problem = (view.json["can_stop"] != true).then_some(problem);
     with_problem(view, problem, json)
-}
-
-/// `member remove`.
-async fn remove_member(client: Requests<'_>, member: &MemberName, should_ask: bool) -> Result<CommandOutput> {
-    let member = find_member(client, member).await?;
-    let rest = client.status().await?;
-    let name = rest.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
-    let mut warnings = warn_if_last(client, &rest, member).await;
-    // The group refuses to remove its primary or an unknown member, and says why.
-    let is_removable = name.is_some() && rest.primary != Some(member);
-    if is_removable && let Ok(Some(warning)) = members::quorum_lost_with(&client, &rest, member).await {
-        eprintln!("warning: {warning}");
-        warnings.push(warning);
-    }
-    if should_ask && !warnings.is_empty() {
-        eprintln!("If you continue, {member} is removed from group {}.", rest.group);
-        confirm_group(&rest.group.to_string(), stdin().lock())?;
-    } else if let Some(name) = name.as_ref().filter(|_| should_ask) {
-        confirm(&format!("This removes {member} ('{name}'). It can return only as a new member."))?;
-    }
-    let removed = members::remove(&client, rest, member).await?;
-    warnings.extend(removed.warnings);
-    let text = format!("{member} is removed permanently. The SMK is being rotated: see 'keyraft smk show'");
-    Ok(CommandOutput::done(text).with_vacancies(&removed.vacated, |_| true).with_warnings(&warnings))
 }
 
 /// `member forget`.

@@ -5,9 +5,9 @@ use crate::command::diagnose::audit::uses::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
 use crate::command::key::fingerprint;
 use crate::command::prelude::*;
-use crate::setup::machine_client;
 use keyraft::operations::clients::quotas_of;
 use keyraft::operations::key_rings::{ID_PREFIX, version_of};
+use keyraft_core::domain::machine_client;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, KeyFingerprint,
     NoFingerprint, ObjectClass, Principal, Resource, Retired,

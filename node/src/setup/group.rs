@@ -2,7 +2,6 @@
 
 use super::arguments::Setup;
 use super::files::{self, Installation};
-use super::machine_client::{client_name, remove_clients};
 use super::plan::Mode;
 use super::processes::StartedMember;
 use super::{repetition, restore};
@@ -10,7 +9,7 @@ use crate::client_folder;
 use crate::command::client::add::add_client;
 use crate::command::prelude::*;
 use crate::engine::SocketClient;
-use keyraft_core::domain::{PartitionChange, PartitionId, PartitionSettings};
+use keyraft_core::domain::machine_client::client_name;
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
 
@@ -18,9 +17,6 @@ use keyraft_protocol::LockStatus;
 const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often setup says why it waits.
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
-/// How long the deleted keys of a new group can be restored.
-pub(super) const KEEP_DELETED_DAYS: u64 = 7;
-pub(super) const KEEP_DELETED_SECONDS: u64 = KEEP_DELETED_DAYS * 86_400;
 
 /// The group as the running member knows it.
 pub(super) async fn describe(config: &Config) -> Result<(GroupStatus, Option<LockStatus>)> {
@@ -64,10 +60,10 @@ impl Steps<'_> {
         if self.mode != Some(Mode::Rejoin) {
             repetition::check_group(self.installation, self.options, &status, lock.as_ref())?;
         }
-        // Before the peers have joined, so that the first key is kept too.
-        if self.mode.is_some_and(|mode| is_founder(mode, status.answered_by)) {
-            self.wait(member, async || keep_deleted_keys(client).await).await?;
-        } else if self.mode == Some(Mode::Peers) && self.options.group_so_pin_file.is_none() {
+        if self.mode == Some(Mode::Peers)
+            && !is_founder(Mode::Peers, status.answered_by)
+            && self.options.group_so_pin_file.is_none()
+        {
             // The group has the random PIN of its founder. The file is gone if this step is repeated.
             let _ = std::fs::remove_file(self.installation.path(files::SO_PIN));
         }
@@ -103,7 +99,10 @@ impl Steps<'_> {
     }
 
     async fn add_client(&self, client: Requests<'_>, status: &GroupStatus) -> Result<()> {
-        let (installation, name) = (self.installation, client_name(&self.config.name, status.answered_by)?);
+        let (installation, name) = (
+            self.installation,
+            client_name(&self.config.name, status.answered_by).map_err(CommandError::unexpected)?,
+        );
         if self.mode == Some(Mode::Restore) {
             restore::write_folders(client, installation, &name).await?;
         }
@@ -117,7 +116,8 @@ impl Steps<'_> {
             add_client(client, &name, &staged, None).await?;
         }
         if self.config.rejoins() && self.mode.is_some_and(Mode::has_peers) {
-            remove_clients(client, &self.config.name, &status.members).await?;
+            keyraft::operations::clients::remove_of_machine(&client, &self.config.name, &status.members)
+                .await?;
         }
         let topology = client_folder::committed_topology(client).await?;
         installation.install_client(&topology, &client_folder::kmip_authorities(&client).await?)
@@ -172,13 +172,4 @@ impl Steps<'_> {
             tokio::time::sleep(limits::RECONNECT_MIN).await;
         }
     }
-}
-
-async fn keep_deleted_keys(client: Requests<'_>) -> Result<()> {
-    let default = PartitionId::DEFAULT_NAME.parse().map_err(CommandError::unexpected)?;
-    let settings = PartitionSettings {
-        keep_deleted_seconds: Some(KEEP_DELETED_SECONDS),
-        ..PartitionSettings::default()
-    };
-    Ok(client.objects()?.change_partition(&default, PartitionChange::Set(settings)).await?)
 }

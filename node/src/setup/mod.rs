@@ -10,7 +10,6 @@ mod creation_request; // what lets peers create a group
 mod files; // the files of an installation, with their owners and modes
 mod group; // the steps that need a running member
 mod invitation; // an invitation with the secrets that a new machine needs
-pub(crate) mod machine_client; // the client for the applications of the machine
 mod options; // makes the plan from the options
 mod permissions; // what a token may need beyond the sandbox
 mod plan; // what will be set up
@@ -29,7 +28,6 @@ pub(crate) use address::of_peers as peer_addresses;
 pub use arguments::Setup;
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
-pub(crate) use machine_client::remove_clients;
 pub use restore::SetupRestore;
 
 use crate::command::prelude::*;

@@ -2,7 +2,7 @@
 
 use super::arguments::Setup;
 use super::files::{self, Installation};
-use super::group::{KEEP_DELETED_DAYS, KEEP_DELETED_SECONDS, is_founder};
+use super::group::is_founder;
 use super::plan::Mode;
 use super::restore;
 use crate::command::prelude::*;
@@ -11,6 +11,7 @@ use keyraft_protocol::LockStatus;
 const MOVE_THE_KEY: &str = "Move the recovery key to a safe place off this machine. It decrypts all keys";
 const BACKUPS_ARE_ON: &str =
     "\nkeyraft-backup.timer now writes a backup every day, to /var/lib/keyraft-backup by default.";
+const KEEP_DELETED_DAYS: u64 = limits::KEEP_DELETED_DEFAULT_SECONDS / 86_400;
 
 /// The output of the run that has finished the setup.
 pub(super) fn summary(
@@ -115,7 +116,7 @@ fields! {
         name: String = config.name.clone(),
         address: String = config.advertise.clone(),
         config: PathBuf = installation.config.clone(),
-        keep_deleted_seconds: Option<u64> = is_founder.then_some(KEEP_DELETED_SECONDS),
+        keep_deleted_seconds: Option<u64> = is_founder.then_some(limits::KEEP_DELETED_DEFAULT_SECONDS),
         restored_folders: Option<PathBuf> =
             Some(installation.path(files::RESTORED_FOLDERS)).filter(|path| path.exists()),
     }

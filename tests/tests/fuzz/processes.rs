@@ -18,6 +18,11 @@ pub fn requests() -> [Request; 9] {
         Request::Process(ProcessRequest::Introduce(process())),
         Request::Client(ClientRequest::SetMemberAddress { member: MEMBER, address: "a:1".into() }),
         Request::Client(ClientRequest::Copies),
+        Request::Client(
+            ClientRequest::RemoveMember(MEMBER).with_new_id(keyraft_core::domain::LogIndex(7), 7),
+        ),
+        Request::Client(ClientRequest::AwaitFinality(keyraft_core::domain::LogIndex(7))),
+        Request::Member(MemberRequest::StoreApplied(keyraft_core::domain::LogIndex(7))),
         Request::Client(ClientRequest::FailedLookups),
         Request::Member(MemberRequest::FailedLookups),
         Request::Client(ClientRequest::OwnList(OwnListRequest::Clients)),

@@ -204,6 +204,7 @@ pub fn status() -> GroupStatus {
         removed: Vec::new(),
         feature_level: FeatureLevel::FIRST,
         has_newer_values: false,
+        absent_machines: Vec::new(),
     }
 }
 

@@ -75,6 +75,17 @@ pub fn commands() -> [Command; 4] {
     let labels = vec![(LabelDigest(Fingerprint([6; 32])), ObjectId(7))];
     [
         Command::RetireLabels(keyraft_state::Author::operator(PartitionId::DEFAULT), labels),
+        Command::EndMembership { member: MEMBER, has_stopped: true, join_secret: Some([7; 4]) },
+        Command::ConfirmRevocations { members: [MEMBER].into(), up_to: keyraft_core::domain::LogIndex(7) },
+        Command::SetWeight { member: MEMBER, weight: 7 }.once(Some(keyraft_state::RequestContext {
+            id: keyraft_core::domain::RequestId {
+                client: keyraft_core::domain::ClientId { born: keyraft_core::domain::LogIndex(1), nonce: 2 },
+                sequence: 1,
+            },
+            watermark: 0,
+            parameters: [7; 16],
+            generation: keyraft_core::domain::Generation(0),
+        })),
         Command::MarkFormed,
         Command::MarkTerm([7; 16]),
         Command::LeaveInSync { member: MEMBER, reason: LeaveReason::HistoryDiffers },

@@ -205,7 +205,10 @@ impl<R: SendRequest> ObjectClient<R> {
     /// The group does not answer in time.
     pub async fn purge_if_kept(&self, object: ObjectId) -> Result<(), ApiError> {
         if self.is_operator && self.find_deleted(object).await?.is_some() {
-            self.purge(&[object]).await?;
+            // While a member is away, it stays kept like any other.
+            self.purge(&[object])
+                .await
+                .or_else(|failure| if failure.is_not_final() { Ok(()) } else { Err(failure) })?;
         }
         Ok(())
     }

@@ -36,6 +36,7 @@ released_variants! {
     KeyDefaults: Protected | Readable;
     LoginForChanges: Required | Optional;
     LoginMethod: Pin | Certificate;
+    MachineState: Off | Wiped;
     MlDsa: MlDsa44 | MlDsa65 | MlDsa87;
     MlKem: MlKem512 | MlKem768 | MlKem1024;
     OaepFeature: Sha1 | Sha224 | Sha256 | Sha384 | Sha512 | OtherMgf | Label;
@@ -121,6 +122,7 @@ impl ManagementChange {
             | Self::SetQuotas { .. }
             | Self::ResetQuotas(_) => Feature::Base,
             Self::ForgetMember(_) => Feature::Places,
+            Self::DeclareMachine(..) => Feature::Finality,
             Self::Partition(_, change) => change.feature(),
             Self::Certify(.., purpose) => purpose.feature(),
             Self::RevokeOldKeys(_) => Feature::Certification,

@@ -10,6 +10,7 @@ mod cloning; // replication without a shared SMK
 pub mod cloning_domain; // names of cloning domains
 pub mod conflict; // what a member with another history knows
 mod domain_overlap; // which members have cloning domains in common
+mod finality; // revocations, and the machines that may lack them
 pub mod group; // a group and its members
 pub mod ids; // identifiers and counters
 mod keys; // keys, objects and attributes
@@ -43,6 +44,7 @@ pub use conflict::{
 };
 pub use digest_info::digest_info;
 pub use domain_overlap::DomainTable;
+pub use finality::{AbsentMachine, JoinSecretCheck, MachineState, Revocation};
 pub use group::{CeremonyRecovery, InviteId, LeaveReason, RecoveryCopies, RecoveryCopy, list_recovery_keys};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};
 pub use host_config_check::{HostConfigError, HostConfigWarning};

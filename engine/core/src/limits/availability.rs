@@ -216,6 +216,12 @@ pub const LEASE: Duration = Duration::from_millis(1000);
 /// How long a primary assumes that a lease it granted is valid, by its own clock: a tenth longer than the
 /// lease, which covers the difference between two machines' clock rates.
 pub const LEASE_WAIT: Duration = Duration::from_millis(1100);
+/// How long an operator waits for members that answer, but have not stored a revocation yet.
+pub const FINALITY_WAIT: Duration = Duration::from_secs(5);
+/// The revocations that are listed one by one while they are not final.
+pub const REVOCATIONS_LISTED_MAX: usize = 16;
+/// The removed machines whose secrets are remembered. One that may still serve is never forgotten.
+pub const REMOVED_MACHINES_MAX: usize = 32;
 /// Timeout of one lease request.
 pub const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long `option set isolated_service fence` waits until every member has confirmed it.

@@ -25,6 +25,8 @@ pub const CLIENT_SUBJECT_MAX_BYTES: usize = 1024;
 pub const GRANTED_USERS_MAX: usize = 4096;
 /// Objects that one change moves, protects or purges.
 pub const OBJECTS_PER_PARTITION_CHANGE_MAX: usize = 1024;
+/// How long deleted objects are kept unless an operator sets another time, seconds: a week.
+pub const KEEP_DELETED_DEFAULT_SECONDS: u64 = 7 * 86_400;
 /// The longest time for which deleted objects are kept, seconds: ten years.
 pub const KEEP_DELETED_MAX_SECONDS: u64 = 3650 * 86_400;
 

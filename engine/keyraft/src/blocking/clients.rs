@@ -157,7 +157,9 @@ impl Admin {
     /// The client does not exist, or see [`Error`].
     pub fn set_certificate_login(&self, name: &str, is_enabled: bool) -> Result<(), Error> {
         let method = if is_enabled { LoginMethod::Certificate } else { LoginMethod::Pin };
-        self.manage_clients(ManagementChange::SetLogin { client: parse_name(name)?, method })
+        self.revoking(
+            self.operator()?.manage(ManagementChange::SetLogin { client: parse_name(name)?, method }),
+        )
     }
 
     /// Removes an application with its grants, and closes its connections. Its credentials never work again. The keys
@@ -175,7 +177,7 @@ impl Admin {
     /// # Errors
     /// The client does not exist, or see [`Error`].
     pub fn remove_client(&self, name: &str) -> Result<(), Error> {
-        Ok(run_blocking(clients::remove(self.operator()?, &parse_name(name)?))?)
+        self.revoking(clients::remove(self.operator()?, &parse_name(name)?))
     }
 
     /// The quotas of a client or a partition, and how much of them is used.
@@ -260,14 +262,8 @@ impl Admin {
     }
 
     fn set_role(&self, client: &str, partition: &str, role: Option<ClientRole>) -> Result<(), Error> {
-        let _call = Call::begin();
         let (client, partition) = (parse_client(client)?, parse_name(partition)?);
-        Ok(run_blocking(clients::set_role(
-            self.operator()?,
-            &client,
-            &partition,
-            role.map(ClientRole::stored),
-        ))?)
+        self.revoking(clients::set_role(self.operator()?, &client, &partition, role.map(ClientRole::stored)))
     }
 
     fn set_partition_quotas(&self, name: &str, quotas: BTreeMap<domain::Resource, u64>) -> Result<(), Error> {

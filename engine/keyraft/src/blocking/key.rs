@@ -85,7 +85,7 @@ impl Key {
     /// ```
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`Error`]. An operator gets [`Error::NotFinal`] if the key is deleted, but a member that is away may still use it.
     pub fn delete(self) -> Result<(), Error> {
         let _call = Call::begin();
         let mut last = Ok(());
@@ -96,7 +96,8 @@ impl Key {
                 deleted => deleted?,
             }
         }
-        Ok(last?)
+        last?;
+        self.partition.confirm_deletion()
     }
 
     /// Asks the group, because the search that found this key may have left out other keys with its value.

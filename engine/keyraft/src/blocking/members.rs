@@ -9,7 +9,7 @@ use crate::requests::Call;
 use crate::status::member_name;
 use crate::{Error, InviteOptions, MemberStatus, Removal, Status};
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::{MemberId, ServingRole};
+use keyraft_client::domain::{MachineState, ManagementChange, MemberId, ServingRole};
 use keyraft_client::protocol::{GroupStatus, typed};
 use keyraft_client::run_blocking;
 use zeroize::Zeroizing;
@@ -156,9 +156,63 @@ impl Admin {
         mut warnings: Vec<String>,
     ) -> Result<Removal, Error> {
         let removed = run_blocking(members::remove(self.limited()?, group, member))?;
+        let verdict = run_blocking(removed.confirm(self.operator()?));
         warnings.extend(removed.warnings);
         warnings.extend(Vacancy::find(&removed.vacated, |_| true).iter().map(Vacancy::note));
+        if let Err(mut failure) = verdict {
+            warnings.iter().for_each(|warning| failure.message += &format!(". Also, {warning}"));
+            return Err(failure.into());
+        }
         Ok(Removal { warnings })
+    }
+
+    /// States that the machine of a removed member is switched off, and that this member will never run again. Revocations
+    /// then become final without it. This is needed if the member did not answer at its removal.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if no removed member had this name, or a member has it now.
+    ///
+    /// ```
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let admin = a.group().blocking().admin();
+    /// # admin.force_remove_member("b")?;
+    /// admin.declare_off("b")?;
+    /// admin.confirm_final()?;
+    /// # Ok(()) });
+    /// ```
+    pub fn declare_off(&self, name: &str) -> Result<(), Error> {
+        self.declare_machine(name, MachineState::Off)
+    }
+
+    /// Like [`Admin::declare_off`], and states that the machine's files are erased. The status then stops naming the
+    /// secrets that it knew.
+    ///
+    /// # Errors
+    /// Like [`Admin::declare_off`].
+    ///
+    /// ```
+    /// # doc_group::with_member(async |a| {
+    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+    /// # b.ready().await?;
+    /// # let admin = a.group().blocking().admin();
+    /// # admin.force_remove_member("b")?;
+    /// admin.declare_wiped("b")?;
+    /// # Ok(()) });
+    /// ```
+    pub fn declare_wiped(&self, name: &str) -> Result<(), Error> {
+        self.declare_machine(name, MachineState::Wiped)
+    }
+
+    fn declare_machine(&self, name: &str, machine: MachineState) -> Result<(), Error> {
+        let _call = Call::begin();
+        let group = run_blocking(request(self.operator()?, typed::status_at_read_index()))?;
+        let missing = || {
+            Error::NotFound(format!("there is no removed member '{name}': call Admin::remove_member first"))
+        };
+        let member = members::removed_named(&group, name).ok_or_else(missing)?;
+        Ok(run_blocking(self.operator()?.manage(ManagementChange::DeclareMachine(member, machine)))?)
     }
 
     /// Makes the member with this name a standby member, which has all keys but serves only while no active member does.

@@ -91,7 +91,7 @@ impl Admin {
     /// It does not exist, is `default`, has objects, or keeps deleted ones, which `keyraft key purge` drops. Or see
     /// [`Error`].
     pub fn delete_partition(&self, name: &str) -> Result<(), Error> {
-        self.change_partition(name, PartitionChange::Delete)
+        self.revoking(self.operator()?.change_partition(&parse_name(name)?, PartitionChange::Delete))
     }
 
     /// Sets the PIN with which the clients of a partition log in. It has 4 to 255 bytes, and no control characters.
@@ -159,7 +159,6 @@ impl Admin {
 
     fn set_pin(&self, partition: &str, role: Role, pin: &str, keep_old: Duration) -> Result<(), Error> {
         let pin = SecretBytes(pin.as_bytes().to_vec().into());
-        run_blocking(partitions::set_pin(self.operator()?, parse_name(partition)?, role, pin, keep_old))?;
-        Ok(())
+        self.revoking(partitions::set_pin(self.operator()?, parse_name(partition)?, role, pin, keep_old))
     }
 }

@@ -2,9 +2,9 @@
 
 use super::request;
 use super::requests::request_if_allowed;
-use keyraft_client::domain::{CertificateUse, ClientRole, Name, PartitionChange, Principal};
+use keyraft_client::domain::{CertificateUse, ClientRole, Name, PartitionChange, Principal, machine_client};
 use keyraft_client::objects::{ObjectClient, SendRequest};
-use keyraft_client::protocol::{ApiError, ClientRequest, PartitionRow, QuotaRow, typed};
+use keyraft_client::protocol::{ApiError, ClientRequest, MemberStatus, PartitionRow, QuotaRow, typed};
 use std::collections::BTreeMap;
 
 /// Gives a client a role in a partition, or ends its role there.
@@ -24,6 +24,30 @@ pub async fn set_role(
 /// Removes an application with its grants.
 pub async fn remove(group: &impl SendRequest, name: &Name) -> Result<(), ApiError> {
     request(group, typed::change(ClientRequest::RemoveClient(name.clone()))).await
+}
+
+/// The clients of the machines of all members that have had this name, except for those of `staying`.
+pub async fn of_machine(
+    group: &impl SendRequest,
+    member_name: &str,
+    staying: &[MemberStatus],
+) -> Result<Vec<Name>, ApiError> {
+    let staying = || staying.iter().map(|row| (row.member, row.name.as_str()));
+    let clients = request(group, typed::clients()).await?.into_iter().map(|row| row.name);
+    Ok(clients.filter(|client| machine_client::ends_with_member(client, member_name, staying())).collect())
+}
+
+/// Removes these clients, and returns their names.
+pub async fn remove_of_machine(
+    group: &impl SendRequest,
+    member_name: &str,
+    staying: &[MemberStatus],
+) -> Result<Vec<Name>, ApiError> {
+    let clients = of_machine(group, member_name, staying).await?;
+    for client in &clients {
+        remove(group, client).await?;
+    }
+    Ok(clients)
 }
 
 /// The partitions in which an application has a role.

@@ -1,6 +1,5 @@
 //! Invites and removes members, and changes their roles.
 
-use super::request;
 use super::requests::{SendLimited, request_if_allowed};
 use super::status::dependencies::DependencyView;
 use super::status::gather;
@@ -9,11 +8,12 @@ use super::status::member_row::member_rows;
 use super::status::member_state::domain_warnings;
 use super::status::places::SingleMember;
 use super::status::redundancy::Quorum;
+use super::{clients, finality, request};
 use keyraft_client::clock::UnixMillis;
-use keyraft_client::domain::{Feature, MemberId, Place, Places, ServingRole};
+use keyraft_client::domain::{Feature, LogIndex, MemberId, Name, Place, Places, ServingRole};
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::typed::{self, TypedRequest};
-use keyraft_client::protocol::{ApiError, ClientRequest, ExpiryKind, GroupStatus};
+use keyraft_client::protocol::{ApiError, ClientRequest, ExpiryKind, GroupStatus, MemberHealth};
 use std::ops::RangeInclusive;
 
 /// An invitation is valid for at most 30 days.
@@ -65,10 +65,13 @@ pub async fn quorum_lost_with(
     group: &GroupStatus,
     member: MemberId,
 ) -> Result<Option<String>, ApiError> {
-    let reports = request(client, typed::health_reports()).await?;
-    let mut rows = member_rows(group, Some(&reports), 0, UnixMillis(0));
+    Ok(quorum_lost(group, &request(client, typed::health_reports()).await?, member))
+}
+
+fn quorum_lost(group: &GroupStatus, reports: &[MemberHealth], member: MemberId) -> Option<String> {
+    let mut rows = member_rows(group, Some(reports), 0, UnixMillis(0));
     rows.retain(|row| row.member.member != member);
-    Ok(Quorum::of(&rows).missing_reason(group).map(|why| format!("the group would have no quorum: {why}")))
+    Quorum::of(&rows).missing_reason(group).map(|why| format!("the group would have no quorum: {why}"))
 }
 
 /// What a removal leaves to do.
@@ -76,6 +79,33 @@ pub struct Removed {
     pub warnings: Vec<String>,
     /// The places that are kept for a member with the same name.
     pub vacated: Places,
+    /// The clients of its machine, which have ended with it.
+    pub clients: Vec<Name>,
+    /// Some if the group cannot be asked any more, because the caller has lost its member, or the group its quorum.
+    verdict: Option<Result<(), ApiError>>,
+}
+
+impl Removed {
+    /// Succeeds if the removal is final.
+    pub async fn confirm(&self, client: &impl SendRequest) -> Result<(), ApiError> {
+        match &self.verdict {
+            Some(verdict) => verdict.clone(),
+            None => finality::confirm(client, LogIndex(0)).await,
+        }
+    }
+
+    /// True if the caller can go on with requests.
+    pub fn leaves_group_reachable(&self) -> bool {
+        self.verdict.is_none()
+    }
+}
+
+/// The id of the last removed member with this name, unless a member has it now.
+pub fn removed_named(group: &GroupStatus, name: &str) -> Option<MemberId> {
+    let machines = group.absent_machines.iter().map(|machine| (machine.member, &machine.name));
+    let all = machines.chain(group.removed.iter().map(|row| (row.member, &row.name)));
+    let is_free = group.members.iter().all(|row| row.name != name);
+    all.filter(|(_, known)| is_free && *known == name).map(|(member, _)| member).max()
 }
 
 /// Removes a member of this group. The caller has decided about what is [lost with it](lost_with).
@@ -92,9 +122,21 @@ pub async fn remove(
     let reports = request(client, typed::health_reports()).await?;
     let has_join_secret =
         reports.iter().flat_map(|row| &row.report).any(|report| report.join_secret.is_some());
+    let is_cut_off = member == group.answered_by || quorum_lost(&group, &reports, member).is_some();
     group.members.retain(|row| row.member != member);
     let mut addresses = request(client, typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
+    let clients = match &name {
+        Some(name) if group.supports(Feature::Finality) => {
+            clients::of_machine(client, name, &group.members).await?
+        }
+        // During an upgrade, the group does not end them by itself.
+        Some(name) if group.primary != Some(member) => {
+            request_if_allowed(client, &group, typed::check_removal(member)).await?;
+            clients::remove_of_machine(client, name, &group.members).await?
+        }
+        _ => Vec::new(),
+    };
     request(client, typed::change(ClientRequest::RemoveMember(member))).await?;
 
     let mut warnings = domain_warnings(&group);
@@ -118,7 +160,7 @@ pub async fn remove(
         ));
     }
     warnings.extend(SingleMember::find(&group, &addresses, &places).iter().map(SingleMember::warning));
-    Ok(Removed { warnings, vacated })
+    Ok(Removed { warnings, vacated, clients, verdict: is_cut_off.then(|| finality::judge_by_status(&group)) })
 }
 
 /// Says what a removal does not take from a member, if the group serves KMIP.

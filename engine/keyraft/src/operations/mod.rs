@@ -12,6 +12,7 @@ pub mod client_folder; // the files of a client
 pub mod clients; // clients, grants and quotas
 #[cfg(feature = "hsm-member")]
 pub mod files; // writes credentials and backups
+pub mod finality; // whether a revocation is final
 #[cfg(feature = "hsm-member")]
 pub mod formation; // gets a group from the peers
 pub mod key_rings; // which keys belong to a ring

@@ -75,7 +75,7 @@ const NO_MEMBER: MemberId = MemberId(u64::MAX);
 
 growable! {
     ApiError { 1 => kind, 2 => message }
-    optional { 3 => caveat, 4 => lacks_usage, 5 => approval, 6 => tombstone }
+    optional { 3 => caveat, 4 => lacks_usage, 5 => approval, 6 => tombstone, 7 => lacking }
     tag FailureKind::NotPrimary { primary: Some(NO_MEMBER) }
 }
 
@@ -85,7 +85,7 @@ growable! {
         9 => pending, 10 => options, 11 => members, 12 => user_pin, 13 => so_pin, 14 => recovery, 15 => smk,
         16 => leader_changes, 17 => removed, 18 => feature_level
     }
-    optional { 19 => has_newer_values }
+    optional { 19 => has_newer_values, 20 => absent_machines }
     tag NO_MEMBER
 }
 

@@ -95,7 +95,7 @@ impl Codec {
         let differs = match &*request {
             ClientRequest::Slot(call) => reads_value(&call.request),
             ClientRequest::Operator(call) => reads_value(&call.request),
-            other => matches!(other, ClientRequest::Dependencies),
+            other => matches!(other, ClientRequest::Dependencies | ClientRequest::Once(..)),
         };
         if differs {
             self.convert_client_request(request.to_mut());
@@ -136,6 +136,9 @@ impl Codec {
     }
 
     fn convert_client_request(self, request: &mut ClientRequest) {
+        if !self.supports(Feature::Finality) {
+            request.take_id();
+        }
         match request {
             ClientRequest::Slot(call) => self.convert_call(&mut call.request),
             ClientRequest::Operator(call) => self.convert_call(&mut call.request),

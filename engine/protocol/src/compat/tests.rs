@@ -82,6 +82,7 @@ fn status() -> GroupStatus {
         removed: Vec::new(),
         feature_level: FeatureLevel(7),
         has_newer_values: false,
+        absent_machines: Vec::new(),
     }
 }
 

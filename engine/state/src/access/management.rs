@@ -93,6 +93,7 @@ impl State {
                 Ok(())
             }
             ManagementChange::ForgetMember(member) => Err(Rejection::NoSuchMember(member)),
+            ManagementChange::DeclareMachine(member, machine) => self.declare_machine(member, machine),
             ManagementChange::RemoveOperator(name) => self.remove_operator(name),
             ManagementChange::SetOperatorScope(name, scope) => self.set_operator_scope(name, &scope),
             ManagementChange::SetApprovalRule(scope, rule) => self.set_approval_rule(scope, rule),

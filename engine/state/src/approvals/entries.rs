@@ -79,7 +79,7 @@ impl State {
             C::Invite { expires, at, serving_role, .. } => {
                 Some(A::Invite(expires.0.saturating_sub(at.0) / 1000, *serving_role))
             }
-            C::RemoveMember { member } => Some(A::RemoveMember(*member)),
+            C::RemoveMember { member } | C::EndMembership { member, .. } => Some(A::RemoveMember(*member)),
             C::AddClient { name, tls, host_config } => Some(A::of_certification(
                 name.clone(),
                 *tls,
@@ -111,7 +111,9 @@ impl State {
             C::LeaveInSync { .. } | C::CountRetry { .. } | C::RequestReadmission { .. } => None,
             C::ReserveIds { .. } | C::CompareFailed { .. } | C::Finalize { .. } | C::AgeKept { .. } => None,
             C::RecordBackup(_) | C::RecordOrigins(_) | C::RemoveClient { .. } | C::Approval(..) => None,
-            C::ReplaceAuthority(_) | C::ChangeKmipAuthority(_) => None,
+            C::ReplaceAuthority(_) | C::ChangeKmipAuthority(_) | C::ConfirmRevocations { .. } => None,
+            // The command within it is checked by itself.
+            C::Once(..) => None,
         }
     }
 }

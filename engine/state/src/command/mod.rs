@@ -83,6 +83,22 @@ pub enum Command {
         /// The member.
         member: MemberId,
     },
+    /// The same, with what the primary knows about the member's machine.
+    EndMembership {
+        /// The member.
+        member: MemberId,
+        /// True if it has stored that it left the in-sync set, or if nothing listens at its address.
+        has_stopped: bool,
+        /// The primary's join secret.
+        join_secret: Option<keyraft_core::domain::JoinSecretCheck>,
+    },
+    /// These members have stored the revocations up to an entry, or cannot serve until they have.
+    ConfirmRevocations {
+        /// The members.
+        members: BTreeSet<MemberId>,
+        /// The entry.
+        up_to: LogIndex,
+    },
     /// Makes a member active or a standby member. Refused for the last active member. Repeating this changes
     /// nothing.
     SetServingRole {
@@ -220,6 +236,8 @@ pub enum Command {
         /// The change.
         change: Box<ManagementChange>,
     },
+    /// Applies a command without a result of its own once for each request.
+    Once(RequestContext, Inner),
     /// Changes the requests that wait for approval, at this time by the primary's clock.
     Approval(UnixMillis, Box<keyraft_core::domain::ApprovalChange>),
     /// Changes a PIN, or the counters of wrong ones.
@@ -241,6 +259,10 @@ pub enum Command {
     /// A change to a locked group.
     Lock(Box<crate::LockChange>),
 }
+
+/// The command within [`Command::Once`], which is never such a command itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inner(#[serde(deserialize_with = "keyraft_core::codec::not_nested")] pub Box<Command>);
 
 /// What an entry says about who makes a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -342,6 +364,15 @@ impl Command {
     /// A change to a PIN of a partition.
     pub fn of_pin(author: Author, role: Role, change: PinChange) -> Self {
         Self::ChangePin { author: Authorship::Checked(author), role, change }
+    }
+
+    /// An operator's change, which is applied once if its request has an id.
+    #[must_use]
+    pub fn once(self, request: Option<RequestContext>) -> Self {
+        match request {
+            Some(request) => Self::Once(request, Inner(Box::new(self))),
+            None => self,
+        }
     }
 
     /// True for the frequent commands that only create objects, write values or finalize changes. No task of a member waits

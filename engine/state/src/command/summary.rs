@@ -12,7 +12,13 @@ impl fmt::Display for Command {
             Self::Invite { id, .. } => write!(f, "Invite {id}"),
             Self::Admit { info, .. } => write!(f, "Admit {}", info.name),
             Self::Announce { member, .. } => write!(f, "Announce {member}"),
-            Self::RemoveMember { member } => write!(f, "RemoveMember {member}"),
+            Self::RemoveMember { member } | Self::EndMembership { member, .. } => {
+                write!(f, "{entry} {member}")
+            }
+            Self::ConfirmRevocations { members, up_to } => {
+                write!(f, "{entry} up to {up_to} by {}", members.len())
+            }
+            Self::Once(request, command) => write!(f, "{} for {}", command.0, request.id),
             Self::EnterInSync { member } => write!(f, "EnterInSync {member}"),
             Self::ReachInSync { member, reached } => write!(f, "ReachInSync {member} {reached}"),
             Self::LeaveInSync { member, reason } => write!(f, "LeaveInSync {member} ({reason})"),

@@ -30,12 +30,14 @@ struct NewerParts {
     values: Values,
     recovery: RecoveryChanges,
     is_marked_formed: bool,
+    finality: std::sync::Arc<crate::members::finality::Finality>,
+    deleted: crate::objects::deleted::DeletedAdditions,
 }
 
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
-    20 => retirements
+    10 => finality, 11 => deleted, 12 => retirements
 });
 
 impl NewerParts {
@@ -51,10 +53,13 @@ impl NewerParts {
             values: state.values.clone(),
             recovery: state.recovery.clone(),
             is_marked_formed: state.is_marked_formed,
+            finality: state.finality.clone(),
+            deleted: state.deleted.additions(),
         }
     }
 
     fn move_into(self, state: &mut State) {
+        let deleted;
         Self {
             history: state.history,
             approvals: state.approvals,
@@ -66,7 +71,10 @@ impl NewerParts {
             values: state.values,
             recovery: state.recovery,
             is_marked_formed: state.is_marked_formed,
+            finality: state.finality,
+            deleted,
         } = self;
+        state.deleted.add(deleted);
     }
 }
 
@@ -97,7 +105,7 @@ released_parts! {
         feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _, recovery: _, recorded_uses: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
-        approvals: _, operator_limits: _, tombstones: _,
+        approvals: _, operator_limits: _, tombstones: _, finality: _,
         access: Access {
             changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
         },

@@ -51,7 +51,15 @@ impl State {
 
     /// For a group of one member, which has nobody to wait for.
     pub(crate) fn upgrade_alone(&mut self, level: FeatureLevel) {
-        self.feature_level = self.feature_level.max(level);
+        self.raise_level(self.feature_level.max(level));
+    }
+
+    fn raise_level(&mut self, level: FeatureLevel) {
+        // Lower levels cannot tell a partition that was told to keep nothing from one that was never asked.
+        if !self.supports(Feature::Finality) && level.supports(Feature::Finality) {
+            self.keep_deleted_by_default();
+        }
+        self.feature_level = level;
     }
 
     /// The members are checked again, because an older one may have joined since the primary decided.
@@ -67,7 +75,7 @@ impl State {
             self.erasure = Erasure::of_everything(self.applied);
         }
         let had_values = self.supports(Feature::Values);
-        self.feature_level = level;
+        self.raise_level(level);
         if !had_values && self.supports(Feature::Values) {
             self.begin_revisions();
         }

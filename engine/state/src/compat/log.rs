@@ -160,6 +160,9 @@ log_format! {
     43 MarkFormed {} needs Formation;
     44 Approval(at, change) needs Approvals;
     45 RetireLabels(author, labels) needs Retirements;
+    46 EndMembership { member, has_stopped, join_secret } needs Finality;
+    47 ConfirmRevocations { members, up_to } needs Finality;
+    48 Once(request, command) needs Finality;
 }
 
 keyraft_core::released_variants! {
@@ -238,6 +241,12 @@ impl State {
                 if !self.supports(Erasure) =>
             {
                 Command::ChangeObjects { request, author, change: Replace(object) }
+            }
+            Command::EndMembership { member, .. } if !self.supports(Finality) => {
+                Command::RemoveMember { member }
+            }
+            Command::Once(request, command) => {
+                return Ok(self.decodable(*command.0)?.once(self.supports(Finality).then_some(request)));
             }
             command => command,
         };

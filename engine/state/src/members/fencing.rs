@@ -77,6 +77,7 @@ impl State {
             next.update_fips_exclusions(survivor);
         }
         next.vacate_places_of_lost(self, survivor, &info);
+        next.retire_lost_machines(self);
         next.access.changed = applied;
         next.next_member += FORCED_MEMBER_GAP;
         next.next_object += FORCED_GAP;

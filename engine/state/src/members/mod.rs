@@ -4,6 +4,7 @@ pub(crate) mod addresses; // virtual addresses
 pub(crate) mod carry_over; // a state from another format
 pub(crate) mod epoch_ids; // where the ids of a new epoch begin
 pub(crate) mod fencing; // members without a quorum
+pub(crate) mod finality; // which revocations every member has applied
 pub(crate) mod places; // the places of removed members
 pub(crate) mod weights; // the weights of members
 
@@ -90,6 +91,7 @@ impl State {
         let id = MemberId(self.next_member);
         self.next_member += 1;
         self.record_admitted_generation(id);
+        self.replace_namesakes(&info.name);
         let is_fips = info.profile.fips;
         self.members.insert(id, Member::new(info, SyncState::OutOfSync(None), serving_role, index));
         let objects = if is_fips { self.update_fips_exclusions(id) } else { Vec::new() };
@@ -130,12 +132,25 @@ impl State {
         Ok(members_changed())
     }
 
+    /// Checks what a member's removal needs. An unknown member passes, because this state may be behind.
+    ///
+    /// # Errors
+    /// It lacks an approval, or the group cannot do without the member.
+    pub fn check_removal(&self, member: MemberId) -> Result<(), Rejection> {
+        self.check_approved(&crate::Command::RemoveMember { member })?;
+        self.member(member).map_or(Ok(()), |_| self.check_dispensable(member))
+    }
+
+    fn check_dispensable(&self, id: MemberId) -> Result<(), Rejection> {
+        self.check_not_last_holder(id)?;
+        self.check_not_last(id)?;
+        self.check_not_last_recipient(id)
+    }
+
     /// Removes a member. Creations and deletions no longer wait for its confirmation. All open invitations
     /// are revoked, because the removed member may have created or read one and could use it to join again.
     pub(crate) fn remove_member(&mut self, id: MemberId) -> Applied {
-        self.check_not_last_holder(id)?;
-        self.check_not_last(id)?;
-        self.check_not_last_recipient(id)?;
+        self.check_dispensable(id)?;
         let removed = self.members.remove(&id).ok_or(Rejection::NoSuchMember(id))?;
         self.vacate_places(id, &removed.info.name);
         self.lock_mut().accepted_names.remove(&removed.info.name);

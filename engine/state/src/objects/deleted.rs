@@ -4,7 +4,7 @@
 //! until that is finalized. It stays kept until a restore is finalized, and nothing else removes it meanwhile.
 
 use crate::apply::{Applied, malformed};
-use crate::objects::kept::{KeptObject, KeptTable, Scope};
+use crate::objects::kept::{KeptObject, KeptTable, Pool, Scope};
 use crate::{
     Author, CommandResult, DeletionKind, Effects, NewObject, Object, PartitionRejection, Phase, Placement,
     Rejection, RequestContext, State,
@@ -24,6 +24,30 @@ pub(crate) struct Deleted {
     /// The sum of the times that primaries have reported.
     timer_ms: u64,
     marks: KeptMarks,
+    /// The keys that have left early for lack of room.
+    #[serde(skip)] // Checkpoints have it in a later part.
+    evicted_keys: u64,
+}
+
+/// That later part.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DeletedAdditions {
+    awaiting_finality: Vec<(LogIndex, ObjectId)>,
+    evicted_keys: u64,
+}
+
+impl Deleted {
+    pub fn additions(&self) -> DeletedAdditions {
+        let awaiting_finality = self.kept.awaiting_finality.iter().copied().collect();
+        DeletedAdditions { awaiting_finality, evicted_keys: self.evicted_keys }
+    }
+
+    pub fn add(&mut self, additions: DeletedAdditions) {
+        self.evicted_keys = additions.evicted_keys;
+        for (deletion, id) in additions.awaiting_finality {
+            self.kept.update(id, |row| row.awaits_finality = Some(deletion));
+        }
+    }
 }
 
 /// The last entries that have changed the kept objects in a way that members act on.
@@ -59,7 +83,17 @@ impl State {
 
     /// What a partition keeps.
     pub fn kept_usage(&self, partition: PartitionId) -> QuotaUsage {
-        self.deleted.kept.usage(&Scope::Partition(partition))
+        self.deleted.kept.usage(&Scope::Partition(partition), Pool::ALL)
+    }
+
+    /// How many deleted keys have left early for lack of room.
+    pub fn evicted_keys(&self) -> u64 {
+        self.deleted.evicted_keys
+    }
+
+    /// For how long after the timer's last step an object is still kept at least, in milliseconds.
+    pub fn kept_for_ms(&self, row: &KeptObject) -> u64 {
+        row.expires_ms.map_or(row.keep_ms, |expires| expires.saturating_sub(self.deleted.timer_ms))
     }
 
     /// See [`KeptMarks`].
@@ -103,26 +137,31 @@ impl State {
     /// # Errors
     /// [`PartitionRejection::KeptFull`].
     pub fn check_room_to_keep(&self, author: &Author, ids: &[ObjectId]) -> Result<(), Rejection> {
-        self.clone().keep_objects(author, ids, DeletionKind::Ordinary, UnixMillis(0))
+        self.clone().keep_objects(author, ids, DeletionKind::Ordinary, UnixMillis(0), false)
     }
 
-    /// Keeps all of these objects if their partition wants that, or changes nothing.
+    /// Keeps all of these objects if their partition wants that, or changes nothing. Their time waits if the current entry
+    /// `is_revocation`.
     pub(crate) fn keep_objects(
         &mut self,
         author: &Author,
         ids: &[ObjectId],
         kind: DeletionKind,
         at: UnixMillis,
+        is_revocation: bool,
     ) -> Result<(), Rejection> {
         let Some(partition) = self.partition(author.partition).filter(|row| row.keep_deleted_seconds > 0)
         else {
             return Ok(());
         };
         let (mut table, is_manual) = (self.deleted.kept.clone(), kind != DeletionKind::Ordinary);
+        let has_finality = self.supports(Feature::Finality);
+        let keys = |table: &KeptTable| table.usage(&Scope::Group, &[Pool::Keys]).objects;
+        let mut expected_keys = keys(&table);
         for (id, object) in ids.iter().filter_map(|id| Some((*id, self.object(*id)?))) {
             let Placement { protected, bytes, creator_owns, .. } = self.placement(id);
             let is_own = creator_owns && self.quotas.owner_of(id) == author.owner();
-            let admitted = table.admit(KeptObject {
+            let row = KeptObject {
                 content: object.content,
                 class: object.class,
                 partition: author.partition,
@@ -136,8 +175,10 @@ impl State {
                 evictable: (is_own && !is_manual).then_some(self.applied),
                 expires_ms: None,
                 restoring: None,
-            });
-            admitted.map_err(|scope| {
+                awaits_finality: (has_finality && is_revocation).then_some(self.applied),
+            };
+            expected_keys += u64::from(row.pool() == Pool::Keys);
+            table.admit(row, has_finality).map_err(|scope| {
                 let whose = match scope {
                     Scope::Client(_, who) => who.to_string(),
                     Scope::Manual(_) => "'keyraft key delete'".into(),
@@ -150,8 +191,21 @@ impl State {
         if table.rows.len() < self.deleted.kept.rows.len() + ids.len() {
             self.deleted.marks.expired = self.applied;
         }
+        if has_finality {
+            self.deleted.evicted_keys += expected_keys.saturating_sub(keys(&table));
+        }
         self.deleted.kept = table;
         Ok(())
+    }
+
+    /// Lets the time of the objects begin that were deleted before the first entry that is not final.
+    pub(crate) fn begin_keeping(&mut self, first_open: Option<LogIndex>) {
+        let kept = &mut self.deleted.kept;
+        while let Some(&(deletion, id)) = kept.awaiting_finality.get_min()
+            && first_open.is_none_or(|first| deletion < first)
+        {
+            kept.update(id, |row| row.awaits_finality = None);
+        }
     }
 
     pub(crate) fn restore_objects(
@@ -228,9 +282,10 @@ impl State {
         Ok(())
     }
 
-    /// True while the deletion or the restore of a kept object waits to be finalized.
+    /// True while the deletion or the restore of a kept object waits to be finalized, or the deletion is not final.
     fn is_unsettled(&self, id: ObjectId) -> bool {
-        self.objects.contains_key(&id) || self.kept(id).is_some_and(|row| row.restoring.is_some())
+        self.objects.contains_key(&id)
+            || self.kept(id).is_some_and(|row| row.restoring.is_some() || row.awaits_finality.is_some())
     }
 
     /// The current entry has an envelope of an object that a purge may have overtaken, so it has to be erased too.

@@ -1,7 +1,8 @@
 //! The table of deleted objects that are kept, with its bounds and its timer.
 //!
 //! An object leaves early only for the client that has both created and deleted it, and only when that client deletes
-//! another one in the same partition. Time is what primaries have measured with monotonic clocks, so no date matters.
+//! another one in the same partition. Keys and other objects have bounds of their own, so that data never takes the place of
+//! a key. An object's time begins when its deletion is final. Time is what primaries have measured with monotonic clocks, so no date matters.
 
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;
@@ -39,7 +40,23 @@ pub struct KeptObject {
     pub(crate) expires_ms: Option<u64>,
     /// The restore that waits to be finalized.
     pub(crate) restoring: Option<RequestId>,
+    /// The entry that deleted it, until that is final.
+    #[serde(skip)] // Checkpoints have it in a later part.
+    pub awaits_finality: Option<LogIndex>,
 }
+
+/// The objects that share bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pool {
+    Keys,
+    Others,
+}
+
+impl Pool {
+    pub const ALL: &[Self] = &[Self::Keys, Self::Others];
+}
+
+type EvictionKey = (PartitionId, Principal, Pool, LogIndex, ObjectId);
 
 /// What a bound applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,9 +77,16 @@ impl KeptObject {
         [share, Scope::Partition(self.partition), Scope::Group]
     }
 
-    fn eviction_key(&self) -> Option<(PartitionId, Principal, LogIndex, ObjectId)> {
+    pub(crate) fn pool(&self) -> Pool {
+        match self.class {
+            ObjectClass::SecretKey | ObjectClass::PrivateKey | ObjectClass::PublicKey => Pool::Keys,
+            ObjectClass::Data | ObjectClass::Certificate => Pool::Others,
+        }
+    }
+
+    fn eviction_key(&self) -> Option<EvictionKey> {
         let index = self.evictable.filter(|_| self.restoring.is_none())?;
-        Some((self.partition, self.by.clone(), index, self.content.object))
+        Some((self.partition, self.by.clone(), self.pool(), index, self.content.object))
     }
 }
 
@@ -70,15 +94,21 @@ impl KeptObject {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeptTable {
     pub rows: OrdMap<ObjectId, KeptObject>,
+    /// Each object is in one of these two.
     pub by_expiry: OrdSet<(Option<u64>, ObjectId)>,
+    pub awaiting_finality: OrdSet<(LogIndex, ObjectId)>,
     pub restoring: OrdSet<(RequestId, ObjectId)>,
-    evictable: OrdSet<(PartitionId, Principal, LogIndex, ObjectId)>,
-    usage: OrdMap<Scope, QuotaUsage>,
+    evictable: OrdSet<EvictionKey>,
+    usage: OrdMap<(Scope, Pool), QuotaUsage>,
 }
 
 impl KeptTable {
-    pub fn usage(&self, scope: &Scope) -> QuotaUsage {
-        self.usage.get(scope).copied().unwrap_or_default()
+    pub fn usage(&self, scope: &Scope, pools: &[Pool]) -> QuotaUsage {
+        let parts = pools.iter().filter_map(|pool| self.usage.get(&(scope.clone(), *pool)));
+        parts.fold(QuotaUsage::default(), |sum, part| QuotaUsage {
+            objects: sum.objects + part.objects,
+            bytes: sum.bytes + part.bytes,
+        })
     }
 
     /// The objects whose time begins or ends when the timer steps to `now`.
@@ -87,14 +117,16 @@ impl KeptTable {
         due.take(limits::KEPT_AGED_PER_ENTRY_MAX).copied()
     }
 
-    /// Adds an object, and evicts others if that is necessary. After an error, the table has to be discarded.
-    pub fn admit(&mut self, new: KeptObject) -> Result<(), Scope> {
+    /// Adds an object, and evicts others if that is necessary. Without `has_pools`, all objects share the bounds.
+    /// After an error, the table has to be discarded.
+    pub fn admit(&mut self, new: KeptObject, has_pools: bool) -> Result<(), Scope> {
         let (scopes, id, is_manual) = (new.scopes(), new.content.object, new.is_manual);
-        let first = (new.partition, new.by.clone(), LogIndex(0), ObjectId(0));
-        let before = self.usage(&scopes[0]);
+        let (home, by, own_pool) = (new.partition, new.by.clone(), [new.pool()]);
+        let pools = if has_pools { &own_pool } else { Pool::ALL };
+        let before = self.usage(&scopes[0], pools);
         self.insert(new);
         loop {
-            let [own, partition, group] = scopes.each_ref().map(|scope| self.usage(scope));
+            let [own, partition, group] = scopes.each_ref().map(|scope| self.usage(scope, pools));
             let bounds = [
                 (own, limits::KEPT_EACH_CLIENT_MAX),
                 (partition, limits::KEPT_EACH_PARTITION_MAX),
@@ -115,8 +147,11 @@ impl KeptTable {
             if full.is_none() && !takes_too_much {
                 return Ok(());
             }
-            let oldest = self.evictable.range(first.clone()..).next();
-            match oldest.filter(|key| key.0 == first.0 && key.1 == first.1 && key.3 != id).map(|key| key.3) {
+            let oldest = pools.iter().filter_map(|pool| {
+                let key = |at| (home, by.clone(), *pool, LogIndex(at), ObjectId(at));
+                self.evictable.range(key(0)..=key(u64::MAX)).next().map(|key| (key.3, key.4))
+            });
+            match oldest.min().map(|(_, oldest)| oldest).filter(|oldest| *oldest != id) {
                 Some(oldest) => drop(self.remove(oldest)),
                 None => return full.map_or(Ok(()), |at| Err(scopes[at].clone())),
             }
@@ -132,14 +167,17 @@ impl KeptTable {
 
     pub fn remove(&mut self, id: ObjectId) -> Option<KeptObject> {
         let row = self.rows.remove(&id)?;
-        self.by_expiry.remove(&(row.expires_ms, id));
+        match row.awaits_finality {
+            Some(deletion) => drop(self.awaiting_finality.remove(&(deletion, id))),
+            None => drop(self.by_expiry.remove(&(row.expires_ms, id))),
+        }
         if let Some(request) = row.restoring {
             self.restoring.remove(&(request, id));
         }
         if let Some(key) = row.eviction_key() {
             self.evictable.remove(&key);
         }
-        for scope in row.scopes() {
+        for scope in row.scopes().map(|scope| (scope, row.pool())) {
             if let Some(used) = self.usage.remove(&scope).filter(|used| used.objects > 1) {
                 let rest = QuotaUsage { objects: used.objects - 1, bytes: used.bytes - u64::from(row.bytes) };
                 self.usage.insert(scope, rest);
@@ -151,11 +189,14 @@ impl KeptTable {
     fn insert(&mut self, row: KeptObject) {
         let id = row.content.object;
         self.remove(id);
-        self.by_expiry.insert((row.expires_ms, id));
+        match row.awaits_finality {
+            Some(deletion) => drop(self.awaiting_finality.insert((deletion, id))),
+            None => drop(self.by_expiry.insert((row.expires_ms, id))),
+        }
         self.restoring.extend(row.restoring.map(|request| (request, id)));
         self.evictable.extend(row.eviction_key());
         for scope in row.scopes() {
-            let used = self.usage.entry(scope).or_default();
+            let used = self.usage.entry((scope, row.pool())).or_default();
             used.objects += 1;
             used.bytes += u64::from(row.bytes);
         }

@@ -152,7 +152,7 @@ impl State {
         if kind != DeletionKind::Forced {
             ids.iter().try_for_each(|id| self.check_unprotected(author.partition, *id))?;
         }
-        self.keep_objects(author, &ids, kind, at)?;
+        self.keep_objects(author, &ids, kind, at, true)?;
         for id in &ids {
             if let Some(object) = self.objects.get_mut(id) {
                 object.phase = Phase::Deleting(request.id);

@@ -235,7 +235,7 @@ impl State {
             self.check_unprotected(author.partition, *id)?;
         }
         if !mutant::is_on(Mutant::KeepDeletedValue) {
-            self.keep_objects(author, &objects, DeletionKind::Ordinary, at)?;
+            self.keep_objects(author, &objects, DeletionKind::Ordinary, at, false)?;
             self.remove_objects(&objects);
         }
         self.values.marks.entry(author.partition).or_default().deleted = self.applied;

@@ -324,6 +324,7 @@ impl State {
         }
     }
 
+    /// Unless `settings` say otherwise, it keeps deleted objects as long as `default` does.
     fn create_partition(&mut self, name: Name, settings: PartitionSettings) -> Result<(), Rejection> {
         let label = name.to_string();
         if label.len() > limits::PARTITION_NAME_MAX_BYTES {
@@ -334,14 +335,24 @@ impl State {
         if self.token_label(PartitionId::DEFAULT) == Some(label) {
             return Err(PartitionRejection::Exists(name).into());
         }
+        let default = self.partition(PartitionId::DEFAULT).filter(|_| self.supports(Feature::Finality));
+        let keep_deleted_seconds = default.map_or(0, |default| default.keep_deleted_seconds);
         let Partitions { all, last, .. } = &mut self.partitions;
         if all.len() >= limits::PARTITIONS_MAX || last.0 >= limits::PARTITION_ID_MAX {
             return Err(PartitionRejection::TooMany.into());
         }
-        let partition = Partition::new(name).with(settings)?;
+        let partition = Partition { keep_deleted_seconds, ..Partition::new(name) }.with(settings)?;
         last.0 += 1;
         all.insert(*last, partition);
         Ok(())
+    }
+
+    /// Gives the default time to each partition that keeps no deleted objects.
+    pub(crate) fn keep_deleted_by_default(&mut self) {
+        let without = self.partitions().filter(|(_, partition)| partition.keep_deleted_seconds == 0);
+        for id in Vec::from_iter(without.map(|(id, _)| id)) {
+            self.partitions.all[&id].keep_deleted_seconds = limits::KEEP_DELETED_DEFAULT_SECONDS;
+        }
     }
 
     fn delete_partition(&mut self, id: PartitionId, name: Name) -> Result<(), Rejection> {

@@ -221,9 +221,7 @@ impl Action for ClientCommand {
             Self::Show { client: who } => show_one(client, who).await,
             Self::Remove { name } => {
                 clients::remove(&client, name).await?;
-                Ok(CommandOutput::done(format!(
-                    "the client {name} was removed: members refuse it from now on"
-                )))
+                Ok(CommandOutput::done(format!("the client {name} was removed")))
             }
             Self::Config { .. } => Err(needs_no_member()),
         }

@@ -1,9 +1,9 @@
 //! `member leave`: a removal that scripts can run, because it never costs the quorum and can be repeated.
 
+use super::remove::Statement;
 use crate::command::dependencies::warn_if_last;
 use crate::command::prelude::*;
-use crate::setup::remove_clients;
-use keyraft::operations::members;
+use keyraft::operations::{clients, members};
 
 /// The members that leave.
 #[derive(Debug, Args)]
@@ -14,6 +14,8 @@ pub struct Leave {
     /// Skip a member that the group does not have
     #[arg(long)]
     pub if_present: bool,
+    #[command(flatten)]
+    machine: Statement,
 }
 
 fields! {
@@ -38,9 +40,9 @@ impl Leave {
             ));
         }
         let (mut left, mut warnings) = (Left { members: Vec::new(), clients: Vec::new() }, Vec::new());
+        let mut not_final = None;
         for (id, name) in leaving {
             let group = client.request(typed::status_at_read_index()).await?;
-            let kept: Vec<_> = group.members.iter().filter(|row| Some(row.member) != id).cloned().collect();
             if let Some(member) = id {
                 if let Some(why) = members::quorum_lost_with(&client, &group, member).await? {
                     let what = format!("{member} ('{name}') cannot leave now: {why}");
@@ -57,14 +59,14 @@ impl Leave {
                 if group.primary == id {
                     members::step_down(&client, successor).await?;
                 }
-                if id == local {
-                    left.clients.extend(remove_clients(client, &name, &kept).await?);
-                }
-                warnings.extend(members::remove(&client, group, member).await?.warnings);
+                // A later removal covers the earlier ones, which a member that leaves next may have lacked.
+                let removed;
+                (removed, not_final) = self.machine.remove(client, group, member, global).await?;
+                warnings.extend(removed.warnings);
+                left.clients.extend(removed.clients);
                 left.members.push(member.to_string());
-            }
-            if id.is_none() || id != local {
-                left.clients.extend(remove_clients(client, &name, &kept).await?);
+            } else {
+                left.clients.extend(clients::remove_of_machine(&client, &name, &group.members).await?);
             }
         }
         let mut lines: Vec<_> =
@@ -72,10 +74,10 @@ impl Leave {
         lines.extend(left.clients.iter().map(|name| format!("the client {name} was removed")));
         let text =
             if lines.is_empty() { "the group has none of these members".into() } else { lines.join("\n") };
-        Ok(CommandOutput::new(text, left).with_warnings(&warnings))
+        with_problem(CommandOutput::new(text, left).with_warnings(&warnings), not_final, global.json)
     }
 
-    /// The ids and names. A name without an id may still have a client, if an earlier run was interrupted.
+    /// The ids and names. A name without an id may still have a client, if its member was removed during an upgrade.
     fn select(
         &self,
         group: &GroupStatus,

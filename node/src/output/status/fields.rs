@@ -4,7 +4,7 @@ use super::super::{list_options, smk};
 use data_encoding::BASE64;
 use keyraft::operations::status::member_row::MemberRow;
 use keyraft::operations::status::redundancy::{Quorum, serving};
-use keyraft_core::domain::{Generation, RecoveryCopy};
+use keyraft_core::domain::{AbsentMachine, Generation, RecoveryCopy};
 use keyraft_protocol::GroupStatus;
 use serde_json::Value;
 
@@ -16,6 +16,12 @@ fields! {
         recipient: String = BASE64.encode(&copy.recipient),
         smk: String = BASE64.encode(&copy.smk),
         envelope_key: String = BASE64.encode(&copy.envelope_key),
+    }
+    pub(super) struct AbsentMachineFields(machine: &AbsentMachine) {
+        member: String = machine.member.to_string(),
+        name: String = machine.name.clone(),
+        removed: bool = machine.is_removed,
+        lacks: Vec<String> = machine.lacks.iter().map(ToString::to_string).collect(),
     }
     pub(super) struct GroupFields(status: &GroupStatus, rows: &[MemberRow]) {
         voters_to_spare: usize = Quorum::of(rows).expendable_voters(),
@@ -39,5 +45,6 @@ fields! {
         recovery: Vec<RecoveryCopyFields> =
             status.recovery.iter().map(|(at, copy)| RecoveryCopyFields::new(at, copy)).collect(),
         smk: Value = smk(&status.smk).json,
+        absent_machines: Vec<AbsentMachineFields> = status.absent_machines.iter().map(AbsentMachineFields::new).collect(),
     }
 }

@@ -83,6 +83,7 @@ impl GuardedAction {
             | M::EditHostConfig { .. }
             | M::DeleteHostConfig(_)
             | M::BindClient { .. }
+            | M::DeclareMachine(..)
             | M::SetQuotas { .. }
             | M::ResetQuotas(_)
             | M::ForgetMember(_)

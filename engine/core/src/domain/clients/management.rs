@@ -78,6 +78,8 @@ pub enum ManagementChange {
     SetOperatorScope(Name, OperatorScope),
     /// Sets or removes an approval rule.
     SetApprovalRule(RuleScope, Option<ApprovalRule>),
+    /// Records what has become of the machine of a removed member.
+    DeclareMachine(MemberId, crate::domain::MachineState),
 }
 
 /// What a new TLS key is for. The order of the variants is the log format.
@@ -130,6 +132,7 @@ impl ManagementChange {
             Self::SetQuotas { .. } => "client quota set",
             Self::ResetQuotas(_) => "client quota reset",
             Self::ForgetMember(_) => "member forget",
+            Self::DeclareMachine(..) => "member remove --machine",
             Self::Partition(_, change) => change.label(),
             Self::Certify(_, _, purpose) => purpose.label(),
             Self::Client(_, change) => change.label(),

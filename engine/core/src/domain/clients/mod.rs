@@ -5,6 +5,7 @@ pub mod host_config; // the servers that an application uses
 pub mod host_config_check; // limits of host configurations, and warnings
 pub mod host_config_edit; // changes to a host configuration
 pub mod login; // roles and users of a login
+pub mod machine_client; // the client of a member's machine
 pub mod management; // changes to host configurations, bindings and operators
 pub mod operator; // the roles of operators
 pub mod partition; // partitions, and the roles of their clients

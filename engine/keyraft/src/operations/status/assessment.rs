@@ -9,7 +9,7 @@ use super::places::SingleMember;
 use super::redundancy::{NextLoss, Quorum, serving};
 use super::risks::Risks;
 use super::vacancies::Vacancy;
-use super::{causes, certificates, dependent_applications, lock, printable, scrubs, standing};
+use super::{causes, certificates, dependent_applications, lock, machines, printable, scrubs, standing};
 use crate::Verdict;
 use keyraft_client::clock::{UnixMillis, wrong_clocks};
 use keyraft_client::domain::{IsolatedService, VirtualAddress};
@@ -55,6 +55,7 @@ pub fn assess<'a>(
     let (expired, certificate_notes) =
         risks.certificates.as_ref().map(certificates::findings).unwrap_or_default();
     let (damage, scrub_notes) = scrubs::findings(status, &risks.scrubs);
+    let (not_final, machine_notes) = machines::findings(status, reports.unwrap_or_default());
 
     let mut notes = [risks.lock.as_ref().map(lock::notes).unwrap_or_default(), notes(status, &rows)].concat();
     notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
@@ -65,7 +66,7 @@ pub fn assess<'a>(
         )
     }));
     notes.extend(dependents.iter().map(dependent_applications::warning));
-    notes.extend([dependencies.notes(), certificate_notes, scrub_notes].concat());
+    notes.extend([dependencies.notes(), certificate_notes, scrub_notes, machine_notes].concat());
 
     let copy = |(position, text): (usize, &String)| {
         let cause = if *is_copy { Cause::ProcessIsCopy } else { Cause::Copy(position) };
@@ -84,7 +85,7 @@ pub fn assess<'a>(
     } else {
         problems.extend(findings(status, &rows, risks));
         problems.extend(risks.standing.iter().flat_map(|standing| standing::problems(status, standing)));
-        problems.extend(damage);
+        problems.extend([damage, not_final].concat());
         let due = risks.lock.iter().flat_map(lock::due);
         problems.extend(due.map(|step| Cause::Ceremony(step.clone()).finding(None, step)));
         problems.extend([expired, dependencies.problems(status.smk.is_rotating())].concat());

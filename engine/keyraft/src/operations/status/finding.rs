@@ -37,6 +37,7 @@ pub enum Cause {
     /// With the certificate's kind and name.
     Expired(&'static str, String),
     LostKeys,
+    NotFinal,
     StalledRotation,
     UnheldAddress(std::net::IpAddr),
 }

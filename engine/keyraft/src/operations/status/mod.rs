@@ -9,6 +9,7 @@ pub mod dependent_applications; // applications that could use no other member
 pub mod finding; // a problem with its cause
 pub mod gather; // asks a member for what the verdict needs
 pub mod lock; // what a locked group needs
+mod machines; // what is not final, and what removed machines know
 pub mod member_row; // a member with its report
 pub mod member_state; // whether a member is in sync, and why not
 pub mod places; // host configurations that depend on one member

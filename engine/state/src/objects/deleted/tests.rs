@@ -287,3 +287,57 @@ fn partition_remembers_its_last_destroyed_objects_until_it_is_deleted() {
     manage(&mut state, Delete).expect("is empty");
     assert_eq!(state.tombstone(CA, ids[0]), None);
 }
+
+fn group_with_finality() -> State {
+    let mut state = group();
+    state.upgrade_alone(Feature::Finality.level());
+    state
+}
+
+#[test]
+fn every_partition_keeps_deleted_objects_for_a_week_unless_it_is_told_otherwise() {
+    let state = &mut group_with_finality();
+    let seconds = |state: &State, id| state.partition(id).map(|partition| partition.keep_deleted_seconds);
+    assert_eq!(
+        [PartitionId::DEFAULT, CA].map(|id| seconds(state, id)),
+        [Some(7 * 86_400), Some(KEEP_MS / 1000)]
+    );
+    manage(state, Delete).expect("is deleted");
+    manage(state, Create(PartitionSettings::default())).expect("is created");
+    assert_eq!(seconds(state, PartitionId(2)), Some(7 * 86_400));
+}
+
+#[test]
+fn object_neither_expires_nor_is_purged_before_its_deletion_is_final() {
+    let state = &mut group_with_finality();
+    let id = churn(state, 1, 3);
+    (0..3).for_each(|_| age(state, KEEP_MS));
+    assert_eq!((manage(state, Purge(vec![id])), state.next_aging()), (Err(KeptBusy(id).into()), None));
+    assert_eq!(codec::decode(&codec::encode(&*state).expect("encodes"), 1 << 20).as_ref(), Ok(&*state));
+    apply(state, Command::ConfirmRevocations { members: [MemberId(1)].into(), up_to: state.applied() });
+    assert_eq!(manage(&mut state.clone(), Purge(vec![id])), Ok(()));
+    for (elapsed_ms, is_kept) in [(KEEP_MS, true), (KEEP_MS - 1, true), (1, false)] {
+        age(state, elapsed_ms);
+        assert_eq!(state.kept(id).is_some(), is_kept);
+    }
+}
+
+#[test]
+fn only_keys_push_a_key_out_and_that_is_counted() {
+    let state = &mut group_with_finality();
+    let key = churn(state, 1, LARGE);
+    for _ in 0..2 * SHARE {
+        let id = reserve(state);
+        let objects = vec![NewObject { class: ObjectClass::Data, ..version(state, 1, id, 1, LARGE) }];
+        change(state, 1, ObjectChange::Create { objects, protected: false }).expect("is created");
+        finalize(state, true);
+        delete(state, 1, id).expect("is deleted");
+        finalize(state, true);
+    }
+    assert_eq!(
+        (state.kept(key).is_some(), state.kept_usage(CA).objects, state.evicted_keys()),
+        (true, SHARE + 1, 0)
+    );
+    (0..SHARE).for_each(|_| _ = churn(state, 1, LARGE));
+    assert_eq!((state.kept(key), state.evicted_keys()), (None, 1));
+}

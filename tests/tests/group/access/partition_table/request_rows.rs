@@ -127,6 +127,8 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
             [ServingRole::Active, ServingRole::Standby].map(|serving_role| (R::Invite { life_seconds: 60, serving_role }, MANAGES));
         R::SetOption(_) => [(R::SetOption(GroupOption::AuditUses(false)), MANAGES)];
         R::RotateSmk { .. } => [(R::RotateSmk { after: Generation(0) }, MANAGES)];
+        R::Once(..) => [(R::RemoveMember(member).with_new_id(setup.status.applied, 7), TRIES)];
+        R::AwaitFinality(_) => [(R::AwaitFinality(setup.status.applied), LISTS)];
         R::RemoveMember(_) => [(R::RemoveMember(member), TRIES)];
         R::RecoverMember(_) => [(R::RecoverMember(member), TRIES)];
         R::StepDown { .. } => [(R::StepDown { to: Some(member) }, TRIES)];
@@ -231,6 +233,7 @@ fn changes() -> Vec<(C, Row)> {
         C::Client(..) => [(C::Client(none(), ClientChange::SetKeys(KeyDefaults::Readable)), TRIES)];
         C::RevokeOldKeys(_) => [(C::RevokeOldKeys(none()), TRIES)];
         C::ForgetMember(_) => [(C::ForgetMember(MemberId(99)), TRIES)];
+        C::DeclareMachine(..) => [(C::DeclareMachine(MemberId(99), MachineState::Off), TRIES)];
         C::Partition(..) => within(of_partition, |change| C::Partition(new(), change));
     }
 }
