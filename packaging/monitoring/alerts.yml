@@ -197,6 +197,23 @@ groups:
           summary: "{{ $labels.job }} has had no backup for a day, and its values have changed"
           description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
 
+      - alert: KeyraftRevocationNotFinal
+        expr: max by (job, absent) (keyraft_revocation_not_final == 1 and on (job, instance) keyraft_is_primary == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.absent }} of {{ $labels.job }} may still serve without a deletion or a revocation"
+          description: "'keyraft status' lists what it lacks. Start the member, or remove it with '--machine off'."
+
+      - alert: KeyraftDeletedKeysEvicted
+        expr: max by (job) (increase(keyraft_deleted_keys_evicted_total[1h]) > 0 and keyraft_is_primary == 1)
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has erased deleted keys before their time"
+          description: "An application deletes more keys than are kept for it. 'keyraft key list --deleted' shows which."
+
       - alert: KeyraftCeremonyDue
         expr: max by (job) (keyraft_ceremony_due == 1 and keyraft_is_primary == 1)
         for: 30m

@@ -189,8 +189,8 @@ purge_keeps_the_keys() {
 remove_member() {
     on "$1" systemctl disable --now keyraft keyraft-backup.timer
     eventually on a keyraft member remove "$2"
-    on a keyraft client remove "$1-$2"
     on "$1" 'rm -r /etc/keyraft /var/lib/keyraft'
+    on a keyraft member remove "$2" --machine wiped
 }
 
 # The machine c joins again, with SoftHSM.

@@ -368,6 +368,35 @@ tests:
               summary: "Prometheus scrapes no keyraft member"
               description: "Set member.metrics, and list the members in a job whose name begins with 'keyraft'."
 
+  - name: a member is away during deletions, some of which push earlier ones out
+    interval: 1m
+    input_series:
+      - series: 'keyraft_is_primary{job="keyraft",instance="a"}'
+        values: 1x120
+      - series: 'keyraft_revocation_not_final{job="keyraft",instance="a",absent="m3"}'
+        values: 1x20 stale
+      - series: 'keyraft_deleted_keys_evicted_total{job="keyraft",instance="a"}'
+        values: 0x10 4x110
+    alert_rule_test:
+      - { eval_time: 3m, alertname: KeyraftRevocationNotFinal, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: KeyraftRevocationNotFinal
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft, absent: m3 }
+            exp_annotations:
+              summary: "m3 of keyraft may still serve without a deletion or a revocation"
+              description: "'keyraft status' lists what it lacks. Start the member, or remove it with '--machine off'."
+      - { eval_time: 30m, alertname: KeyraftRevocationNotFinal, exp_alerts: [] }
+      - { eval_time: 5m, alertname: KeyraftDeletedKeysEvicted, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: KeyraftDeletedKeysEvicted
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft has erased deleted keys before their time"
+              description: "An application deletes more keys than are kept for it. 'keyraft key list --deleted' shows which."
+      - { eval_time: 90m, alertname: KeyraftDeletedKeysEvicted, exp_alerts: [] }
+
   - name: a ceremony is late, and a member that is cut off misses its end
     interval: 1m
     input_series:
