@@ -7,6 +7,7 @@ mod changes; // creations and deletions while the primary fails
 mod deleted; // deleted keys that are kept
 mod elections; // who is the primary, and when
 mod failover; // the calls of applications while members fail
+mod finality; // when a revocation is final
 mod formation; // peers that form their group
 mod grants; // grants, moves and protection in partitions
 mod isolation; // members without a quorum, and leases

@@ -129,12 +129,12 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     peers.machines[0].stop();
     peers.machines[1].wait_for_status(|status| status["members"][2]["answers"] == false);
     peers.machines[1].expect_error("member leave p2", 4, "no quorum");
-    peers.machines[1].json("pin set --role user --pin-file token-pin");
-    // The applications keep their client if only the data is lost.
+    peers.machines[1].expect_error("pin set --role user --pin-file token-pin", 17, "m5 ('p0')");
+    // The machine's client ends with its member, also if only the data is lost.
     fs::remove_dir_all(peers.machines[0].path("data")).expect("deletes");
     peers.start(0, options);
     peers.expect_log(0, "is set up as m6");
-    assert!(peers.clients(0).len() == 3 && peers.clients(0)[0] == "p0-m5");
+    assert!(peers.clients(0).len() == 3 && peers.clients(0)[0] == "p0-m6");
     assert!(!peers.machines[0].path("user-pin").exists(), "applications would read an old PIN");
     peers.machines[0].sign_as("client", &peers.machines[1].text_of("token-pin")).expect("signs");
 }

@@ -1,7 +1,7 @@
 //! Samples of the messages about the processes and addresses of members.
 
 use crate::samples::MEMBER;
-use keyraft_core::domain::{ObjectId, PartitionId};
+use keyraft_core::domain::{LogIndex, ObjectId, PartitionId};
 use keyraft_protocol::{
     Answer, ClientRequest, FailedLookup, MemberAnswer, MemberProcess, MemberRequest, OwnList, OwnListRequest,
     ProcessReport, ProcessRequest, ProcessVerdict, Request, Response,
@@ -18,11 +18,9 @@ pub fn requests() -> [Request; 9] {
         Request::Process(ProcessRequest::Introduce(process())),
         Request::Client(ClientRequest::SetMemberAddress { member: MEMBER, address: "a:1".into() }),
         Request::Client(ClientRequest::Copies),
-        Request::Client(
-            ClientRequest::RemoveMember(MEMBER).with_new_id(keyraft_core::domain::LogIndex(7), 7),
-        ),
-        Request::Client(ClientRequest::AwaitFinality(keyraft_core::domain::LogIndex(7))),
-        Request::Member(MemberRequest::StoreApplied(keyraft_core::domain::LogIndex(7))),
+        Request::Client(ClientRequest::RemoveMember(MEMBER).with_new_id(LogIndex(7), 7)),
+        Request::Client(ClientRequest::AwaitFinality(LogIndex(7))),
+        Request::Member(MemberRequest::StoreApplied(LogIndex(7))),
         Request::Client(ClientRequest::FailedLookups),
         Request::Member(MemberRequest::FailedLookups),
         Request::Client(ClientRequest::OwnList(OwnListRequest::Clients)),

@@ -2,8 +2,8 @@
 
 use crate::samples::{MEMBER, OBJECT};
 use keyraft_core::domain::{
-    ClientRole, ConflictReport, ConflictingObject, HistoryDigest, LeaveReason, LogIndex, Name, ObjectClass,
-    ObjectDifference, Permission, Position, Principal, Role,
+    ClientId, ClientRole, ConflictReport, ConflictingObject, Generation, HistoryDigest, LeaveReason,
+    LogIndex, Name, ObjectClass, ObjectDifference, Permission, Position, Principal, RequestId, Role,
 };
 use keyraft_protocol::{
     Answer, ClientRequest, ConflictAnswer, ConflictRequest, MemberAnswer, MemberRequest, RaftCall, Request,
@@ -76,15 +76,12 @@ pub fn commands() -> [Command; 4] {
     [
         Command::RetireLabels(keyraft_state::Author::operator(PartitionId::DEFAULT), labels),
         Command::EndMembership { member: MEMBER, has_stopped: true, join_secret: Some([7; 4]) },
-        Command::ConfirmRevocations { members: [MEMBER].into(), up_to: keyraft_core::domain::LogIndex(7) },
+        Command::ConfirmRevocations { members: [MEMBER].into(), up_to: LogIndex(7) },
         Command::SetWeight { member: MEMBER, weight: 7 }.once(Some(keyraft_state::RequestContext {
-            id: keyraft_core::domain::RequestId {
-                client: keyraft_core::domain::ClientId { born: keyraft_core::domain::LogIndex(1), nonce: 2 },
-                sequence: 1,
-            },
+            id: RequestId { client: ClientId { born: LogIndex(1), nonce: 2 }, sequence: 1 },
             watermark: 0,
             parameters: [7; 16],
-            generation: keyraft_core::domain::Generation(0),
+            generation: Generation(0),
         })),
         Command::MarkFormed,
         Command::MarkTerm([7; 16]),

@@ -149,7 +149,9 @@ async fn member_that_lost_its_disk_is_removed_and_joins_again_under_its_name() {
     again.stop().await;
     status_when(&admin, |status| status.members[2].health == MemberHealth::NoAnswer).await;
     assert!(refusal(admin.remove_member("a").await).contains("force_remove_member"));
-    members[1].group().admin().force_remove_member("a").await.expect("removes it at the cost of the quorum");
+    // It is removed at the cost of the quorum, but the member that is stopped does not know that.
+    let removal = members[1].group().admin().force_remove_member("a").await;
+    assert!(matches!(&removal, Err(Error::NotFinal { members, .. }) if *members == ["c"]), "{removal:?}");
     status_when(&members[1].group().admin(), |status| status.members.len() == 2 && !status.can_change).await;
 }
 

@@ -1,5 +1,6 @@
 //! Members that come, move and go, and their roles.
 
+mod finality; // revocations while a member is away
 mod members; // removed members
 pub(crate) mod moves; // new addresses, and copies of members
 mod replacement; // members that take the places of others
