@@ -158,6 +158,8 @@ pub(crate) mod tests {
             feature_level: Default::default(),
             has_newer_values: false,
             absent_machines: Vec::new(),
+            suspended_clients: Vec::new(),
+            other_epochs: Vec::new(),
             removed: vec![],
         }
     }

@@ -214,6 +214,24 @@ groups:
           summary: "{{ $labels.job }} has erased deleted keys before their time"
           description: "An application deletes more keys than are kept for it. 'keyraft key list --deleted' shows which."
 
+      - alert: KeyraftClientsSuspended
+        expr: max by (job) (keyraft_suspended_clients) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} refuses {{ $value }} clients since its restore"
+          description: "Repeat the revocations that came after the backup, and run 'keyraft client resume'."
+
+      - alert: KeyraftGroupRunsTwice
+        expr: max by (job) (keyraft_other_epoch_members) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} runs both as a restored group and with its former members"
+          description: "Neither side gets the changes of the other. Stop one of them: 'keyraft status' has the address."
+
       - alert: KeyraftCeremonyDue
         expr: max by (job) (keyraft_ceremony_due == 1 and keyraft_is_primary == 1)
         for: 30m

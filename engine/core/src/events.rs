@@ -55,6 +55,8 @@ events! {
     HistoryConflict = "1012";
     /// This member has the group's history again.
     HistoryConflictEnded = "1013";
+    /// A restored group and its former members run at the same time.
+    OtherEpochRuns = "1014";
 
     // 11: members and the in-sync set
     /// A member is about to be in sync.

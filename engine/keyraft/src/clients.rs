@@ -73,6 +73,55 @@ impl Admin {
         call(&self.0, move |admin| admin.clients()).await
     }
 
+    /// Lists the clients that a restore has suspended. See
+    /// [`blocking::Admin::suspended_clients`](crate::blocking::Admin::suspended_clients).
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// assert!(group.admin().suspended_clients().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Like the blocking function.
+    pub async fn suspended_clients(&self) -> Result<Vec<String>, Error> {
+        call(&self.0, move |admin| admin.suspended_clients()).await
+    }
+
+    /// Lets a client use a restored group with the credentials that it had before. See
+    /// [`blocking::Admin::resume_client`](crate::blocking::Admin::resume_client).
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// # let admin = group.admin();
+    /// # admin.add_client("web", "default", keyraft::ClientRole::User).await?;
+    /// admin.resume_client("web").await?;
+    /// assert!(admin.resume_client("unknown").await.is_err());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Like the blocking function.
+    pub async fn resume_client(&self, client: impl Into<String>) -> Result<(), Error> {
+        let client = client.into();
+        call(&self.0, move |admin| admin.resume_client(&client)).await
+    }
+
+    /// Like [`Admin::resume_client`], for all clients at once.
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// group.admin().resume_all_clients().await?;
+    /// assert!(group.admin().suspended_clients().await?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Like the blocking function.
+    pub async fn resume_all_clients(&self) -> Result<(), Error> {
+        call(&self.0, move |admin| admin.resume_all_clients()).await
+    }
+
     /// Gives a client a role in a partition, or changes that role. See
     /// [`blocking::Admin::grant`](crate::blocking::Admin::grant).
     ///

@@ -465,9 +465,12 @@ impl MemberOptions {
         spawn(start(config, None, self.call_timeout(), self.recovery_key.is_some())).await
     }
 
+    pub(crate) fn has_domain(&self) -> bool {
+        !self.domain.0.is_empty() || !self.domain.1.is_empty()
+    }
+
     pub(crate) fn or_domain_of(self, secret: &JoinSecret) -> Self {
-        let is_set = !self.domain.0.is_empty() || !self.domain.1.is_empty();
-        if is_set {
+        if self.has_domain() {
             self
         } else {
             Self { domain: ("keyraft".into(), secret.default_domain_secret()), ..self }
@@ -518,6 +521,11 @@ impl MemberOptions {
     }
 
     pub(crate) fn config(&self) -> Result<MemberConfig, Error> {
+        if !self.has_domain() {
+            let why =
+                "MemberOptions::domain is missing: set it, or start a member that has peers with form_group";
+            return Err(Error::Refused(why.into()));
+        }
         let (name, secret) = &self.domain;
         let domain = Domain::new(name.clone(), Zeroizing::new(secret.as_bytes().to_vec()))
             .map_err(|error| Error::Refused(format!("MemberOptions::domain: {error}")))?;

@@ -3,10 +3,11 @@
 use crate::member::{Member, start};
 use crate::member_runtime::{spawn, spawn_blocking, spawn_cancellable};
 use crate::operations::formation;
-use crate::{Error, MemberOptions, setup};
+use crate::{Error, MemberOptions, Restored, setup};
 use keyraft_custody::admission::JoinSecret;
 use keyraft_engine::formation::{Formation, check_peers};
 use std::fmt;
+use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 /// The members of a group that [forms itself](MemberOptions::form_group), and the secret that admits them.
@@ -98,16 +99,10 @@ impl MemberOptions {
     /// An option is missing or wrong, the group refuses this member's domain or token, or it has another label,
     /// recovery key or locking than a new member expects.
     pub async fn form_group(&self, label: impl Into<String>, peers: &Peers) -> Result<Member, Error> {
-        let Peers { addresses, secret, rejoin, only_join } = peers.clone();
-        let secret = spawn_blocking(move || JoinSecret::new(secret.as_bytes())).await;
-        let secret = secret.map_err(|error| Error::Refused(format!("Peers::new: {error}")))?;
-        let (config, token) = (self.clone().or_domain_of(&secret).config()?, self.new_token()?);
-        let peers = check_peers(&addresses, &config.advertise);
-        let peers = peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?;
-        let formation =
-            Formation { peers, secret, rejoin, only_join, creation_request: None, operators: Vec::new() };
+        let (options, formation) = self.with_peers(peers).await?;
+        let (config, token) = (options.config()?, self.new_token()?);
         let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
-        if !only_join && !self.exists() {
+        if !formation.only_join && !self.exists() {
             self.check_recovery_choice()?;
         }
         let expects_recovery_key = group.recovery_key.is_some();
@@ -124,5 +119,51 @@ impl MemberOptions {
             member.wait_until_formed().await.map(|()| member)
         })
         .await
+    }
+
+    /// Restores a group that [forms itself](MemberOptions::form_group), like [`MemberOptions::restore_group`]. One peer
+    /// makes this call. The others join it with [`MemberOptions::form_group`] and empty data directories, and this one
+    /// calls that at its later starts.
+    ///
+    /// ```
+    /// # doc_group::with_member(async |lost| {
+    /// # lost.group().generate(keyraft::KeySpec::aes(256).label("orders")).await?;
+    /// # lost.group().admin().backup_to_file("keys.backup").await?;
+    /// # lost.stop().await;
+    /// # let [a, b] = [doc_group::address(), doc_group::address()];
+    /// let peers = keyraft::Peers::new([&a, &b], "a long random secret that all peers share");
+    /// let options = keyraft::MemberOptions::new("one", a).token_pin("1234-token");
+    /// let (member, _) = options.restore_with_peers("keys.backup", std::fs::read("recovery.key")?, &peers).await?;
+    /// assert!(member.group().find("orders").await.is_ok());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Like [`MemberOptions::restore_group`], or the peers are invalid.
+    pub async fn restore_with_peers(
+        &self,
+        backup: impl Into<PathBuf>,
+        recovery_key: impl Into<Zeroizing<Vec<u8>>>,
+        peers: &Peers,
+    ) -> Result<(Member, Restored), Error> {
+        let (options, formation) = self.with_peers(peers).await?;
+        let restored = options.restore_member(backup.into(), recovery_key.into()).await?;
+        let member = spawn(start(options.config()?, Some(formation), self.call_timeout(), false)).await?;
+        member.wait_for_new_group().await;
+        Ok((member, restored))
+    }
+
+    /// These options with the domain that the peers imply, and the checked peers.
+    async fn with_peers(&self, peers: &Peers) -> Result<(Self, Formation), Error> {
+        let Peers { addresses, secret, rejoin, only_join } = peers.clone();
+        let secret = spawn_blocking(move || JoinSecret::new(secret.as_bytes())).await;
+        let secret = secret.map_err(|error| Error::Refused(format!("Peers::new: {error}")))?;
+        let options = self.clone().or_domain_of(&secret);
+        let peers = check_peers(&addresses, &options.config()?.advertise);
+        let peers = peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?;
+        Ok((
+            options,
+            Formation { peers, secret, rejoin, only_join, creation_request: None, operators: Vec::new() },
+        ))
     }
 }

@@ -1,5 +1,6 @@
 //! Verifies a backup, and creates a group from it.
 
+use crate::error::fill_random;
 use crate::member_runtime::{spawn, spawn_blocking};
 use crate::{BackupSummary, Error, Member, MemberOptions, blocking, setup};
 use std::path::PathBuf;
@@ -58,10 +59,14 @@ impl MemberOptions {
     /// Creates a group from a backup, with this member as its only one, and starts it. This is for a group that is lost:
     /// its old members cannot return, and new ones join by invitation.
     ///
-    /// The whole backup is [verified](blocking::verify_backup) before anything is written. Partitions, PINs and clients
-    /// are restored as they were then, so repeat later removals and revocations. Clients do not know the new member, and
-    /// need [new credentials](crate::Admin::replace_client_key). A locked group may need
-    /// [`MemberOptions::accept_token`].
+    /// The whole backup is [verified](blocking::verify_backup) before anything is written. Partitions, PINs, clients and
+    /// approval rules are restored as they were then. The clients are suspended: repeat later removals and revocations,
+    /// and then [resume](crate::Admin::resume_all_clients) them, or give them
+    /// [new credentials](crate::Admin::replace_client_key). A locked group may need [`MemberOptions::accept_token`].
+    ///
+    /// The options of a group that [forms itself](MemberOptions::form_group) need no [`MemberOptions::domain`] here
+    /// either. Its peers can join once this member has been stopped, and started with [`MemberOptions::form_group`].
+    /// [`MemberOptions::restore_with_peers`] does both in one call.
     ///
     /// ```
     /// # doc_group::with_member(async |lost| {
@@ -83,8 +88,26 @@ impl MemberOptions {
         backup: impl Into<PathBuf>,
         recovery_key: impl Into<Zeroizing<Vec<u8>>>,
     ) -> Result<(Member, Restored), Error> {
+        let mut options = self.clone();
+        if !self.has_domain() {
+            // The domain only admits other members, and `form_group` brings the one of its peers.
+            let mut random = [0; 16];
+            fill_random(&mut random)?;
+            options = options.domain("keyraft", format!("{:032x}", u128::from_ne_bytes(random)));
+        }
+        let restored = options.restore_member(backup.into(), recovery_key.into()).await?;
+        let member = options.start().await?;
+        member.wait_for_new_group().await;
+        Ok((member, restored))
+    }
+
+    /// Fills the data directory and the token from a backup.
+    pub(crate) async fn restore_member(
+        &self,
+        path: PathBuf,
+        key: Zeroizing<Vec<u8>>,
+    ) -> Result<Restored, Error> {
         let (config, token) = (self.config()?, self.new_token()?);
-        let (path, key) = (backup.into(), recovery_key.into());
         let backup = spawn_blocking(move || blocking::open_backup(&path, &key))
             .await?
             .accepting(&self.accepted_tokens)
@@ -95,12 +118,9 @@ impl MemberOptions {
         let unsupported = report.unsupported.iter().map(|(object, why)| format!("object {object}: {why}"));
         let kept =
             report.unsupported_kept.iter().map(|object| format!("object {object}: it is deleted and kept"));
-        let restored = Restored {
+        Ok(Restored {
             summary: BackupSummary::new(&report.backup),
             unsupported: unsupported.chain(kept).collect(),
-        };
-        let member = self.start().await?;
-        member.wait_for_new_group().await;
-        Ok((member, restored))
+        })
     }
 }

@@ -30,6 +30,8 @@ mod post_quantum;
 mod recovery_key;
 #[path = "library/released_callers.rs"]
 mod released_callers;
+#[path = "library/restores.rs"]
+mod restores;
 #[path = "library/signatures.rs"]
 mod signatures;
 #[path = "library/simultaneous_calls.rs"]

@@ -69,7 +69,8 @@ impl Admitted<'_> {
     /// Only full operators see the cloning domains, and the keys that the offline recovery key can decrypt.
     fn restrict_status(&self, state: &State, status: &mut GroupStatus) {
         match self.caller {
-            Caller::Operator(..) if self.is_read_only || self.limit.is_some() => {}
+            Caller::Operator(..) if self.limit.is_some() => status.suspended_clients.clear(),
+            Caller::Operator(..) if self.is_read_only => {}
             Caller::Operator(..)
             | Caller::Local { is_operator: true, .. }
             | Caller::Program(_)
@@ -80,7 +81,10 @@ impl Admitted<'_> {
             | Caller::SlotUser
             | Caller::Member(_)
             | Caller::Recovering(_)
-            | Caller::Unproven => restrict_to_grants(state, &self.who, status),
+            | Caller::Unproven => {
+                status.suspended_clients.clear();
+                restrict_to_grants(state, &self.who, status);
+            }
         }
         // Revocations name the clients and objects of all partitions.
         if !self.is_read_only || self.limit.is_some() {

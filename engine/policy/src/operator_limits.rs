@@ -83,6 +83,7 @@ impl Own<'_> {
                 P::Revoke(_) | P::Protect(_) | P::Unprotect(_) | P::Purge(_) => true,
                 P::RefuseUnlocked(_) | P::RecordUses(..) => true,
             },
+            C::ResumeClients(Some(client)) => client.application().is_some_and(|name| self.has_client(&name)),
             C::BindClient { client, .. }
             | C::SetLogin { client, .. }
             | C::RevokeOldKeys(client)

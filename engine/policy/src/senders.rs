@@ -82,6 +82,7 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
     let senders =
         if replaces_own_key(caller, request) { Senders::AllOperators } else { request.info().senders };
     let is_read_only = check_sender(state, caller, senders)?;
+    check_resumed(state, caller, request)?;
     let who = caller.principal();
     let limit = check_limit(state, caller, request)?;
     let is_guarded = check_guarded(state, caller, request)?;
@@ -118,6 +119,28 @@ fn replaces_own_key(caller: &Caller, request: &ClientRequest) -> bool {
         return false;
     };
     matches!(&**request, ManagementRequest::Certify { name, purpose: Certification::ReplaceOperator, .. } if name == own)
+}
+
+/// Keeps a suspended user of the socket from the slots. A suspended application cannot even connect.
+fn check_resumed(state: &State, caller: &Caller, request: &ClientRequest) -> ApiResult<()> {
+    match (caller, request) {
+        (Caller::Local { uid, is_operator: false, .. }, ClientRequest::Slot(_))
+            if state.is_suspended_user(*uid) =>
+        {
+            Err(suspension_error(&caller.principal()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The error for a client that has not been resumed since a restore.
+pub fn suspension_error(client: &Principal) -> ApiError {
+    let name = client.application_name().unwrap_or(&client.0);
+    let text = format!(
+        "the client '{name}' is suspended, because the group was restored and may have forgotten a revocation: \
+         let an operator run 'keyraft client resume {name}'"
+    );
+    ApiError::new(FailureKind::Forbidden, text)
 }
 
 /// Refuses what lies beyond an operator's limit, and returns that limit.

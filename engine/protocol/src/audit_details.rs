@@ -120,6 +120,7 @@ impl AuditDetails {
                 .with_some("operators", rule.iter().flat_map(|rule| &rule.operators))
                 .with_some("life_seconds", rule.iter().map(|rule| rule.life_seconds)),
             C::RevokeOldKeys(client) => new.with("client", client),
+            C::ResumeClients(client) => new.with_some("principal", client),
             C::Client(client, change) => new.with("client", client).client(change),
         }
     }

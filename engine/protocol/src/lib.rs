@@ -105,7 +105,7 @@ pub use slot::{
     SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
 pub use standing::{ConflictAnswer, ConflictRequest, Standing};
-pub use status::{GroupStatus, MemberStatus};
+pub use status::{GroupStatus, MemberStatus, OtherEpoch};
 pub use stream::{StreamAction, StreamId, StreamStep};
 pub use telemetry::{
     Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,

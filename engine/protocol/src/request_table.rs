@@ -230,7 +230,9 @@ impl ClientRequest {
                     .audited("approval cancel", format!("request {id}"))
                     .sent_by(Senders::AllOperators),
                 ApprovalCall::CheckRemoval(_) => read(Approvals),
-                ApprovalCall::Propose(_) => row(Approvals, Primary, Nothing).sent_by(Senders::Members),
+                ApprovalCall::Propose(change) => {
+                    row(change.feature(), Primary, Nothing).sent_by(Senders::Members)
+                }
             },
             Self::Copies => diagnostic(MemberProcesses),
             Self::DependentApplications => diagnostic(Dependencies),

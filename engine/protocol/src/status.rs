@@ -4,8 +4,9 @@ use super::rotation::SmkStatus;
 use super::telemetry::RemovedMember;
 use keyraft_core::domain::{
     ClusterEpoch, FeatureLevel, Generation, GroupId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, Options,
-    RecoveryCopy, Release, ServingRole, UnsupportedReason,
+    Principal, RecoveryCopy, Release, ServingRole, UnsupportedReason,
 };
+use serde::{Deserialize, Serialize};
 
 /// The answer to `status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +53,37 @@ pub struct GroupStatus {
     pub has_newer_values: bool,
     /// The machines that lack revocations, or knew secrets. Empty for callers that do not oversee the whole group.
     pub absent_machines: Vec<keyraft_core::domain::AbsentMachine>,
+    /// The clients that wait to be resumed after a restore. Of the users of sockets, those of the member that answers.
+    /// Empty for callers that are not operators of the whole group.
+    pub suspended_clients: Vec<Principal>,
+    /// The members of another epoch of this group that were found running.
+    pub other_epochs: Vec<OtherEpoch>,
+}
+
+/// A member on the other side of a restore. The order of the variants is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum OtherEpoch {
+    /// This group was restored, and a member from before that answers at this address.
+    Former(String),
+    /// A caller at this address says that it is a member of a later epoch. It cannot prove that.
+    Later(String),
+}
+
+impl std::fmt::Display for OtherEpoch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Former(address) => write!(
+                f,
+                "conflict: this group was restored, but a member from before the restore still runs at {address}. \
+                 Neither side gets the changes of the other: stop the old members, or this group"
+            ),
+            Self::Later(address) => write!(
+                f,
+                "conflict: a caller at {address} says that it is a restored member of this group. Neither side gets \
+                 the changes of the other: stop the restored group, or these members"
+            ),
+        }
+    }
 }
 
 /// A member in `status`.

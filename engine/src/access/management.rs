@@ -25,7 +25,7 @@ type Sign = fn(&[u8], &[u8], &[u8], &Name, GroupId) -> Result<Vec<u8>, PkiError>
 
 impl Access {
     pub fn is_listed_operator(&self, operator: &OperatorSubject) -> bool {
-        self.cx.state.read(|state| state.access().has_operator(&operator.name, operator.tls))
+        self.cx.state.read(|state| state.accepts_operator(&operator.name, operator.tls))
     }
 
     pub async fn execute_management(
@@ -196,6 +196,7 @@ impl Access {
             ManagementChange::Partition(..)
                 | ManagementChange::Certify(..)
                 | ManagementChange::RevokeOldKeys(_)
+                | ManagementChange::ResumeClients(_)
                 | ManagementChange::SetApprovalRule(..)
                 | ManagementChange::Client(..)
                 | ManagementChange::SetLogin { .. }

@@ -9,6 +9,7 @@ mod leader_monitor; // metrics and log messages about the primary
 pub(crate) mod operation_log; // records the requests of clients
 mod own_keys; // keys that only one member has
 mod own_objects; // the objects that a member without a quorum knows
+mod restores; // suspended clients, and members on the other side of a restore
 mod standing; // whether a primary confirms this member
 mod status; // `status` and `coverage`
 
@@ -29,13 +30,14 @@ use crate::transport::KmipCertificate;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::RemovedMember;
+use keyraft_protocol::{OtherEpoch, RemovedMember};
 use keyraft_token::Token;
 use operation_log::OperationLog;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The last known state of a member in the member list.
 #[derive(Clone)]
@@ -77,6 +79,11 @@ pub(crate) struct Diagnostics {
     /// The state that a member in conflict is reading.
     #[new(default)]
     encoded_state: Mutex<Option<conflicts::EncodedState>>,
+    /// When each member of another epoch was last seen.
+    #[new(default)]
+    other_epochs: Mutex<BTreeMap<OtherEpoch, Instant>>,
+    /// The other users that may use the member's socket.
+    socket_users: Vec<u32>,
     /// The member's socket, if other users may use it.
     shared_socket: Option<PathBuf>,
     /// What its KMIP port presents, if it has one.

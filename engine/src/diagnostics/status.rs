@@ -102,6 +102,8 @@ impl Diagnostics {
                 feature_level: state.feature_level(),
                 has_newer_values: state.has_values_newer_than_backup(),
                 absent_machines: state.absent_machines(),
+                suspended_clients: self.suspended_clients(state),
+                other_epochs: self.other_epochs(),
             }
         })))
     }

@@ -149,6 +149,7 @@ pub(super) fn assemble(
         addresses,
         operation_log,
         scrubber,
+        config.socket_users,
         shared_socket,
         parts.kmip_port,
         parts.key_file

@@ -258,6 +258,15 @@ impl Engine {
             key_file: key_file.clone(),
         };
         let service = assemble(parts, &config, &identity, &mut tasks);
+        if listeners.is_some() {
+            tasks.spawn(
+                service
+                    .0
+                    .diagnostics
+                    .clone()
+                    .look_for_former_members(tls.clone(), transport_hello(&identity)),
+            );
+        }
         let listeners =
             listeners.map(|listeners| listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone())));
         let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));

@@ -84,6 +84,7 @@ impl Monitor {
         let group = group_metrics(
             &state,
             backup_status(&state).as_of(Clock.unix()),
+            (member.diagnostics.suspended_clients(&state).len(), member.diagnostics.other_epochs().len()),
             &lock,
             &partition_rows(member.cx.group, &state),
             &expiries,

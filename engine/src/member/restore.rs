@@ -7,9 +7,10 @@ use super::force_quorum::{RecoveryPlan, check_recovery};
 use super::init::check_first_token;
 use super::{MemberConfig, StartError, member_info, open_token};
 use crate::access::authority_context;
+use crate::blocking::spawn_blocking;
 use crate::envelope::EnvelopeKeys;
 use crate::keyring::passes_by_value_implicitly;
-use crate::raft;
+use crate::raft::{self, SurvivingLog};
 use crate::transport::{JoinConnector, Pinned, pki};
 use futures::future::join_all;
 use keyraft_core::domain::{MemberId, MemberInfo, Release, TokenReport};
@@ -99,19 +100,36 @@ impl<L: LogStorage> Restore<L> {
             member: self.plan.identity.member,
             group: self.group,
             state: &self.plan.surviving_log.state,
-            recovery: self.recovery,
+            recovery: self.recovery.clone(),
             accepted: &self.accepted,
         };
         let replaced = restored.replace_identity(config, &token).await;
         token.close().await;
         let (identity, info, report) = replaced?;
-        self.plan.surviving_log.state.suspend_approval_rules();
+        prepare_restored(&mut self.plan.surviving_log, &self.recovery).await;
         if let Some(report) = report {
             self.plan.surviving_log.state.record_restored_token(identity.member, report);
         }
         self.plan.identity = identity;
         self.plan.info = Some(info);
         self.plan.force_new_cluster(config).await
+    }
+}
+
+/// Lets the new epoch suspend its clients, and keep its approval rules. Until the approvers have new folders, only the
+/// recovery key can approve. With one that cannot sign, the rules would lock everybody out for good.
+pub(super) async fn prepare_restored(log: &mut SurvivingLog, recovery: &Arc<RecoveryKey>) {
+    log.mark_as_restored();
+    if log.state.approval_rules().active.is_empty() {
+        return;
+    }
+    let key = recovery.clone();
+    if let Ok(Err(why)) = spawn_blocking(move || key.sign(b"keyraft restore")).await {
+        tracing::warn!(
+            code = Event::CheckWarning.code(),
+            "the approval rules are suspended, because the recovery key could approve nothing: {why}"
+        );
+        log.state.suspend_approval_rules();
     }
 }
 

@@ -1,7 +1,7 @@
 //! `backup restore`: creates the first member of a new cluster epoch from a backup file and the offline
 //! recovery key. It differs from `force-restore` in where the state comes from.
 
-use super::restore::{RestoredMember, envelope_key};
+use super::restore::{RestoredMember, envelope_key, prepare_restored};
 use super::{Identity, MemberConfig, StartError, data_dir, open_token};
 use crate::local_changes::{LocalChangeList, LocalChanges};
 use crate::raft::{ConsensusError, SurvivingLog};
@@ -133,7 +133,7 @@ impl VerifiedBackup {
         let unsupported_kept = unsupported.keys().copied().filter(|id| state.kept(*id).is_some()).collect();
         unsupported.retain(|id, _| state.kept(*id).is_none());
         let mut surviving_log = SurvivingLog::of_checkpoint(self.reader.checkpoint().clone());
-        surviving_log.state.suspend_approval_rules();
+        prepare_restored(&mut surviving_log, &self.recovery).await;
         surviving_log.state.count_as_backed_up(backup.created);
         surviving_log.state.reset_exclusions(member, &unsupported);
         if let Some(report) = report {

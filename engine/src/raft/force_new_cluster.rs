@@ -3,6 +3,7 @@
 
 use super::ConsensusError;
 use super::snapshot_store::blocking;
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::FORCED_GAP;
 use keyraft_state::State;
@@ -22,6 +23,7 @@ pub struct SurvivingLog {
     /// The number of entries that this member did not know to be committed.
     pub uncertain: u64,
     last: Option<LogId>,
+    is_restored: bool,
     vote: Option<Vote>,
     /// The envelopes in the log, which the store may lack.
     pub(crate) contents: Vec<(ContentKey, Envelope)>,
@@ -84,7 +86,7 @@ pub async fn read_surviving_log<L: RaftLogStorage<TypeConfig>>(
         }
     }
     let voters = membership.membership().voter_ids().map(MemberId).collect();
-    Ok(SurvivingLog { state, voters, uncertain, last, vote, contents })
+    Ok(SurvivingLog { state, voters, uncertain, last, is_restored: false, vote, contents })
 }
 
 impl SurvivingLog {
@@ -92,7 +94,12 @@ impl SurvivingLog {
     pub fn of_checkpoint(checkpoint: Checkpoint) -> Self {
         let Checkpoint { last, membership, state } = checkpoint;
         let voters = membership.membership().voter_ids().map(MemberId).collect();
-        Self { state, voters, uncertain: 0, last, vote: None, contents: Vec::new() }
+        Self { state, voters, uncertain: 0, last, is_restored: false, vote: None, contents: Vec::new() }
+    }
+
+    /// Makes the new epoch that of a restored group, which suspends its clients.
+    pub fn mark_as_restored(&mut self) {
+        self.is_restored = true;
     }
 
     /// Replaces the old epoch by a new one whose only member and voter is `me`, with the data in `info`. If
@@ -111,6 +118,10 @@ impl SurvivingLog {
         let last = LogId::new(LeaderId { term }, index);
         let mut state =
             self.state.survived_by(me, info, LogIndex(index)).ok_or(ConsensusError::NotAMember(me))?;
+        let now = Clock.unix();
+        if self.is_restored {
+            state.begin_as_restored(&self.state, now);
+        }
         let no_random = |error| ConsensusError::stopped(format!("the system has no random bytes: {error}"));
         state.skip_random_ids(getrandom::u64().map_err(no_random)?, getrandom::u32().map_err(no_random)?);
         let nodes = BTreeMap::from([(me.0, EmptyNode {})]);

@@ -37,13 +37,15 @@ use crate::serving::Serving;
 use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
 use futures::future::{BoxFuture, FutureExt};
-use keyraft_core::domain::{ClientCertificate, Feature, FeatureLevel, Generation, MemberId, PartitionId};
+use keyraft_core::domain::{
+    ClientCertificate, Feature, FeatureLevel, Generation, MemberId, PartitionId, Principal,
+};
 use keyraft_core::limits;
-use keyraft_policy::{Admitted, admit};
+use keyraft_policy::{Admitted, admit, suspension_error};
 use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, JoinRequest, MemberAnswer,
-    MemberRequest, Request, Response,
+    MemberRequest, OtherEpoch, Request, Response,
 };
 use keyraft_state::{State, SyncState};
 use keyraft_token::Token;
@@ -218,6 +220,16 @@ impl Handler for Service {
 
     fn admits(&self, bearer: &CertSubject) -> bool {
         self.0.access.is_listed(bearer)
+    }
+
+    fn suspension(&self, subject: &CertSubject) -> Option<ApiError> {
+        let CertSubject::Application(ApplicationSubject { name, tls, .. }) = subject else { return None };
+        let is_suspended = self.0.cx.state.read(|state| state.is_suspended_key(name, *tls));
+        is_suspended.then(|| suspension_error(&Principal::of_application(name)))
+    }
+
+    fn note_later_epoch(&self, origin: String) {
+        self.0.diagnostics.note_other_epoch(OtherEpoch::Later(origin));
     }
 
     fn recognize_client(&self, presented: ClientCertificate) -> BoxFuture<'_, Option<ApplicationSubject>> {

@@ -32,6 +32,7 @@ const COLUMNS: [Column; 6] = [
 pub fn group_metrics(
     state: &State,
     backup: BackupStatus,
+    (suspended_clients, other_epochs): (usize, usize),
     lock: &LockStatus,
     partitions: &[PartitionRow],
     expiries: &[Expiry],
@@ -47,6 +48,8 @@ pub fn group_metrics(
         ("backup_timestamp_seconds", "When the last backup was created, 0 if never", last),
         ("backup_newer_keys", "Secret and private keys that the last backup lacks", backup.newer_keys),
         ("backup_newer_values", "1 if a value was written after the last backup", has_newer_values.into()),
+        ("suspended_clients", "Clients that wait to be resumed after a restore", suspended_clients as u64),
+        ("other_epoch_members", "Running members on the other side of a restore", other_epochs as u64),
         ("locked", "1 if the group is locked", lock.smk.is_some().into()),
         ("ceremony_due", "1 if a member or a rotation waits for a ceremony", is_due.into()),
         ("ceremony_running", "1 while a ceremony runs", is_running.into()),

@@ -17,6 +17,7 @@ mod join; // the connection of a joining member
 mod keepalive; // tells applications that a long call is still in progress
 mod listener; // sources of connections
 mod monitored_stream; // reads and writes frames
+mod other_epoch; // calls the members from before a restore
 mod peer_auth; // checks that a called server is the member
 mod peer_links; // connections to other members
 mod permissions; // who may use a member's socket
@@ -36,6 +37,7 @@ mod unix; // creates the Unix socket
 pub use join::{JoinClient, Pinned};
 pub use keyraft_client::tls::Renewed;
 pub use keyraft_policy::Caller;
+pub(crate) use other_epoch::call_former_member;
 pub use peer_links::Links;
 pub use random::random_bytes;
 pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
@@ -131,6 +133,14 @@ pub trait Handler: Send + Sync + 'static {
     /// opened, and again every [`keyraft_core::limits::PING_EVERY`], so that a removed member or application
     /// loses its connections.
     fn admits(&self, subject: &pki::CertSubject) -> bool;
+
+    /// Why [`Handler::admits`] refuses a subject that the group still lists. None for any other.
+    fn suspension(&self, _subject: &pki::CertSubject) -> Option<ApiError> {
+        None
+    }
+
+    /// A caller at this address was refused as a member of a later epoch of this group. Anybody can claim that.
+    fn note_later_epoch(&self, _origin: String) {}
 
     /// The client that has or had the key of a certificate at the KMIP port. [`Handler::admits`] decides about it.
     fn recognize_client(

@@ -218,6 +218,9 @@ impl Server {
             let event =
                 event.unwrap_or_else(|| refusals::event(&self.hello, &theirs, subject.is_some(), failure));
             self.refusals.log_refusal(&*self.handler, event, subject.as_ref(), failure, origin);
+            if event == Event::OldEpochRefused && theirs.epoch > self.hello.epoch {
+                self.handler.note_later_epoch(origin.to_string());
+            }
         }
         let (caller, slot) = self.answer_hello(&mut writer, &theirs, admitted, ours).await?;
         let (origin, codec) = (origin.clone(), Codec::new(theirs.release.newest_level));

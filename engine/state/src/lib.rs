@@ -199,6 +199,7 @@ pub struct State {
     fence: Option<Fence>,
     finality: Arc<members::finality::Finality>,
     vacancies: Arc<Places>,
+    former_members: Arc<members::restore::FormerMembers>,
     is_marked_formed: bool,
     recovery: smk::recovery_keys::RecoveryChanges,
 
@@ -223,6 +224,7 @@ pub struct State {
     approvals: Arc<approvals::Approvals>,
     applications: Applications,
     clients: access::clients::Clients,
+    suspension: Arc<access::suspension::Suspension>,
     pins: access::partition_pins::PartitionPins,
     kmip_authorities: access::kmip_authority::KmipAuthorities,
 

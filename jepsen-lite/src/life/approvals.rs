@@ -2,7 +2,7 @@
 
 use super::run::{Check, Checked, Life};
 use super::site::block_on;
-use super::state::{Change, DEFAULT, State};
+use super::state::{Change, Client, DEFAULT, State};
 use super::view::encrypt;
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rand::SystemRandom;
@@ -112,6 +112,11 @@ impl State {
                 name
             }
             Change::AddApplication => DEFAULT,
+            Change::ResumeApplication => {
+                let mut granted =
+                    self.partitions.iter().filter(|(_, it)| it.roles.contains_key(&Client::Application));
+                return granted.any(|(name, _)| self.is_guarded(name));
+            }
             _ => return false,
         };
         self.is_guarded(partition)

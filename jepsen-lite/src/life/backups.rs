@@ -1,6 +1,6 @@
 //! Backups, restores of keys, and the commands that begin a new cluster epoch.
 
-use super::model::{Outcome, Versions};
+use super::model::{Outcome, Version, Versions};
 use super::recovery_keys::{self, KeyNames, key_option};
 use super::ring::predictable;
 use super::run::{Check, Checked, Life, NEW_TOKEN};
@@ -75,17 +75,6 @@ fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
         is_unconfirmed: backup.header().is_unconfirmed,
         recovery_keys,
     })
-}
-
-/// A restore suspends the approval rules.
-fn without_rules(versions: Versions) -> Versions {
-    versions
-        .into_iter()
-        .map(|mut version| {
-            version.state.rules.clear();
-            version
-        })
-        .collect()
 }
 
 impl Life<'_> {
@@ -211,7 +200,7 @@ impl Life<'_> {
         let restored = self.command(machine, &line).or_else(|error| Check::Keys.fails(error))?;
         self.machines[machine].member = restored["member"].as_str().map(Into::into);
         self.is_damaged = false;
-        self.begin_epoch(machine, without_rules(backup.versions)).map(|()| true)
+        self.begin_epoch(machine, self.restored(machine, backup.versions)).map(|()| true)
     }
 
     /// Continues with one member: with its token, or with a new one and the recovery key. False if that is refused.
@@ -237,8 +226,27 @@ impl Life<'_> {
         self.machines[machine].may_lack_token |= forced["warnings"].to_string().contains("lacks generation");
         self.is_damaged = self.machines[machine].may_lack_token;
         let versions = self.model.possible_at(machine);
-        self.begin_epoch(machine, if has_lost_token { without_rules(versions) } else { versions })
+        self.begin_epoch(machine, if has_lost_token { self.restored(machine, versions) } else { versions })
             .map(|()| true)
+    }
+
+    /// What a restore on this machine makes of the group.
+    fn restored(&self, machine: usize, mut versions: Versions) -> Versions {
+        if self.machines[machine].level.supports(Feature::SuspendedClients) {
+            let suspend = |mut version: Version| {
+                version.state.is_application_suspended = version.state.has_application;
+                version
+            };
+            versions = versions.into_iter().map(suspend).collect();
+        }
+        versions
+    }
+
+    pub fn resume_application(&mut self, at: usize) -> Checked {
+        if !self.confirmed.get(&at).is_some_and(|view| view.status.supports(Feature::SuspendedClients)) {
+            return Ok(());
+        }
+        self.change(at, "client resume web", &Change::ResumeApplication)
     }
 
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {

@@ -139,6 +139,7 @@ operations! {
         6 "restore-key" [Running, Backup, KeyOfBackup]
             |life, s| life.restore_key(s.machine(0), s.number(1), &s.place(2));
         2 "restore" [Machine, Backup] |life, s| life.restore(s.machine(0), s.number(1)).map(drop);
+        1 "resume-client" [Running] |life, s| life.resume_application(s.machine(0));
     }
     Members {
         4 "join" [Empty, Running] |life, s| life.join(s.machine(0), s.machine(1));

@@ -69,6 +69,8 @@ pub struct State {
     /// The names of the deleted contents that are kept, sorted.
     pub deleted_contents: Vec<Place>,
     pub has_application: bool,
+    /// True from a restore until the application is resumed.
+    pub is_application_suspended: bool,
     /// The partitions with an approval rule. None is the group.
     pub rules: BTreeSet<Option<String>>,
 }
@@ -127,6 +129,7 @@ pub enum Change {
     SetRule(Option<String>, bool),
     AddApplication,
     RemoveApplication,
+    ResumeApplication,
     SetRole(String, Client, Option<ClientRole>),
     /// By [`Client::User`], who logs in with this PIN.
     AsUser {
@@ -302,8 +305,13 @@ impl State {
                 require(!std::mem::replace(&mut self.has_application, true))?;
                 self.partitions.get_mut(DEFAULT)?.roles.insert(Client::Application, ClientRole::Officer);
             }
+            Change::ResumeApplication => {
+                require(self.has_application)?;
+                self.is_application_suspended = false;
+            }
             Change::RemoveApplication => {
                 require(std::mem::take(&mut self.has_application))?;
+                self.is_application_suspended = false;
                 for partition in self.partitions.values_mut() {
                     partition.roles.remove(&Client::Application);
                 }
@@ -354,6 +362,7 @@ impl State {
             .chain(partitions)
             .chain(self.rules.iter().map(|scope| format!("a rule for {scope:?}")))
             .chain(self.has_application.then(|| "the application".into()))
+            .chain(self.is_application_suspended.then(|| "a suspended application".into()))
             .collect()
     }
 }

@@ -318,6 +318,8 @@ mod tests {
             feature_level: Default::default(),
             has_newer_values: false,
             absent_machines: Vec::new(),
+            suspended_clients: Vec::new(),
+            other_epochs: Vec::new(),
             removed: Vec::new(),
         }
     }

@@ -7,6 +7,7 @@ use keyraft_client::operator_folder::OperatorFolder;
 use keyraft_core::domain::{
     Approval, ApprovalId, ApprovalRequest, ApprovalRule, ManagementChange, RuleScope,
 };
+use keyraft_token::RecoveryKey;
 
 /// Demand several operators for dangerous commands
 #[derive(Debug, Subcommand)]
@@ -148,17 +149,7 @@ async fn set(
 
 fn sign(request: &ApprovalRequest, recovery_key: &[PathBuf], global: &Global) -> Result<Approval> {
     if !recovery_key.is_empty() {
-        let key = read_private(recovery_key)?;
-        let signature =
-            key.sign(&request.signed_bytes().map_err(CommandError::unexpected)?).map_err(|why| {
-                let what = format!("the recovery key did not sign: {why}");
-                CommandError::new(
-                    Exit::Token,
-                    what,
-                    "set CKA_SIGN for it in its token, or restore the group from a backup",
-                )
-            })?;
-        return Ok(Approval { public_key: key.public().to_vec(), signature });
+        return sign_with_recovery_key(request, &read_private(recovery_key)?);
     }
     let folder = global.operator.as_deref().ok_or_else(|| {
         CommandError::refused(
@@ -170,4 +161,17 @@ fn sign(request: &ApprovalRequest, recovery_key: &[PathBuf], global: &Global) ->
     let credentials = OperatorFolder::read(folder).map_err(unusable)?.credentials;
     keyraft_client::approval::sign(request, credentials.certificate())
         .map_err(|why| unusable(format!("the key in {} cannot sign: {why}", folder.display())))
+}
+
+/// The approval that stands for those of all operators.
+pub(crate) fn sign_with_recovery_key(request: &ApprovalRequest, key: &RecoveryKey) -> Result<Approval> {
+    let signature = key.sign(&request.signed_bytes().map_err(CommandError::unexpected)?).map_err(|why| {
+        let what = format!("the recovery key did not sign: {why}");
+        CommandError::new(
+            Exit::Token,
+            what,
+            "set CKA_SIGN for it in its token, or restore the group from a backup",
+        )
+    })?;
+    Ok(Approval { public_key: key.public().to_vec(), signature })
 }

@@ -11,7 +11,7 @@ pub(crate) mod report; // prints results
 pub(crate) mod streams; // reads and writes files
 
 mod address;
-mod approval;
+pub(crate) mod approval;
 pub mod backup;
 pub mod ceremony;
 pub(crate) mod client;

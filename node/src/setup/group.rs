@@ -9,6 +9,7 @@ use crate::client_folder;
 use crate::command::client::add::add_client;
 use crate::command::prelude::*;
 use crate::engine::SocketClient;
+use crate::recovery_key::PrivateKeySource;
 use keyraft_core::domain::machine_client::client_name;
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
@@ -47,6 +48,8 @@ pub(super) struct Steps<'a> {
     pub options: &'a Setup,
     /// None if an earlier setup has finished.
     pub mode: Option<Mode>,
+    /// The key with which the group was restored.
+    pub recovery_key: Option<PrivateKeySource>,
     /// The timeout of a request.
     pub limit: Duration,
 }
@@ -104,7 +107,7 @@ impl Steps<'_> {
             client_name(&self.config.name, status.answered_by).map_err(CommandError::unexpected)?,
         );
         if self.mode == Some(Mode::Restore) {
-            restore::write_folders(client, installation, &name).await?;
+            restore::write_folders(client, installation, &name, self.recovery_key.as_ref()).await?;
         }
         let (staged, listed) = (installation.staged_client(), client.request(typed::clients()).await?);
         let installed = installation.client_key();
@@ -113,7 +116,8 @@ impl Steps<'_> {
             return Ok(());
         }
         if !staged.join(keyraft_client::operator_folder::KEY).exists() {
-            add_client(client, &name, &staged, None).await?;
+            let add = async || add_client(client, &name, &staged, None).await;
+            restore::run_approved(client, &name, self.recovery_key.as_ref(), add).await?;
         }
         if self.config.rejoins() && self.mode.is_some_and(Mode::has_peers) {
             keyraft::operations::clients::remove_of_machine(&client, &self.config.name, &status.members)

@@ -31,6 +31,7 @@ pub(crate) use invitation::invite;
 pub use restore::SetupRestore;
 
 use crate::command::prelude::*;
+use crate::recovery_key::PrivateKeySource;
 use crate::{engine, process};
 use files::{Installation, Progress};
 use keyraft_core::events::Event;
@@ -96,7 +97,8 @@ fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
     if !only_serves {
         signals::start_handler(global.json)?;
     }
-    let (mut mode, has_changed) = prepare(&installation, options, &progress, &runtime)?;
+    let mut recovery_key = None;
+    let (mut mode, has_changed) = prepare(&installation, options, &progress, &runtime, &mut recovery_key)?;
     let config = Config::load(&installation.config)?;
     let must_rejoin = match progress {
         Progress::Vacant => false,
@@ -112,16 +114,18 @@ fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
     match mode {
         None if only_serves => Err(processes::serve(&installation)),
         None if options.serve => processes::serve_as_child(installation),
-        _ => complete(global, options, installation, (mode, has_changed), &runtime),
+        _ => complete(global, options, installation, (mode, has_changed), recovery_key, &runtime),
     }
 }
 
 /// Creates the member, or updates its files. Returns the mode of an unfinished setup, and whether anything has changed.
+/// A restore leaves its `recovery_key`, which may have to approve the remaining steps.
 fn prepare(
     installation: &Installation,
     options: &Setup,
     progress: &Progress,
     runtime: &Runtime,
+    recovery_key: &mut Option<PrivateKeySource>,
 ) -> Result<(Option<Mode>, bool)> {
     match *progress {
         Progress::Vacant => {
@@ -135,7 +139,11 @@ fn prepare(
             }
             let request = creation_request::prepare(installation, options)?;
             processes::create_member(installation, &plan, request)?;
-            Ok((Some(plan.mode()), true))
+            let mode = plan.mode();
+            if let plan::Group::Restored { recovery_key: key, .. } = plan.group {
+                *recovery_key = Some(key);
+            }
+            Ok((Some(mode), true))
         }
         Progress::Lost => Ok((None, repetition::update_files(installation, options, options.serve)?)),
         Progress::Created(earlier) => {
@@ -148,6 +156,10 @@ fn prepare(
                     installation,
                     &options.without_private_keys(earlier == Mode::Restore),
                 )?;
+            }
+            // Without the key, a step that needs approval says so.
+            if earlier == Mode::Restore && !options.recovery_key.is_empty() {
+                *recovery_key = PrivateKeySource::read(&options.recovery_key).ok();
             }
             eprintln!("continuing with the member in {}", installation.config.display());
             repetition::update_files(installation, options, true).map(|_| (Some(earlier), true))
@@ -178,6 +190,7 @@ fn complete(
     options: &Setup,
     installation: Installation,
     (mode, has_changed): (Option<Mode>, bool),
+    recovery_key: Option<PrivateKeySource>,
     runtime: &Runtime,
 ) -> Result<u8> {
     let config = Config::load(&installation.config)?;
@@ -199,9 +212,12 @@ fn complete(
         config: &config,
         options: &options.without_private_keys(mode == Some(Mode::Restore)),
         mode,
+        recovery_key,
         limit: global.deadline(),
     };
     let configured = runtime.block_on(steps.run(&mut member));
+    // This process may last as long as the member.
+    drop(steps.recovery_key);
     let running = if keeps_running && configured.is_ok() {
         Ok(Some(member))
     } else {

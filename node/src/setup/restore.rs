@@ -1,13 +1,16 @@
 //! The steps that only `setup --restore` has.
 //!
-//! An operator's old folder never works again, because it trusts only the keys of the old members. A client's old folder
-//! works if it reaches the new member and knows the backup's CA. Setup cannot tell that, so clients keep their old keys
-//! beside the new ones. KMIP clients need nothing new, because the CA of their port stays.
+//! An operator's old folder never works again. A client's old folder works once the client is resumed, if it reaches the
+//! new member and knows the backup's CA. Setup cannot tell that, so clients keep their old keys beside the new ones. KMIP
+//! clients need no new files, because the CA of their port stays.
+//!
+//! Approvers get no folder. Whoever found the folders of all of them on this machine could approve alone.
 
 use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::plan::{Group, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
 use crate::client_folder::committed_topology;
+use crate::command::approval::sign_with_recovery_key;
 use crate::command::backup::file::{describe_backup, verify_with};
 use crate::command::backup::restore::restore_group;
 use crate::command::client::add::certify_client;
@@ -19,7 +22,7 @@ use crate::secret::{SecretPurpose, SecretSource, shell_quote};
 use crate::text_file::Access;
 use keyraft::operations::clients::is_kmip_client;
 use keyraft_client::operator_folder::KEY;
-use keyraft_core::domain::{ApplicationName, Certification, Feature};
+use keyraft_core::domain::{ApplicationName, ApprovalId, Certification, Feature, GuardedAction, Principal};
 use keyraft_engine::member::VerifiedBackup;
 use std::os::fd::AsFd;
 use std::process::Command;
@@ -108,6 +111,7 @@ pub(super) async fn write_folders(
     client: Requests<'_>,
     installation: &Installation,
     own: &ApplicationName,
+    recovery_key: Option<&PrivateKeySource>,
 ) -> Result<()> {
     wait_for_new_authority(client).await?;
     let folder = |kind: &str, name: &Name| {
@@ -121,16 +125,52 @@ pub(super) async fn write_folders(
         }
         let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };
         if !out.join(KEY).exists() {
-            certify_client(client, &row.name, &out, &Certification::ReplaceClient { keep_old: true }).await?;
+            let purpose = Certification::ReplaceClient { keep_old: true };
+            let certify = async || certify_client(client, &row.name, &out, &purpose).await;
+            run_approved(client, &row.name, recovery_key, certify).await?;
         }
     }
+    let rules = client
+        .request_if_allowed(&client.status().await?, typed::approval_rules())
+        .await?
+        .unwrap_or_default();
     for (name, _) in client.request(typed::operators()).await? {
+        if rules.active.values().any(|rule| rule.operators.contains(&name)) {
+            continue;
+        }
         let out = folder("operator", &name)?;
         if !out.join(KEY).exists() {
-            replace_operator(client, &name, &out).await?;
+            run_approved(client, &name, recovery_key, async || replace_operator(client, &name, &out).await)
+                .await?;
         }
     }
     Ok(())
+}
+
+/// Gives the client or operator `name` a TLS key. If a rule holds that back, the recovery key approves it.
+pub(super) async fn run_approved(
+    client: Requests<'_>,
+    name: &Name,
+    recovery_key: Option<&PrivateKeySource>,
+    certify: impl AsyncFn() -> Result<CommandOutput>,
+) -> Result<()> {
+    use GuardedAction::{AddClient, ReplaceClient, ReplaceOperator};
+    let key = match (certify().await, recovery_key) {
+        (Err(problem), Some(key)) if problem.exit == Exit::NeedsApproval => key.open()?,
+        (result, _) => return result.map(drop),
+    };
+    let (me, mut last) = (Principal::of_user(rustix::process::geteuid().as_raw()), ApprovalId(0));
+    while let Some(row) = client.request(typed::approval_after(last)).await? {
+        let request = &row.status.request;
+        let certifies = request.steps.iter().all(|step| {
+            matches!(&step.action, AddClient(who, ..) | ReplaceClient(who, _) | ReplaceOperator(who, _) if who == name)
+        });
+        if certifies && request.requester == me {
+            client.request(typed::approve(request.id, sign_with_recovery_key(request, &key)?)).await?;
+        }
+        last = request.id;
+    }
+    certify().await.map(drop)
 }
 
 /// New folders should have the new CA. Their holders also learn of it later, so a late rotation is no failure.
@@ -152,6 +192,11 @@ pub(super) fn next_steps(installation: &Installation, mut step: impl FnMut(&str,
     step(
         "Remove the recovery key from this machine. Repeat what was deleted, revoked or changed after the backup",
         "keyraft key list; keyraft client list; keyraft operator list",
+    );
+    step("Then resume the clients. Until that, only their new folders work", "keyraft client resume --all");
+    step(
+        "Approval rules still hold. If the group has any, give each approver a new folder. The recovery key approves that",
+        "keyraft operator add NAME --replace --out NAME; keyraft approval approve NUMBER --recovery-key FILE",
     );
     let pin = installation.path(files::USER_PIN);
     if !pin.exists() {

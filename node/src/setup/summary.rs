@@ -65,7 +65,6 @@ pub(super) fn summary(
         step("Add members. A group of three survives the loss of one", command);
     }
     if mode == Mode::Restore {
-        step("If the group had approval rules, they are suspended. Set them again", "keyraft approval list");
         step("Create a new backup", "keyraft backup create FILE");
     } else {
         step("Create a key", "keyraft key create ec:p256 --label web");

@@ -106,7 +106,9 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     assert!(!new.path("recovery.key").exists() && !new.path("restored/client-a-m1").exists());
     new.sign_as("client", &pin).expect("the machine's applications sign");
     new.sign_as("restored/client-web", &pin).expect("the new folder works");
-    old.sign_as("web", &pin).expect("the old folder still works");
+    old.sign_as("web", &pin).expect_err("the old folder is suspended");
+    new.json("client resume web");
+    old.sign_as("web", &pin).expect("the old folder works again");
     new.json("client set web --revoke-old-keys");
     old.sign_as("web", &pin).expect_err("the old key has ended");
 
@@ -122,6 +124,33 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
         let refused = new.run(&format!("--deadline 2 --operator {} key list", folder.display()), b"");
         assert!(String::from_utf8_lossy(&refused.stderr).contains("--replace"), "{refused:?}");
     }
+}
+
+#[test]
+fn setup_restores_a_group_with_its_rule_and_leaves_no_folder_of_an_approver() {
+    let (mut old, mut new, port) = (Member::bare(), Member::bare(), ports::free_port());
+    new.json("recovery-key create --out in");
+    fs::copy(new.path("in/recovery.pem"), old.path("in/recovery.pem")).expect("copies");
+    old.set_up(port, "--new-group --recovery-key in/recovery.pem", 0, "");
+    let pin = fs::read_to_string(old.path("user-pin")).expect("was written");
+    old.json("key create ec:p256 --label kept");
+    old.json("client add web --out web");
+    for name in ["ann", "bob", "job"] {
+        old.json(&format!("operator add {name} --out {name}"));
+    }
+    old.json("approval set --required 2 --approvers ann,bob");
+    old.json("backup create keys.backup");
+    assert_eq!(old.stop(), Some(0));
+
+    fs::copy(old.path("keys.backup"), new.path("in/keys.backup")).expect("copies");
+    new.set_up(port, RESTORE, 0, "client resume");
+    for folder in ["client", "restored/client-web"] {
+        new.sign_as(folder, &pin).expect("the recovery key has approved the new folder");
+    }
+    let has_folder = |name| new.path(&format!("restored/operator-{name}")).exists();
+    assert_eq!(["ann", "bob", "job"].map(has_folder), [false, false, true]);
+    assert_eq!(new.json("approval list")["requests"], json!([]));
+    assert_eq!(new.run("key delete kept", b"").status.code(), Some(16));
 }
 
 #[test]
@@ -199,6 +228,7 @@ fn check_released_backup(archive: &Path) {
     let mut machine = Member::bare();
     succeed(Command::new("tar").arg("-xf").arg(archive).current_dir(machine.path("in")));
     machine.set_up(ports::free_port(), RESTORE, 0, "the backup is intact");
+    assert!(machine.json("status")["suspended_clients"].to_string().contains("client:web"));
     machine.json("client set web --login certificate");
     machine.sign_as("restored/client-web", "").expect("the new folder works");
     assert_eq!(machine.json("partition show default")["keep_deleted_seconds"], 0);

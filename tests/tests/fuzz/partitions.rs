@@ -82,6 +82,7 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         .chain([ManagementChange::RevokeOldKeys(name())])
         .chain(of_client.map(|change| ManagementChange::Client(name(), change)))
         .chain(crate::approvals::management_changes())
+        .chain([None, Some(Principal::of_user(33))].map(ManagementChange::ResumeClients))
 }
 
 pub fn requests() -> Vec<ClientRequest> {

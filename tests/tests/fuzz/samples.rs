@@ -205,6 +205,8 @@ pub fn status() -> GroupStatus {
         feature_level: FeatureLevel::FIRST,
         has_newer_values: false,
         absent_machines: Vec::new(),
+        suspended_clients: Vec::new(),
+        other_epochs: Vec::new(),
     }
 }
 

@@ -85,6 +85,8 @@ pub enum Feature {
     Retirements,
     /// Members report a private recovery key on their machines.
     PrivateKeyReports,
+    /// A restored group suspends its clients, and remembers the addresses of its former members.
+    SuspendedClients,
 }
 
 impl Feature {
@@ -115,6 +117,7 @@ impl Feature {
             | Self::Formation => 8,
             Self::Finality | Self::Leases => 9,
             Self::Retirements | Self::PrivateKeyReports => 9,
+            Self::SuspendedClients => 9,
         })
     }
 }

@@ -15,7 +15,6 @@ macro_rules! released_variants {
 
 released_variants! {
     AddressChange: Add | Remove;
-    ApprovalChange: Begin | Finish | Approve | Cancel | Expire;
     AuditFull: Continue | Stop;
     CeremonyPurpose: Deliver | Lock | Rotate | Copy;
     CertificateUse: Module | Both | Kmip;
@@ -25,9 +24,6 @@ released_variants! {
     DirectChanges: Undo | Adopt;
     Distribution: Source | FewestConnections | RoundRobin;
     FipsMixed: Exclude | Refuse;
-    GuardedAction: Delete | ForceDelete | Modify | Use | Copy | SetPin | Partition | AddClient | ReplaceClient
-        | LoginByCertificate | ReadableKeys | AddOperator | ReplaceOperator | SetOperatorScope | RemoveOperator | Invite
-        | RemoveMember | AcceptTokens | SetOption | SetRule | SetRecoveryKeys;
     HmacHash: Md5 | Sha1 | Sha224 | Sha256 | Sha384 | Sha512 | Sha512_224 | Sha512_256 | Sha3_224 | Sha3_256
         | Sha3_384 | Sha3_512;
     HostConfigEdit: Set | AddCluster | MoveCluster | RemoveCluster | AddServer | RemoveServer | RemoveClusters
@@ -129,6 +125,7 @@ impl ManagementChange {
             Self::SetOperatorScope(..) => Feature::OperatorRoles,
             Self::SetApprovalRule(..) => Feature::Approvals,
             Self::Client(..) => Feature::ClientRecords,
+            Self::ResumeClients(_) => Feature::SuspendedClients,
         }
     }
 }
@@ -149,5 +146,42 @@ impl PartitionChange {
             Self::RefuseUnlocked(_) => Feature::LockedGroups,
             Self::RecordUses(RecordedScope::Partition | RecordedScope::Keys(_), _) => Feature::Auditing,
         }
+    }
+}
+
+impl GuardedAction {
+    /// What a reader needs for it.
+    pub fn feature(&self) -> Feature {
+        use GuardedAction::*;
+        match self {
+            Delete(..) | ForceDelete(..) | Modify(..) | Use(..) | Copy(..) | SetPin(..) | Partition(..) => {
+                Feature::Approvals
+            }
+            AddClient(..) | ReplaceClient(..) | LoginByCertificate(_) | ReadableKeys(_) => Feature::Approvals,
+            AddOperator(..) | ReplaceOperator(..) | SetOperatorScope(..) | RemoveOperator(_) => {
+                Feature::Approvals
+            }
+            Invite(..) | RemoveMember(_) | AcceptTokens(_) | SetOption(_) | SetRule(..) => Feature::Approvals,
+            SetRecoveryKeys(_) => Feature::Approvals,
+            ResumeClients(_) => Feature::SuspendedClients,
+        }
+    }
+}
+
+impl ApprovalChange {
+    /// What a group needs for it.
+    pub fn feature(&self) -> Feature {
+        match self {
+            Self::Begin { step, .. } | Self::Finish(_, step) => step.action.feature(),
+            Self::Approve(..) | Self::Cancel(..) | Self::Expire => Feature::Approvals,
+        }
+    }
+}
+
+impl ApprovalRequest {
+    /// What a reader needs for it.
+    pub fn feature(&self) -> Feature {
+        let features = self.steps.iter().map(|step| step.action.feature());
+        features.max_by_key(|feature| feature.level()).unwrap_or(Feature::Approvals)
     }
 }

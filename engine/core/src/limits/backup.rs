@@ -35,3 +35,11 @@ pub const FINGERPRINTS_TIME: Duration = Duration::from_millis(250);
 pub const RECOVERY_KEYS_MAX: usize = 2;
 /// The earlier recovery keys that a group remembers.
 pub const FORMER_RECOVERY_KEYS_MAX: usize = 64;
+/// For this time after a restore, members look for the former members at their addresses.
+pub const FORMER_MEMBERS_WATCH: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// The pause between two such searches.
+pub const FORMER_MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the status names a member of another epoch after it was last seen.
+pub const OTHER_EPOCH_LIFETIME: Duration = Duration::from_secs(20);
+/// The suspended clients that the status names.
+pub const SUSPENDED_NAMED_MAX: usize = 20;

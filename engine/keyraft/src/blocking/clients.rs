@@ -104,6 +104,61 @@ impl Admin {
         Ok(rows.into_iter().map(describe).collect())
     }
 
+    /// Lists the clients that a restore has suspended: applications by their names, and the users of the answering
+    /// member's socket as `uid:N`.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// assert!(group.admin().suspended_clients()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn suspended_clients(&self) -> Result<Vec<String>, Error> {
+        let _call = Call::begin();
+        let status = run_blocking(request(self.operator()?, typed::status_at_read_index()))?;
+        Ok(status
+            .suspended_clients
+            .iter()
+            .map(|who| who.application_name().unwrap_or(&who.0).into())
+            .collect())
+    }
+
+    /// Lets a client use a restored group with the credentials that it had before. The group has forgotten the
+    /// revocations that came after its backup, so repeat them first. `client` is the name of an application, or `uid:N`.
+    /// For a client that is not suspended, this changes nothing.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// # let admin = group.admin();
+    /// # admin.add_client("web", "default", keyraft::ClientRole::User)?;
+    /// admin.resume_client("web")?;
+    /// assert!(admin.resume_client("unknown").is_err());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// The application does not exist, an approval rule holds for one of its partitions, or see [`Error`].
+    pub fn resume_client(&self, client: &str) -> Result<(), Error> {
+        self.manage_clients(ManagementChange::ResumeClients(Some(parse_client(client)?)))
+    }
+
+    /// Like [`Admin::resume_client`], for all clients at once.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// group.admin().resume_all_clients()?;
+    /// assert!(group.admin().suspended_clients()?.is_empty());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// The group has an approval rule, or see [`Error`].
+    pub fn resume_all_clients(&self) -> Result<(), Error> {
+        self.manage_clients(ManagementChange::ResumeClients(None))
+    }
+
     /// Gives a client a role in a partition, or changes that role. It keeps its roles in other partitions. `client` is
     /// the name of an application, or `uid:N` for a user of the members' sockets.
     ///

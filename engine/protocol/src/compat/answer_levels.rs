@@ -4,7 +4,8 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use crate::{
-    Answer, BackupAnswer, JoinAnswer, KeyCopyAnswer, LockAnswer, MemberAnswer, Response, SlotAnswer,
+    Answer, ApprovalAnswer, BackupAnswer, JoinAnswer, KeyCopyAnswer, LockAnswer, MemberAnswer, Response,
+    SlotAnswer,
 };
 use keyraft_core::domain::Feature::{self, *};
 
@@ -47,6 +48,7 @@ fn of_client(answer: &Answer) -> Feature {
             K::ExportedLocked(ref request) if request.recovery.feature() == RecoveryKeys => RecoveryKeys,
             K::PreparedLocked(_) | K::ExportedLocked(_) | K::Received(_) => LockedGroups,
         },
+        A::Approval(ApprovalAnswer::Request(Some(row))) => row.status.request.feature(),
         A::Approval(_) => Approvals,
         A::OperatorRoles(_) => OperatorRoles,
         A::Places(_) => Places,

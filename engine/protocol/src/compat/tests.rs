@@ -83,6 +83,8 @@ fn status() -> GroupStatus {
         feature_level: FeatureLevel(7),
         has_newer_values: false,
         absent_machines: Vec::new(),
+        suspended_clients: Vec::new(),
+        other_epochs: Vec::new(),
     }
 }
 

@@ -200,7 +200,9 @@ impl Server {
         };
         let caller =
             handshake::check_kmip_caller(&self.hello, subject.as_ref(), |named| self.handler.admits(named));
-        let caller = caller.map_err(|failure| log(Event::CertificateRefused, failure)).ok()?;
+        let suspension = || subject.as_ref().and_then(|subject| self.handler.suspension(subject));
+        let caller =
+            caller.map_err(|failure| log(Event::CertificateRefused, suspension().unwrap_or(failure))).ok()?;
         let (level, needed) = (self.handler.group_level(), Feature::KeyStates.level());
         if level < needed {
             let text = format!(

@@ -17,6 +17,7 @@ pub(super) async fn check_caller(
         && subject.is_some_and(|subject| !handler.admits(subject));
     let is_certain = !is_unknown_client || handler.confirm_lists().await;
     handshake::check_caller(ours, theirs, subject, |subject| handler.admits(subject)).map_err(|refusal| {
+        let refusal = subject.and_then(|subject| handler.suspension(subject)).unwrap_or(refusal);
         if is_certain { refusal } else { ApiError { kind: FailureKind::NotInSync, ..refusal } }
     })
 }

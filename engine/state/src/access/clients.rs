@@ -70,7 +70,9 @@ impl State {
     /// True if the client may connect with this TLS key now.
     pub fn accepts_client(&self, name: &ApplicationName, tls: Fingerprint, now: UnixMillis) -> bool {
         let end = self.clients.details.get(name).and_then(|details| details.overlaps.get(&tls));
-        self.lists_client_key(name, tls) && end.is_none_or(|end| now < *end)
+        self.lists_client_key(name, tls)
+            && end.is_none_or(|end| now < *end)
+            && !self.is_suspended_key(name, tls)
     }
 
     /// The client that has this TLS key, or was added with it. The key may have ended.

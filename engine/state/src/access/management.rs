@@ -54,6 +54,7 @@ impl State {
         self.quotas.reset(Some(&client));
         self.partitions.grants.forget_client(&client);
         self.clients.old_keys.remove(&name);
+        self.forget_suspended_client(&name);
         self.clients.details.remove(&name);
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
@@ -76,6 +77,7 @@ impl State {
             ManagementChange::Certify(name, tls, purpose) => self.certify(index, name, tls, purpose),
             ManagementChange::Client(name, change) => self.change_client(index, name, change),
             ManagementChange::RevokeOldKeys(name) => self.revoke_old_keys(name),
+            ManagementChange::ResumeClients(client) => self.resume_clients(client),
             ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
             ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
             ManagementChange::SetLogin { client, method } => self.set_login_method(client, method),

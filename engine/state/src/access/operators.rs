@@ -106,6 +106,7 @@ impl State {
         self.access.read_only_operators.remove(&name);
         let revoked = self.access.operators.remove(&name);
         self.retire_tls_keys(revoked);
+        self.forget_suspended_operator(&name);
         self.revoke_what_was_prepared_by(&name);
         self.set_limit(name, None);
         Ok(())

@@ -199,6 +199,7 @@ impl State {
             A::ReplaceClient(name, _) | A::LoginByCertificate(name) | A::ReadableKeys(name) => {
                 self.check_client(Some(&Principal::of_application(&name)))
             }
+            A::ResumeClients(client) => copy.resume_clients(client),
             A::AddOperator(name, key, role) => copy.add_operator(name, key, &role).map(drop),
             A::ReplaceOperator(name, key) => copy.replace_operator_key(name, key),
             A::SetOperatorScope(name, scope) => copy.set_operator_scope(name, &scope),

@@ -64,6 +64,13 @@ impl State {
                 let grants = self.grants().of(&Principal::of_application(name));
                 grants.into_iter().filter_map(|(partition, _)| self.rule_in(partition)).collect()
             }
+            A::ResumeClients(Some(client)) => self
+                .grants()
+                .of(client)
+                .into_iter()
+                .filter_map(|(partition, _)| self.rule_in(partition))
+                .collect(),
+            A::ResumeClients(None) => all().collect(),
             A::ReplaceOperator(name, _) | A::RemoveOperator(name) => {
                 of_group.chain(all().filter(|(_, rule)| rule.operators.contains(name))).collect()
             }
@@ -96,6 +103,7 @@ impl State {
             A::AddOperator(name, key, _) | A::ReplaceOperator(name, key) => {
                 self.access.has_operator(name, *key)
             }
+            A::ResumeClients(client) => !self.has_suspended(client.as_ref()),
             A::RemoveMember(member) => self.member(*member).is_none(),
             A::AcceptTokens(names) => names.is_subset(&self.lock.accepted_names),
             A::LoginByCertificate(name) => {
@@ -192,7 +200,8 @@ impl State {
         Ok(())
     }
 
-    /// For a restored group. No operator's folder reaches it, and whoever restores it has the recovery key.
+    /// For a group that is restored with a recovery key that cannot sign. No operator's folder reaches it, so nobody could
+    /// ever approve anything.
     pub fn suspend_approval_rules(&mut self) {
         let ApprovalRules { active, suspended } = &mut self.approvals_mut().rules;
         suspended.append(active);

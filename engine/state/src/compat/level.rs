@@ -62,6 +62,14 @@ impl State {
         self.feature_level = level;
     }
 
+    /// Does without an entry what the primary would propose next. For the first state of a new epoch.
+    pub(crate) fn upgrade_at_once(&mut self) {
+        if let Some(level) = self.next_feature_level() {
+            // Only a member that needs a higher level refuses, and then it cannot start either.
+            let _ = self.upgrade(level);
+        }
+    }
+
     /// The members are checked again, because an older one may have joined since the primary decided.
     pub(crate) fn upgrade(&mut self, level: FeatureLevel) -> Applied {
         if level <= self.feature_level {

@@ -158,7 +158,7 @@ log_format! {
     41 Lock(change) needs change.feature();
     42 MarkTerm(random) needs Histories;
     43 MarkFormed {} needs Formation;
-    44 Approval(at, change) needs Approvals;
+    44 Approval(at, change) needs change.feature();
     45 RetireLabels(author, labels) needs Retirements;
     46 EndMembership { member, has_stopped, join_secret } needs Finality;
     47 ConfirmRevocations { members, up_to } needs Finality;

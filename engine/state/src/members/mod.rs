@@ -6,6 +6,7 @@ pub(crate) mod epoch_ids; // where the ids of a new epoch begin
 pub(crate) mod fencing; // members without a quorum
 pub(crate) mod finality; // which revocations every member has applied
 pub(crate) mod places; // the places of removed members
+pub(crate) mod restore; // what a restore does beyond a forced quorum
 pub(crate) mod weights; // the weights of members
 
 use crate::apply::{Applied, malformed, truncate_reason};

@@ -37,7 +37,7 @@ pub(crate) async fn restore_group(
     }
     let text = format!(
         "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \
-         others with 'keyraft invite'\nThe group has the recovery keys of the backup's time: {recovery_keys}",
+         others with 'keyraft invite'\nIts clients are suspended until you run 'keyraft client resume'\nThe group has the recovery keys of the backup's time: {recovery_keys}",
         describe_backup(&report.backup),
         report.backup.member,
         report.epoch

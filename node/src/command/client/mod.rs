@@ -112,6 +112,17 @@ pub enum ClientCommand {
         #[arg(value_parser = names::client)]
         client: Principal,
     },
+    /// Let clients use a restored group with the credentials that they had before. First repeat the removals,
+    /// revocations and changes of PINs that came after the backup
+    #[command(group = clap::ArgGroup::new("clients").required(true))]
+    Resume {
+        /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
+        #[arg(value_parser = names::client, group = "clients")]
+        client: Option<Principal>,
+        /// Resume all clients
+        #[arg(long, group = "clients")]
+        all: bool,
+    },
     /// Revoke the access of an application, and close its connections
     Remove {
         /// Name of the application
@@ -148,11 +159,13 @@ impl Action for ClientCommand {
         "client quota list",
         "client quota set web --objects 100 --calls 500",
         "client quota reset web",
+        "client resume web",
+        "client resume --all",
         "client remove web",
     ];
     const VERB_TASKS: &[(&str, &str)] = &[
         ("Everyday commands", "list show add renew config authority"),
-        ("Manage access", "grant revoke set quota"),
+        ("Manage access", "grant revoke set quota resume"),
         ("Dangerous commands", "remove"),
     ];
 
@@ -216,6 +229,7 @@ impl Action for ClientCommand {
                     None => format!("the client {name} uses no host configuration"),
                 }))
             }
+            Self::Resume { client: who, .. } => resume(client, who.as_ref()).await,
             Self::Authority { kmip } => authority(client, *kmip).await,
             Self::List => list_all(client).await,
             Self::Show { client: who } => show_one(client, who).await,
@@ -226,6 +240,18 @@ impl Action for ClientCommand {
             Self::Config { .. } => Err(needs_no_member()),
         }
     }
+}
+
+async fn resume(client: Requests<'_>, who: Option<&Principal>) -> Result<CommandOutput> {
+    client.manage(ManagementChange::ResumeClients(who.cloned())).await?;
+    Ok(CommandOutput::done(match who {
+        Some(who) => {
+            format!("{who} is resumed: members accept the credentials that it had before the restore")
+        }
+        None => {
+            "all clients are resumed: members accept the credentials that they had before the restore".into()
+        }
+    }))
 }
 
 async fn authority(client: Requests<'_>, only_kmip: bool) -> Result<CommandOutput> {

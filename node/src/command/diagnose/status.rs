@@ -115,10 +115,11 @@ pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
         view.text = format!("{}\n{}", view.text, backup.text);
         view = view.with(LastBackup { backup: backup.json });
     }
-    Ok(view)
+    Ok(view.with(Suspended { suspended_clients: output::names(group.suspended_clients.iter()) }))
 }
 
 fields! {
+    struct Suspended { suspended_clients: Vec<String> }
     struct LastBackup { backup: serde_json::Value }
     struct Watched { time: String }
 }

@@ -176,7 +176,8 @@ pub(crate) async fn finish(config: &Config, restore: GroupRestore) -> Result<Com
     let text = format!(
         "{} is now the only member of group {} (epoch {}). Start it with 'keyraft serve', which restores {} \
          objects to its token. To use the other machines again, empty their data directories and let them \
-         join with new invitations ('keyraft invite')",
+         join with new invitations ('keyraft invite'). The clients are suspended until you run \
+         'keyraft client resume'",
         result.member, result.group, result.next, result.objects
     );
     let lost = output::names(result.lost.iter().map(|(id, ..)| id));

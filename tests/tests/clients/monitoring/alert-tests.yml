@@ -432,6 +432,31 @@ tests:
               description: "Its keys are exposed meanwhile. Finish it, or run 'keyraft ceremony cancel'."
       - { eval_time: 80m, alertname: KeyraftCeremonyRunsLong, exp_alerts: [] }
 
+  - name: a restore is not finished
+    interval: 5m
+    input_series:
+      - series: 'keyraft_suspended_clients{job="keyraft",instance="a"}'
+        values: 2x5 0x5
+      - series: 'keyraft_other_epoch_members{job="keyraft",instance="a"}'
+        values: 1x5 0x5
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: KeyraftClientsSuspended
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft refuses 2 clients since its restore"
+              description: "Repeat the revocations that came after the backup, and run 'keyraft client resume'."
+      - eval_time: 20m
+        alertname: KeyraftGroupRunsTwice
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "keyraft runs both as a restored group and with its former members"
+              description: "Neither side gets the changes of the other. Stop one of them: 'keyraft status' has the address."
+      - { eval_time: 40m, alertname: KeyraftClientsSuspended, exp_alerts: [] }
+      - { eval_time: 40m, alertname: KeyraftGroupRunsTwice, exp_alerts: [] }
+
   - name: the first backup is late
     interval: 5m
     input_series:

@@ -142,8 +142,9 @@ async fn approval_is_for_one_requester_and_one_signature_and_survives_a_failover
 }
 
 #[tokio::test]
-async fn recovery_key_is_the_way_out_and_a_restore_suspends_the_rule() {
+async fn recovery_key_is_the_way_out_and_a_restore_keeps_the_rule() {
     let mut group = form(1).await;
+    run_json(&group, "client add web --out web --partition ca").await;
     run_json(&group, RULE).await;
     run_json(&group, "backup create keys.backup").await;
     let short = "approval set --required 1 --approvers ann --within 2s";
@@ -163,11 +164,23 @@ async fn recovery_key_is_the_way_out_and_a_restore_suspends_the_rule() {
     let restored = group.run(0, &backups::restore("keys.backup", "recovery.key")).await;
     restored.assert_success();
     group.start(0).await;
-    run_json(&group, "operator add ann --replace --out ann-2").await;
-    let status = async || group.run(0, &["status"]).await.text().contains("suspended the approval rule");
-    assert!(status().await);
-    run_json(&group, RULE).await;
-    assert!(!status().await);
+    ask(&group, "key delete root --partition ca --force").await;
+    ask(&group, "client resume --all").await;
+    for line in [
+        "client resume web",
+        "operator add ann --replace --out ann-2",
+        "operator add bob --replace --out bob-2",
+    ] {
+        let request = ask(&group, line).await["request"].take();
+        run_json(&group, &format!("approval approve {request} --recovery-key recovery.key")).await;
+        run_json(&group, line).await;
+    }
+    assert_eq!(run_json(&group, "status").await["suspended_clients"], json!([]));
+    let request = ask(&group, SIGN).await;
+    for who in ["ann-2", "bob-2"] {
+        approve(&group, who, &request).await;
+    }
+    run_json(&group, SIGN).await;
     let steps = ask(&group, "recovery-key add foreign.pem").await["steps"].to_string();
     assert!(steps.contains("is new, and gets all keys") && !steps.contains("is removed"), "{steps}");
     ask(&group, SIGN).await;

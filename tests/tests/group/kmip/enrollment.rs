@@ -44,7 +44,7 @@ async fn clients_of_all_kinds_keep_their_keys_through_renewals_a_removal_and_a_r
     clock.advance(3 * 24);
     restored.group.start(0).await;
     restored.group.wait_in_sync().await;
-    restored.run(SCRIPT, &["fetch", "after_three_days"]);
+    restored.run(SCRIPT, &["resume", "fetch", "after_three_days"]);
 
     restored.group.kill(0);
     restored.group.members[0].edit_config("kmip = ", "# kmip = ");

@@ -223,6 +223,14 @@ def fetch():
         fetches(folder)
 
 
+def resume():
+    assert all(is_refused(lambda: Connection(f"clients/{folder}")) for folder in ("db2", "csr"))
+    run("client resume db")
+    fetches("db2")
+    assert is_refused(lambda: Connection("clients/csr"))
+    run("client resume --all")
+
+
 def after_three_days():
     assert is_refused(lambda: Connection("clients/db"))
     run("client renew db --out clients/db3")

@@ -62,6 +62,7 @@ async fn restore_backup(group: &mut Group) {
     fs::remove_dir_all(group.members[0].data()).expect("is removed");
     group.json(0, &restore("keys.backup", "recovery.key")).await;
     group.start(0).await;
+    run_json(group, "client resume --all").await;
 }
 
 #[tokio::test]

@@ -178,6 +178,7 @@ async fn registered_key_is_fetched_by_its_client_and_by_no_other() {
     restored.json(0, &restore(&file, &private)).await;
     restored.start(0).await;
     restored.wait_in_sync().await;
+    restored.json(0, &["client", "resume", "--all"]).await;
     restored.json(0, &["smk", "rotate", "--wait"]).await;
     run_steps(&restored, restored_port, &clients, &["fetch", "same_name"]);
 }

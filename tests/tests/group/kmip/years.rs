@@ -173,6 +173,7 @@ impl Installation {
                 self.kmip.group.json(self.newest(), &restore(&self.last_backup, &self.recovery_key)).await;
                 self.kmip.group.start(self.members.start).await;
                 self.kmip.group.wait_count_in_sync(1).await;
+                self.command("client resume db").await;
                 self.add_members().await;
             }
         }

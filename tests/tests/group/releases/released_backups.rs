@@ -131,6 +131,8 @@ async fn backups_and_client_folders_of_all_releases_work() {
         std::fs::remove_dir_all(group.members[0].data()).expect("is removed");
         run(&group, &restore("keys.backup", "recovery.key")).await;
         start_and_check_keys(&mut group).await;
+        let suspended = run_json(&group, "status").await["suspended_clients"].take();
+        assert!(suspended.as_array().is_some_and(|all| all.contains(&json!("client:web"))), "{suspended}");
     }
 }
 
@@ -255,7 +257,6 @@ async fn values_and_rules_of_all_releases_open_and_are_restored() {
         std::fs::remove_dir_all(group.members[0].data()).expect("is removed");
         run(&group, &restore("keys.backup", "recovery.key")).await;
         start_and_check_values_and_rules(&mut group).await;
-        let status = group.run(0, &["status"]).await.text();
-        assert!(status.contains("suspended"), "{status}");
+        commands::run(&group, 0, "key delete kept", Exit::NeedsApproval).await;
     }
 }

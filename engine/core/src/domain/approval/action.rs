@@ -6,7 +6,7 @@
 use crate::domain::{
     ApprovalRule, Certification, ClientChange, ClientRole, Fingerprint, GroupId, GroupOption, KeyDefaults,
     LoginMethod, ManagementChange, MemberId, Name, NewClient, ObjectId, OperatorRole, OperatorScope,
-    PartitionChange, PartitionId, Role, RuleScope, ServingRole,
+    PartitionChange, PartitionId, Principal, Role, RuleScope, ServingRole,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -56,6 +56,8 @@ pub enum GuardedAction {
     SetRule(RuleScope, Option<ApprovalRule>),
     /// Makes these the group's recovery keys.
     SetRecoveryKeys(BTreeSet<Fingerprint>),
+    /// Resumes a client after a restore, or with None all clients.
+    ResumeClients(Option<Principal>),
 }
 
 impl GuardedAction {
@@ -76,6 +78,7 @@ impl GuardedAction {
             M::RemoveOperator(name) => Self::RemoveOperator(name),
             M::SetOperatorScope(name, scope) => Self::SetOperatorScope(name, scope),
             M::SetApprovalRule(scope, rule) => Self::SetRule(scope, rule),
+            M::ResumeClients(client) => Self::ResumeClients(client),
             M::Client(_, ClientChange::SetKeys(KeyDefaults::Protected) | ClientChange::Connected(_))
             | M::SetLogin { method: LoginMethod::Pin, .. }
             | M::CreateHostConfig { .. }

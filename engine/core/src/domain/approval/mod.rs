@@ -45,7 +45,8 @@ pub struct ApprovalRule {
 pub struct ApprovalRules {
     /// Those that are enforced.
     pub active: BTreeMap<RuleScope, ApprovalRule>,
-    /// Those that the group had before its restore, until each is set again or reset.
+    /// Those that a restore has set aside, because its recovery key could not approve. Each stays until it is set again
+    /// or reset.
     pub suspended: BTreeMap<RuleScope, ApprovalRule>,
 }
 

@@ -53,6 +53,8 @@ impl fmt::Display for GuardedAction {
             Self::ReplaceClient(name, key) => write!(f, "give the client '{name}' the TLS key {key}"),
             Self::LoginByCertificate(name) => write!(f, "let the client '{name}' log in without a PIN"),
             Self::ReadableKeys(name) => write!(f, "let the client '{name}' fetch the keys that it creates"),
+            Self::ResumeClients(Some(client)) => write!(f, "resume {client} as it was before the restore"),
+            Self::ResumeClients(None) => write!(f, "resume all clients as they were before the restore"),
             Self::AddOperator(name, key, role) => {
                 write!(f, "add the operator '{name}' with {role}, and the TLS key {key}")
             }

@@ -80,6 +80,8 @@ pub enum ManagementChange {
     SetApprovalRule(RuleScope, Option<ApprovalRule>),
     /// Records what has become of the machine of a removed member.
     DeclareMachine(MemberId, crate::domain::MachineState),
+    /// Ends the suspension with which a restore has left a client, or with None all clients.
+    ResumeClients(Option<Principal>),
 }
 
 /// What a new TLS key is for. The order of the variants is the log format.
@@ -137,6 +139,7 @@ impl ManagementChange {
             Self::Certify(_, _, purpose) => purpose.label(),
             Self::Client(_, change) => change.label(),
             Self::RevokeOldKeys(_) => "client set --revoke-old-keys",
+            Self::ResumeClients(_) => "client resume",
         }
     }
 }

@@ -9,7 +9,9 @@ use super::places::SingleMember;
 use super::redundancy::{NextLoss, Quorum, serving};
 use super::risks::Risks;
 use super::vacancies::Vacancy;
-use super::{causes, certificates, dependent_applications, lock, machines, printable, scrubs, standing};
+use super::{
+    causes, certificates, dependent_applications, lock, machines, printable, restores, scrubs, standing,
+};
 use crate::Verdict;
 use keyraft_client::clock::{UnixMillis, wrong_clocks};
 use keyraft_client::domain::{IsolatedService, VirtualAddress};
@@ -59,12 +61,7 @@ pub fn assess<'a>(
 
     let mut notes = [risks.lock.as_ref().map(lock::notes).unwrap_or_default(), notes(status, &rows)].concat();
     notes.extend(singles.iter().map(SingleMember::warning).chain(vacancies.iter().map(Vacancy::note)));
-    notes.extend(risks.approval_rules.suspended.iter().map(|(scope, rule)| {
-        format!(
-            "the restore has suspended the approval rule of {scope} ({rule}), so one operator can do \
-             everything: run 'keyraft approval set' or 'keyraft approval reset'"
-        )
-    }));
+    notes.extend(restores::notes(status, risks));
     notes.extend(dependents.iter().map(dependent_applications::warning));
     notes.extend([dependencies.notes(), certificate_notes, scrub_notes, machine_notes].concat());
 
@@ -85,7 +82,7 @@ pub fn assess<'a>(
     } else {
         problems.extend(findings(status, &rows, risks));
         problems.extend(risks.standing.iter().flat_map(|standing| standing::problems(status, standing)));
-        problems.extend([damage, not_final].concat());
+        problems.extend([damage, not_final].concat().into_iter().chain(restores::problems(status)));
         let due = risks.lock.iter().flat_map(lock::due);
         problems.extend(due.map(|step| Cause::Ceremony(step.clone()).finding(None, step)));
         problems.extend([expired, dependencies.problems(status.smk.is_rotating())].concat());
@@ -103,7 +100,7 @@ pub fn assess<'a>(
     };
     Assessment {
         verdict,
-        summary,
+        summary: summary + &restores::summary_suffix(status),
         problems,
         notes,
         can_change: Quorum::of(&rows).missing_reason(status).is_none() && !is_copy && unconfirmed.is_none(),

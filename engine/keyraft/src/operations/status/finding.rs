@@ -20,6 +20,8 @@ pub enum Cause {
     Copy(usize),
     ProcessIsCopy,
     Conflict,
+    /// With its address.
+    FormerMember(String),
     NoPrimary,
     Unconfirmed,
     TokenFailed,
@@ -53,6 +55,7 @@ impl Cause {
             Self::Copy(_) => Event::CopyRefused,
             Self::ProcessIsCopy => Event::ProcessIsCopy,
             Self::Conflict => Event::HistoryConflict,
+            Self::FormerMember(_) => Event::OtherEpochRuns,
             Self::NoPrimary => Event::PrimaryUnknown,
             Self::TokenFailed => Event::TokenFailed,
             Self::LeftInSync => Event::LeftInSync,

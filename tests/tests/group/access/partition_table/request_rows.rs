@@ -232,6 +232,7 @@ fn changes() -> Vec<(C, Row)> {
         C::Certify(..) => [(C::Certify(none(), Fingerprint([0; 32]), Certification::ReplaceOperator), TRIES)];
         C::Client(..) => [(C::Client(none(), ClientChange::SetKeys(KeyDefaults::Readable)), TRIES)];
         C::RevokeOldKeys(_) => [(C::RevokeOldKeys(none()), TRIES)];
+        C::ResumeClients(_) => [(C::ResumeClients(None), MANAGES)];
         C::ForgetMember(_) => [(C::ForgetMember(MemberId(99)), TRIES)];
         C::DeclareMachine(..) => [(C::DeclareMachine(MemberId(99), MachineState::Off), TRIES)];
         C::Partition(..) => within(of_partition, |change| C::Partition(new(), change));
