@@ -24,6 +24,9 @@ impl Admitted<'_> {
         } else if let Answer::Operator { reply, .. } = answer {
             self.restrict_objects(&mut reply.answer);
             self.withhold_guarded_keys(&mut reply.answer);
+            if let (Some(call), SlotAnswer::Values(values)) = (&self.operator_call, &mut reply.answer) {
+                call.withhold_earlier_changes(state, &self.who, values);
+            }
         }
         if let Some(limit) = &self.limit {
             self.restrict_to_limit(limit, answer);

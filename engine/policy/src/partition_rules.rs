@@ -11,8 +11,10 @@ use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT,
     CKR_TOKEN_WRITE_PROTECTED,
 };
-use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal};
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotRequest};
+use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal, Revision};
+use keyraft_protocol::{
+    ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotRequest, ValueAnswer, ValueCall,
+};
 use keyraft_state::{PartitionRejection, Rejection, State};
 
 /// Who may make a call.
@@ -33,6 +35,8 @@ pub(crate) struct PartitionAccess {
     /// The one among them that it changes or deletes.
     changed: Option<ObjectId>,
     has_foreign_session_object: bool,
+    /// The revision after which it asks for changes.
+    watches_after: Option<Revision>,
 }
 
 impl PartitionAccess {
@@ -44,6 +48,7 @@ impl PartitionAccess {
             objects: [None; 2],
             changed: None,
             has_foreign_session_object: false,
+            watches_after: None,
         }
     }
 
@@ -83,7 +88,12 @@ impl PartitionAccess {
             }
             SlotRequest::Manage(_) => Self { needs: Needs::Operator, ..user },
             SlotRequest::Values(call) if call.is_write() => Self { needs: officer, ..user },
-            SlotRequest::Values(_) => user,
+            SlotRequest::Values(call) => match &**call {
+                ValueCall::Changes { after, .. } => {
+                    Self { watches_after: after.as_ref().map(|at| at.revision), ..user }
+                }
+                ValueCall::Write { .. } | ValueCall::Get { .. } | ValueCall::List { .. } => user,
+            },
         }
     }
 
@@ -147,6 +157,17 @@ impl PartitionAccess {
         })
     }
 
+    /// Ends a watch that would show a change from before the caller's access, such as a password that was replaced for
+    /// that reason. Leaving the change out would break the promise that a watch misses nothing.
+    pub fn withhold_earlier_changes(&self, state: &State, who: &Principal, answer: &mut ValueAnswer) {
+        if let (Some(after), ValueAnswer::Changes(page)) = (self.watches_after, &*answer) {
+            let since = state.revision_at(state.access_since(who, self.partition));
+            if page.changes.iter().any(|change| change.revision <= since) {
+                *answer = ValueAnswer::TooOld(after);
+            }
+        }
+    }
+
     /// Takes out of an answer whatever belongs to another partition, whichever code has made it. This also ends calls
     /// during which the grant was revoked or the key was moved.
     pub fn restrict(&self, state: &State, who: &Principal, answer: &mut SlotAnswer) -> ApiResult<()> {
@@ -172,7 +193,7 @@ impl PartitionAccess {
                 moved.for_each(|new| (new.record, new.warnings) = (None, Vec::new()));
             }
             // Values are looked up by partition, and a watch reports those that have left it since.
-            SlotAnswer::Values(_) => {}
+            SlotAnswer::Values(values) => self.withhold_earlier_changes(state, who, values),
             SlotAnswer::Done
             | SlotAnswer::Info(_)
             | SlotAnswer::Ticket(_)

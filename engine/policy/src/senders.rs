@@ -5,6 +5,7 @@
 //! one state: with two reads, a read-only operator that is removed in between would pass as a full one. What a client
 //! may see of the answer is fixed at the same moment, for the same reason.
 
+use crate::partition_rules::PartitionAccess;
 use crate::{Caller, operator_limits};
 use keyraft_core::domain::{Certification, ManagementChange, Principal};
 use keyraft_protocol::{
@@ -23,6 +24,8 @@ pub struct Admitted<'a> {
     /// True for an operator's call in a partition with an approval rule.
     pub(crate) is_guarded: bool,
     id: Option<Change>,
+    /// What an operator with a certificate asks of a slot. Only this member knows that operator's name.
+    pub(crate) operator_call: Option<PartitionAccess>,
 }
 
 impl Admitted<'_> {
@@ -86,6 +89,12 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
     let who = caller.principal();
     let limit = check_limit(state, caller, request)?;
     let is_guarded = check_guarded(state, caller, request)?;
+    let operator_call = match (caller, &*request) {
+        (Caller::Operator(..), ClientRequest::Operator(call)) => {
+            Some(PartitionAccess::new(call.at.partition, &call.request))
+        }
+        _ => None,
+    };
     match (caller, request) {
         (_, ClientRequest::Approval(call)) => {
             if let ApprovalCall::Cancel(_, by) = &mut **call {
@@ -99,7 +108,7 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
         }
         _ => {}
     }
-    Ok(Admitted { caller, who, is_read_only, limit, is_guarded, id })
+    Ok(Admitted { caller, who, is_read_only, limit, is_guarded, id, operator_call })
 }
 
 /// True if the caller's certificate is no longer listed after this request.

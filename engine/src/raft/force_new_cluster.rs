@@ -123,7 +123,11 @@ impl SurvivingLog {
             state.begin_as_restored(&self.state, now);
         }
         let no_random = |error| ConsensusError::stopped(format!("the system has no random bytes: {error}"));
-        state.skip_random_ids(getrandom::u64().map_err(no_random)?, getrandom::u32().map_err(no_random)?);
+        state.skip_random_ids(
+            now,
+            getrandom::u64().map_err(no_random)?,
+            getrandom::u32().map_err(no_random)?,
+        );
         let nodes = BTreeMap::from([(me.0, EmptyNode {})]);
         let voters = openraft::Membership::new(vec![BTreeSet::from([me.0])], nodes)
             .map_err(|error| ConsensusError::Settings(error.to_string()))?;

@@ -225,6 +225,7 @@ pub struct State {
     applications: Applications,
     clients: access::clients::Clients,
     suspension: Arc<access::suspension::Suspension>,
+    admissions: access::admissions::Admissions,
     pins: access::partition_pins::PartitionPins,
     kmip_authorities: access::kmip_authority::KmipAuthorities,
 

@@ -6,7 +6,7 @@ use super::revocations::is_made_but_not_final;
 use super::run::{Check, Checked, Life};
 use super::script::Step;
 use super::site::block_on;
-use super::state::{Change, Client, Key, Permissions, Place};
+use super::state::{Change, Client, Key, Permissions, Place, State};
 use super::view::{Values, encrypt, pin};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ClientRole, Feature, KeyAlgorithm};
@@ -138,6 +138,12 @@ impl Life<'_> {
             name => (Client::Application, name.into()),
         };
         let command = role.map_or("revoke".into(), |role| format!("grant --role {role}"));
+        let lacks_grant =
+            |state: &State| state.partitions.get(partition).is_none_or(|it| !it.roles.contains_key(&client));
+        let is_new = role.is_some() && self.model.possible().iter().any(|one| lacks_grant(&one.state));
+        if let Some(watch) = self.watches.get_mut(partition) {
+            watch.precedes_grant |= is_new && client == Client::User;
+        }
         let line = format!("client {command} {name} --partition {partition}");
         self.change(at, &line, &Change::SetRole(partition.into(), client, role))
     }

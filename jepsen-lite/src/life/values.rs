@@ -33,6 +33,8 @@ pub struct Watch {
     due: Vec<Write>,
     /// True once a new cluster epoch has begun.
     pub is_foreign: bool,
+    /// True once the user may have been granted the partition anew, and so must not see the changes up to then.
+    pub precedes_grant: bool,
 }
 
 /// Who makes a call, and where.
@@ -330,6 +332,7 @@ impl Life<'_> {
                         page.next.complete_up_to(),
                     );
                 }
+                (Some(Err(ValueError::TooOld(_))), Some(watch)) if watch.precedes_grant && pin.is_some() => {}
                 (Some(Err(ValueError::TooOld(_))), Some(watch)) => {
                     if let Some(keeper) = self.keeper_of_history(&watch, caller.at) {
                         return Check::Watches.fails(format!(
@@ -355,8 +358,16 @@ impl Life<'_> {
         let rows = page.values.into_iter().filter_map(|row| Some((row.name, content_of(&row.data?))));
         let (revision, contents) = (page.revision, rows.collect());
         let since = self.site.now();
-        let watch =
-            Watch { partition, revision, since, generation, contents, due: Vec::new(), is_foreign: false };
+        let watch = Watch {
+            partition,
+            revision,
+            since,
+            generation,
+            contents,
+            due: Vec::new(),
+            is_foreign: false,
+            precedes_grant: false,
+        };
         self.follow(caller.partition, watch, Vec::new(), revision)
     }
 

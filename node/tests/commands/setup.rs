@@ -129,9 +129,7 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
 #[test]
 fn setup_restores_a_group_with_its_rule_and_leaves_no_folder_of_an_approver() {
     let (mut old, mut new, port) = (Member::bare(), Member::bare(), ports::free_port());
-    new.json("recovery-key create --out in");
-    fs::copy(new.path("in/recovery.pem"), old.path("in/recovery.pem")).expect("copies");
-    old.set_up(port, "--new-group --recovery-key in/recovery.pem", 0, "");
+    old.set_up_new_group(port, "--label shop", "");
     let pin = fs::read_to_string(old.path("user-pin")).expect("was written");
     old.json("key create ec:p256 --label kept");
     old.json("client add web --out web");
@@ -143,6 +141,7 @@ fn setup_restores_a_group_with_its_rule_and_leaves_no_folder_of_an_approver() {
     assert_eq!(old.stop(), Some(0));
 
     fs::copy(old.path("keys.backup"), new.path("in/keys.backup")).expect("copies");
+    fs::copy(old.path("in/recovery.key"), new.path("in/recovery.key")).expect("copies");
     new.set_up(port, RESTORE, 0, "client resume");
     for folder in ["client", "restored/client-web"] {
         new.sign_as(folder, &pin).expect("the recovery key has approved the new folder");

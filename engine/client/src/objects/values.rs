@@ -18,13 +18,13 @@ pub enum ValueError {
         /// The revision that the value had. None if it did not exist.
         current: Option<Revision>,
     },
-    /// No member that answers still has the changes after this revision.
+    /// No member that answers still has the changes after this revision, or they precede the caller's access.
     #[error(
-        "the changes after revision {0} are not kept any more: list the values again, and watch from the \
-         revision of that listing"
+        "the changes after revision {0} are not kept any more, or precede this caller's access: list the values \
+         again, and watch from the revision of that listing"
     )]
     TooOld(Revision),
-    /// The revision is from before a restore or a `force-quorum`, or lies in the future.
+    /// The revision is from another group, from before a restore or a `force-quorum`, or lies in the future.
     #[error(
         "revision {0} is not from the present history of this group, which may have been restored: list the \
          values again, and use the revision of that listing"

@@ -87,6 +87,8 @@ pub enum Feature {
     PrivateKeyReports,
     /// A restored group suspends its clients, and remembers the addresses of its former members.
     SuspendedClients,
+    /// Each group has a range of revisions of its own, and knows since when a caller has access.
+    OwnRevisions,
 }
 
 impl Feature {
@@ -117,7 +119,7 @@ impl Feature {
             | Self::Formation => 8,
             Self::Finality | Self::Leases => 9,
             Self::Retirements | Self::PrivateKeyReports => 9,
-            Self::SuspendedClients => 9,
+            Self::SuspendedClients | Self::OwnRevisions => 9,
         })
     }
 }

@@ -43,3 +43,10 @@ pub const FORMER_MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
 pub const OTHER_EPOCH_LIFETIME: Duration = Duration::from_secs(20);
 /// The suspended clients that the status names.
 pub const SUSPENDED_NAMED_MAX: usize = 20;
+/// Where the revisions of a new group begin: above those of earlier releases, and below the microseconds of 2005, so that
+/// a restore can continue with the time.
+pub const FIRST_REVISIONS: std::ops::Range<u64> = 1 << 46..1 << 50;
+/// A restore takes a clock for no later than this many microseconds, in 2112, so that revisions stay exact in JSON.
+pub const REVISION_TIME_MAX: u64 = 1 << 52;
+/// The revisions that a restore skips at most if its clock is behind. As microseconds, that is 72 minutes.
+pub const REVISION_GAP_MAX: u64 = 1 << 32;

@@ -3,7 +3,7 @@
 use super::examples::recovery_key;
 use super::{options, own_process};
 use doc_group::{ports, root};
-use keyraft::{ClientRole, ConnectOptions, Group, Member, MemberOptions, Peers, Verdict};
+use keyraft::{ClientRole, ConnectOptions, Error, Group, Member, MemberOptions, Peers, Verdict};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -99,7 +99,7 @@ async fn options_that_have_formed_a_group_restore_it() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let ([a, b], peers, mut members) = formed(dir.path()).await;
     for is_one_call in [true, false] {
-        for (member, name) in members.iter().zip(["a", "b"]) {
+        for (member, name) in members.into_iter().zip(["a", "b"]) {
             member.stop().await;
             std::fs::remove_dir_all(dir.path().join(name)).expect("deletes");
         }
@@ -133,4 +133,18 @@ async fn restore_beside_a_running_peer_is_named_on_both_sides() {
     let status = restored.group().admin().status().await.expect("answers");
     assert_eq!(status.verdict, Verdict::Degraded);
     assert!(status.problems.iter().any(|problem| problem.code == Some("KR1014")), "{status:?}");
+}
+
+#[tokio::test]
+async fn revision_of_another_group_is_refused() {
+    let ((_one, first), (_other, second)) = (super::one_member().await, super::one_member().await);
+    let [first, second] = [&first, &second].map(|member| member.group().values());
+    for (from, to) in [(&first, &second), (&second, &first)] {
+        let foreign = from.put("k", "v").await.expect("puts");
+        for _ in 0..20 {
+            to.put("other", "v").await.expect("puts");
+        }
+        let watch = to.watch("k", foreign).await;
+        assert!(matches!(watch, Err(Error::ForeignRevision(_))), "{watch:?}");
+    }
 }

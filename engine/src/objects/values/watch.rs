@@ -85,13 +85,13 @@ impl Objects {
             .read_view(partition, |view, live| {
                 let state = &live.state;
                 let found = after.map_or(Ok(Default::default()), |Position { revision, name }| {
-                    match state.index_of(*revision) {
+                    // No group has revision 0, and it precedes those of all.
+                    match state.index_of(*revision).or((revision.0 == 0).then_some(LogIndex(0))) {
                         Some(index) if index <= state.applied() => {
                             let events =
                                 events_after((view, state), partition, prefix, (index, name.as_deref()));
                             events.ok_or(ValueAnswer::TooOld(*revision))
                         }
-                        None if !state.has_restored_revisions() => Err(ValueAnswer::TooOld(*revision)),
                         _ => Err(ValueAnswer::Foreign(*revision)),
                     }
                 });

@@ -98,6 +98,9 @@ impl State {
     pub(crate) fn list_client(&mut self, name: ApplicationName, tls: Fingerprint) -> Applied {
         let is_new = !self.applications.contains(&name);
         let effects = self.applications.add(name.clone(), tls)?;
+        if is_new {
+            self.record_admission(Principal::of_application(&name));
+        }
         if is_new && self.supports(Feature::ClientRecords) {
             self.details_mut(&name).keys = Some(KeyDefaults::Protected);
         }

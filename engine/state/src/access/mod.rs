@@ -1,5 +1,6 @@
 //! How applications and operators reach the group.
 
+pub(crate) mod admissions; // since when a caller has had its access
 pub(crate) mod applications; // applications with a certificate
 pub(crate) mod authority; // rotation of the CA
 pub(crate) mod certification; // new TLS keys of clients and operators

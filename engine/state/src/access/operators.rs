@@ -69,6 +69,7 @@ impl State {
             self.access.read_only_operators.insert(name.clone());
         }
         self.set_limit(name.clone(), limit);
+        self.record_admission(Principal::of_operator(&name));
         self.access.operators.insert(name, tls);
         Ok(Effects { group_data_changed: true, ..Effects::default() })
     }
@@ -80,6 +81,11 @@ impl State {
         let limit = self.limit_of(scope)?;
         if limit.is_some() && self.operator_limit(&name).is_none() {
             self.revoke_what_was_prepared_by(&name);
+        }
+        if let Some(OperatorLimit::Partitions(before)) = self.operator_limit(&name)
+            && !matches!(&limit, Some(OperatorLimit::Partitions(after)) if after.is_subset(before))
+        {
+            self.record_admission(Principal::of_operator(&name));
         }
         self.set_limit(name, limit);
         Ok(())
@@ -107,6 +113,7 @@ impl State {
         let revoked = self.access.operators.remove(&name);
         self.retire_tls_keys(revoked);
         self.forget_suspended_operator(&name);
+        self.forget_admission(&Principal::of_operator(&name));
         self.revoke_what_was_prepared_by(&name);
         self.set_limit(name, None);
         Ok(())

@@ -21,6 +21,7 @@ use std::fmt;
 /// What the state has gained since level 7. A new field stays empty until the group has its feature.
 struct NewerParts {
     history: History,
+    admissions: crate::access::admissions::Admissions,
     suspension: std::sync::Arc<crate::access::suspension::Suspension>,
     former_members: std::sync::Arc<crate::members::restore::FormerMembers>,
     approvals: std::sync::Arc<crate::approvals::Approvals>,
@@ -39,13 +40,15 @@ struct NewerParts {
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
-    10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members
+    10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
+    15 => admissions
 });
 
 impl NewerParts {
     fn of(state: &State) -> Self {
         Self {
             history: state.history.clone(),
+            admissions: state.admissions.clone(),
             suspension: state.suspension.clone(),
             former_members: state.former_members.clone(),
             approvals: state.approvals.clone(),
@@ -66,6 +69,7 @@ impl NewerParts {
         let deleted;
         Self {
             history: state.history,
+            admissions: state.admissions,
             suspension: state.suspension,
             former_members: state.former_members,
             approvals: state.approvals,
@@ -109,7 +113,7 @@ macro_rules! released_parts {
 released_parts! {
     State {
         feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _, recovery: _, recorded_uses: _,
-        suspension: _, former_members: _,
+        suspension: _, former_members: _, admissions: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         approvals: _, operator_limits: _, tombstones: _, finality: _,

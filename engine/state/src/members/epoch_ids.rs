@@ -2,6 +2,7 @@
 //! may be wrong, so only chance keeps their ids apart.
 
 use crate::State;
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Feature;
 use keyraft_core::limits::{
     NARROW_GAP_MIN, NARROW_HANDLES_END, PARTITION_GAP_DIVISOR, PARTITION_ID_MAX, WIDE_GAP_MAX,
@@ -9,10 +10,10 @@ use keyraft_core::limits::{
 use keyraft_core::mutant::{self, Mutant};
 
 impl State {
-    /// Skips a random number of object ids, partition ids and revisions. The ids still grow, which the count of the keys
-    /// that a backup lacks relies on.
-    pub fn skip_random_ids(&mut self, for_objects: u64, for_partitions: u32) {
-        self.restart_revisions(for_objects);
+    /// Skips a random number of object ids and partition ids, and restarts the revisions. The ids still grow, which the
+    /// count of the keys that a backup lacks relies on.
+    pub fn skip_random_ids(&mut self, now: UnixMillis, for_objects: u64, for_partitions: u32) {
+        self.restart_revisions(now, for_objects);
         if mutant::is_on(Mutant::TrustObjectIds) {
             return;
         }
@@ -56,7 +57,7 @@ mod tests {
         let after = |level, random: u32| {
             let mut state = group_of_three();
             state.feature_level = level;
-            state.skip_random_ids(random.into(), random);
+            state.skip_random_ids(UnixMillis(0), random.into(), random);
             (state.next_object, state.partitions.last.0)
         };
         let [one, other] = [1000, u32::MAX].map(|random| after(Feature::Partitions.level(), random));

@@ -43,6 +43,7 @@ impl State {
         check_smk(&smk)?;
         self.upgrade_alone(info.release.newest_level);
         self.group = Some(Group { id: group, epoch, label, authority });
+        self.choose_own_revisions();
         self.options = options;
         self.set_isolated_service(index, options.isolated_service);
         self.smks.insert(smk.generation, smk);

@@ -15,10 +15,13 @@ use keyraft_core::domain::{
     ClusterEpoch, ContentKey, Feature, Generation, LogIndex, ManagementChange, ObjectClass, ObjectId,
     PartitionChange, PartitionId, Revision, ValueOutcome,
 };
-use keyraft_core::limits::{VALUE_BUCKETS, WIDE_GAP_MAX};
+use keyraft_core::limits::{
+    FIRST_REVISIONS, FORCED_GAP, REVISION_GAP_MAX, REVISION_TIME_MAX, VALUE_BUCKETS, WIDE_GAP_MAX,
+};
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// A put or a delete, as the primary has decided it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,8 +78,7 @@ pub enum DataChange {
 pub(crate) struct Values {
     /// The entry at which revisions begin. Older objects count as written by it.
     first: LogIndex,
-    /// A revision is a log index plus this. Each restore adds a random number, so that two restores of one backup do not
-    /// use the same revisions.
+    /// A revision is a log index plus this. It differs between groups, and between two restores of one backup.
     offset: u64,
     /// The last put or delete in each bucket.
     #[serde(deserialize_with = "shared::map")]
@@ -126,11 +128,6 @@ impl State {
         revision.0.checked_sub(self.values.offset).map(LogIndex).filter(|index| *index >= self.values.first)
     }
 
-    /// True if the revisions before the first one belong to the time before a restore.
-    pub fn has_restored_revisions(&self) -> bool {
-        self.values.offset > 0
-    }
-
     /// The last entry that has changed a data object of a partition otherwise than by a put.
     pub fn last_change_besides_puts(&self, partition: PartitionId) -> LogIndex {
         let Marks { deleted, other, .. } = self.values.marks_of(partition);
@@ -150,27 +147,44 @@ impl State {
         })
     }
 
-    /// Gives all values a revision that no earlier history has used, except by chance.
-    pub(crate) fn restart_revisions(&mut self, random: u64) {
+    /// Gives all values the time in microseconds as their revision. No log grows by a million entries a second, so that is
+    /// above the revisions of every earlier history, also of those that this state knows nothing about. If the clock is
+    /// behind, the revisions still grow from this state's, and chance keeps two restores apart.
+    pub(crate) fn restart_revisions(&mut self, now: UnixMillis, random: u64) {
         if self.supports(Feature::Values) {
-            let offset = self.values.offset + 1 + random % WIDE_GAP_MAX;
-            self.values = Values {
-                first: self.applied,
-                offset,
-                last_write: self.values.last_write,
-                ..Values::default()
+            let (skipped, time) =
+                (self.revision_at(self.applied).0, now.0.saturating_mul(1000).min(REVISION_TIME_MAX));
+            let first = match time > skipped.saturating_sub(FORCED_GAP).max(self.applied.0) {
+                true => time + random % 1000,
+                false => skipped + 1 + random % REVISION_GAP_MAX,
             };
+            self.restart_revisions_at(first - self.applied.0);
+        }
+    }
+
+    fn restart_revisions_at(&mut self, offset: u64) {
+        self.values =
+            Values { first: self.applied, offset, last_write: self.values.last_write, ..Values::default() };
+    }
+
+    /// Puts the first revisions where the group's random id says, so that it recognizes those of another group.
+    pub(crate) fn choose_own_revisions(&mut self) {
+        if let Some(group) = self.group().filter(|_| self.supports(Feature::OwnRevisions)) {
+            let Range { start, end } = FIRST_REVISIONS;
+            self.values.offset = start + u64::from_be_bytes(group.id.0) % (end - start);
         }
     }
 
     /// Begins the revisions of a group that has just got the feature.
     pub(crate) fn begin_revisions(&mut self) {
         self.values.first = self.applied;
+        self.choose_own_revisions();
         let data = self.objects().filter(|(_, row)| row.class == ObjectClass::Data);
         self.values.last_write = data.map(|(_, row)| row.index).max().unwrap_or_default();
         // It may have been restored from a backup of a lower level. Its object ids are all that is random in such a state.
         if self.group().is_some_and(|group| group.epoch > ClusterEpoch(1)) {
-            self.restart_revisions(self.next_object.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            let random = self.next_object.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            self.restart_revisions_at(self.values.offset + 1 + random % WIDE_GAP_MAX);
         }
     }
 

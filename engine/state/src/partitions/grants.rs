@@ -27,6 +27,11 @@ impl Grants {
         }
     }
 
+    /// The entry that has granted a client its access to a partition.
+    pub(crate) fn since(&self, client: &Principal, partition: PartitionId) -> LogIndex {
+        self.0.get(client).and_then(|roles| roles.get(&partition)).map_or(LogIndex(0), |(since, _)| *since)
+    }
+
     /// A client's roles, the oldest grant first.
     pub fn of(&self, client: &Principal) -> Vec<(PartitionId, ClientRole)> {
         let mut roles: Vec<_> = self.roles(client).into_iter().collect();

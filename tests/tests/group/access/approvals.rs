@@ -178,7 +178,7 @@ async fn recovery_key_is_the_way_out_and_a_restore_keeps_the_rule() {
     assert_eq!(run_json(&group, "status").await["suspended_clients"], json!([]));
     let request = ask(&group, SIGN).await;
     for who in ["ann-2", "bob-2"] {
-        approve(&group, who, &request).await;
+        self::approve(&group, who, &request).await;
     }
     run_json(&group, SIGN).await;
     let steps = ask(&group, "recovery-key add foreign.pem").await["steps"].to_string();

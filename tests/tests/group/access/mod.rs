@@ -1,6 +1,6 @@
 //! Who may do what, and what an attacker finds.
 
-mod approvals; // commands that need several operators
+pub(crate) mod approvals; // commands that need several operators
 pub(crate) mod audit; // the audit log
 mod audit_find; // recorded uses, and the logs of all members
 mod certificates; // rotation of the CA, and renewal

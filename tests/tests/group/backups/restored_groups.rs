@@ -130,3 +130,16 @@ async fn both_sides_name_the_conflict_while_former_members_run() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn revisions_grow_through_restores_of_one_backup() {
+    let mut group = Group::form_recoverable(&[Embedded]).await;
+    let put = async |group: &Group| run_json(group, "value put lock --in so-pin").await["revision"].as_u64();
+    let mut revisions = vec![put(&group).await];
+    run_json(&group, "backup create keys.backup").await;
+    for _ in 0..4 {
+        restore_in_place(&mut group).await;
+        revisions.push(put(&group).await);
+    }
+    assert!(revisions[0].is_some() && revisions.is_sorted_by(|a, b| a < b), "{revisions:?}");
+}

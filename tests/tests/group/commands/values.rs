@@ -287,3 +287,44 @@ async fn data_objects_from_before_an_upgrade_become_values() {
         put(&group, &format!("old --if-revision {}", listing["values"][0]["revision"]), b"second").await;
     assert_eq!(next(&mut lines).await, format!("{revision} put old"));
 }
+
+#[tokio::test]
+async fn watch_shows_nothing_from_before_the_callers_access() {
+    let group = Group::form(&[Embedded]).await;
+    set_user_pin(&group).await;
+    let before = "partition create other
+        operator add moved --out moved --partition other
+        client add granted --out granted --partition other
+        client add again --out again
+        client add always --out always";
+    crate::access::approvals::run_all(&group, "", before, Exit::Done).await;
+    let start = put(&group, "other", b"x").await;
+    run_json(&group, "client revoke again --partition default").await;
+    put(&group, "db/password", b"replaced").await;
+    put(&group, "db/password", b"present").await;
+    let after = "operator add added --out added
+        operator set moved --whole-group
+        client add new --out new
+        client grant granted --partition default --role user
+        client grant again --partition default --role user";
+    crate::access::approvals::run_all(&group, "", after, Exit::Done).await;
+
+    for operator in ["added", "moved"] {
+        let line = format!("--operator {operator} value watch db/ --after {start} --with-data --json");
+        assert!(!run(&group, 0, &line, Exit::RevisionUnavailable).await.contains("db/password"));
+    }
+    for client in ["new", "granted", "again"] {
+        let values = connect(&group, client, "default");
+        let refused = values.watch("db/", keyraft::Revision::from(start)).await;
+        assert!(matches!(refused, Err(Error::RevisionTooOld(_))), "{client}: {refused:?}");
+        let listed = values.list("db/").await.expect("lists").revision;
+        let mut watch = values.watch("db/", listed).await.expect("watches");
+        let revision = put(&group, "db/later", b"x").await;
+        assert_eq!(u64::from(watch.recv().await.expect("gets it").revision), revision);
+    }
+    let mut watch = connect(&group, "always", "default")
+        .watch("db/", keyraft::Revision::from(start))
+        .await
+        .expect("watches");
+    assert_eq!(watch.recv().await.expect("has had access").name, "db/password");
+}

@@ -14,8 +14,8 @@ pub mod member_row; // a member with its report
 pub mod member_state; // whether a member is in sync, and why not
 pub mod places; // host configurations that depend on one member
 pub mod redundancy; // the fault tolerance of a group
-pub mod restores; // suspended clients and rules, and former members
-mod risks; // what endangers applications although all members are in sync
+mod restores; // suspended clients and rules, and former members
+pub mod risks; // what endangers applications although all members are in sync
 pub mod scrubs; // damage that members have found
 pub mod standing; // what the primary has just confirmed
 pub mod vacancies; // the places of former members

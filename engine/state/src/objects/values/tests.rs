@@ -95,11 +95,31 @@ fn each_restore_has_revisions_of_its_own() {
     let (written, old) = (state.applied(), state.revision_at(state.applied()));
     let [one, other] = [5, 1 << 30].map(|random| {
         let mut next = state.survived_by(MemberId(1), info("one"), LogIndex(99)).expect("is a member");
-        next.skip_random_ids(random, 0);
-        assert_eq!((next.index_of(old), next.has_restored_revisions()), (None, true));
+        next.skip_random_ids(UnixMillis(0), random, 0);
+        assert_eq!(next.index_of(old), None);
         next.revision_at(written)
     });
     assert!(old < one && one < other);
+}
+
+#[test]
+fn revisions_grow_through_restores_of_any_earlier_backup() {
+    let restore = |backup: &State, seconds: u64, random| {
+        let at = LogIndex(backup.applied().0 + FORCED_GAP);
+        let mut next = backup.survived_by(MemberId(1), info("one"), at).expect("is a member");
+        next.skip_random_ids(UnixMillis(1_800_000_000_000 + 1000 * seconds), random, 0);
+        next
+    };
+    let newest = |state: &State, entries| state.revision_at(LogIndex(state.applied().0 + entries));
+    let first = restore(&group(), 0, u64::MAX);
+    let second = restore(&first, 1, u64::MAX);
+    let third = restore(&group(), 2, 0);
+    assert!(newest(&first, 900_000) < newest(&second, 0) && newest(&second, 900_000) < newest(&third, 0));
+    let mut behind = third.clone();
+    behind.skip_random_ids(UnixMillis(0), 0, 0);
+    assert!(newest(&third, 0) < newest(&behind, 0));
+    behind.skip_random_ids(UnixMillis(u64::MAX), u64::MAX, 0);
+    assert!(newest(&behind, 1 << 40).0 < 1 << 53);
 }
 
 #[test]
@@ -110,7 +130,7 @@ fn older_group_has_no_values_and_its_state_does_not_change() {
     let result = FinalizationResult::Done { holders: BTreeSet::new(), excluded: BTreeMap::new() };
     let finalizations = vec![Finalization { request: request_context(1, 1, 1, 0).id, result }];
     apply(&mut state, Command::Finalize { finalizations });
-    state.skip_random_ids(5, 5);
+    state.skip_random_ids(UnixMillis(5), 5, 5);
     assert_eq!(state.values, Values::default());
 }
 
