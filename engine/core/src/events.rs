@@ -269,7 +269,7 @@ events! {
     GenerationRetired = "2003";
     /// This member has removed a retired generation from its token and its data directory.
     GenerationDestroyed = "2004";
-    /// A step of a rotation failed, and is tried again.
+    /// A step in the rotation of the SMK or of a key ring failed, and is tried again.
     RotationDelayed = "2005";
     /// A public key or a new generation in the store has a wrong MAC, and is not used.
     RotationRecordAltered = "2006";

@@ -226,7 +226,8 @@ impl KeyRing {
         call(&self.0, |ring| ring.versions()).await
     }
 
-    /// Deletes the versions whose number is lower than this one, so that their ciphertexts cannot be decrypted.
+    /// Deletes the versions whose number is lower than this one, so that their ciphertexts cannot be decrypted. It waits
+    /// until nobody can still encrypt with them.
     /// See [`blocking::KeyRing::retire_below`].
     ///
     /// ```

@@ -69,13 +69,6 @@ impl KeyVersion {
     pub(crate) fn label(self, ring_id: &str) -> String {
         format!("{ring_id}/{self}")
     }
-
-    /// None unless [`KeyVersion::label`] returns exactly this label.
-    pub(crate) fn of_label(ring_id: &str, label: &str) -> Option<Self> {
-        let (number, random) = label.strip_prefix(ring_id)?.strip_prefix("/v")?.split_once('-')?;
-        let version = Self::new(number.parse().ok()?, u64::from_str_radix(random, 16).ok()?);
-        (version.label(ring_id) == label).then_some(version)
-    }
 }
 
 impl fmt::Display for KeyVersion {

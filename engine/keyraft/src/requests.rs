@@ -51,6 +51,12 @@ impl Call {
         Self { is_outermost: outer.is_none(), _stays_on_thread: PhantomData }
     }
 
+    /// Sleeps, without using up the timeout of the present call.
+    pub fn pause(time: Duration) {
+        std::thread::sleep(time);
+        CURRENT.set(CURRENT.get().map(|progress| Progress { began: progress.began + time, ..progress }));
+    }
+
     /// Gives each further request of the present call a timeout of its own.
     pub fn end_shared_timeout() {
         CURRENT.set(None);

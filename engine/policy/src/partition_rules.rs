@@ -58,6 +58,7 @@ impl PartitionAccess {
         let officer = Needs::Role(ClientRole::Officer);
         match request {
             SlotRequest::Partitions => Self { needs: Needs::Nothing, ..user },
+            SlotRequest::AwaitMembers => Self { needs: officer, ..user },
             SlotRequest::Info
             | SlotRequest::Login { .. }
             | SlotRequest::Renew

@@ -157,6 +157,6 @@ fn guarded_call(partition: PartitionId, request: &SlotRequest) -> Option<Guarded
         R::Read(_) | R::ReadAhead { .. } | R::ReadValue(_) => None,
         R::Info | R::Login { .. } | R::Renew | R::Find { .. } | R::Random { .. } | R::Reseal { .. } => None,
         R::Partitions | R::Values(_) | R::Manage(K::Restore(..) | K::ListFingerprints(_)) => None,
-        R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_)) => None,
+        R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_)) | R::AwaitMembers => None,
     }
 }

@@ -97,6 +97,8 @@ pub enum MemberRequest {
     Envelope(keyraft_core::domain::ContentKey),
     /// Asks this member to apply the log up to an entry, and to store that. The answer is Acknowledged.
     StoreApplied(LogIndex),
+    /// Gives the primary the encryptions that the sender has counted. The answer is Acknowledged. Needs feature level 9.
+    CountUses(keyraft_core::domain::UseCounts),
 }
 
 /// The kinds of Raft requests.

@@ -45,6 +45,7 @@ impl MemberRequest {
             R::ScrubStatus => (Scrubs, true),
             R::Envelope(_) => (Scrubs, false),
             R::StoreApplied(_) => (Finality, false),
+            R::CountUses(_) => (KeyUses, false),
         };
         MemberRequestInfo { feature, works_in_conflict }
     }

@@ -380,6 +380,7 @@ fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
         R::Manage(K::ListLocks(_)) => LockedGroups,
         R::Manage(K::ListFingerprints(_)) => Fingerprints,
         R::Values(_) => Values,
+        R::AwaitMembers => KeyUses,
     };
     let row = row(feature, Route::Here, request.in_doubt());
     RequestInfo { works_during_upgrade: matches!(request, R::Partitions), ..row }

@@ -322,6 +322,8 @@ pub enum SlotRequest {
     ReadValue(ObjectId),
     /// Stores, deletes, reads or watches values.
     Values(Box<ValueCall>),
+    /// Succeeds once no member can use keys without what was acknowledged before. Needs feature level 9.
+    AwaitMembers,
 }
 
 impl SlotRequest {
@@ -355,6 +357,7 @@ impl SlotRequest {
             | Self::Wrap { .. }
             | Self::Reseal { .. }
             | Self::Partitions
+            | Self::AwaitMembers
             | Self::Manage(
                 KeyManagement::ListProtected(_)
                 | KeyManagement::ListDeleted(_)
@@ -405,6 +408,7 @@ impl SlotRequest {
             | Self::Destroy { .. }
             | Self::Reseal { .. }
             | Self::Partitions
+            | Self::AwaitMembers
             | Self::Manage(_)
             | Self::Values(_)
             | Self::Random { .. } => None,

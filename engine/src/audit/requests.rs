@@ -291,6 +291,7 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
         }
         SlotRequest::Info
         | SlotRequest::Partitions
+        | SlotRequest::AwaitMembers
         | SlotRequest::Manage(
             KeyManagement::ListProtected(_)
             | KeyManagement::ListDeleted(_)

@@ -41,6 +41,7 @@ calls! {
         Ask::CommitJoin(join, token.map(Box::new)), Got::JoinCommitted(member) => member;
     compare(index: LogIndex) -> Comparison: Ask::Compare(index), Got::Compared(comparison) => comparison;
     conflict(what: ConflictRequest) -> ConflictAnswer: Ask::Conflict(what), Got::Conflict(answer) => answer;
+    count_uses(counts: keyraft_core::domain::UseCounts) -> (): Ask::CountUses(counts), Got::Acknowledged => ();
     delegate(call: SlotCall) -> Answer: Ask::Delegate(Box::new(call)), Got::Forwarded(answer) => *answer;
     dependents() -> Vec<DependentApplication>: Ask::DependentApplications, Got::DependentApplications(all) => all;
     failed_lookups() -> Vec<keyraft_protocol::FailedLookup>: Ask::FailedLookups, Got::FailedLookups(rows) => rows;

@@ -20,3 +20,10 @@ pub async fn point(name: &str) {
 /// Does nothing without the feature `test-hooks`.
 #[cfg(not(feature = "test-hooks"))]
 pub async fn point(_name: &str) {}
+
+/// True if the file `$KEYRAFT_PAUSE_DIR/NAME` exists. Never without the feature `test-hooks`.
+pub fn is_set(name: &str) -> bool {
+    cfg!(feature = "test-hooks")
+        && std::env::var_os("KEYRAFT_PAUSE_DIR")
+            .is_some_and(|dir| std::path::Path::new(&dir).join(name).exists())
+}

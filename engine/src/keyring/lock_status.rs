@@ -46,11 +46,14 @@ pub(crate) fn lock_status(state: &State, now: UnixMillis) -> Option<LockStatus> 
     }
 
     let age = lock.installed.map(|installed| installed.0.abs_diff(now.0));
-    status.rotation_due = lock.is_exposed
-        || age.zip(state.options().smk_rotation.millis()).is_some_and(|(age, max)| age >= max);
-    if status.rotation_due {
-        let why =
-            if lock.is_exposed { "a former member may have it" } else { "it is older than smk_rotation" };
+    let is_old = age.zip(state.options().smk_rotation.millis()).is_some_and(|(age, max)| age >= max);
+    let causes = [
+        (lock.is_exposed, "a former member may have it"),
+        (is_old, "it is older than smk_rotation"),
+        (state.is_locked_smk_used_up(), "one of its generations has reached the limit of its encryptions"),
+    ];
+    if let Some((_, why)) = causes.into_iter().find(|(applies, _)| *applies) {
+        status.rotation_due = true;
         status.due.push(format!(
             "a rotation of the locked SMK is due, because {why}: run 'keyraft ceremony request --rotate'"
         ));

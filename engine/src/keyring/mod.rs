@@ -6,6 +6,7 @@ mod generations; // the generations that requests use
 mod lock_status; // whether a locked group keeps its promise (pure)
 mod retirements; // records the labels that keys leave
 mod smk_status; // the generations in `status` (pure)
+mod use_samples; // how often keys encrypt
 mod waiting; // waits until a generation is imported
 
 pub(crate) use dependencies::find_dependencies;
@@ -46,6 +47,8 @@ pub(crate) struct Keyring {
     /// Limits the log lines about records that may be forged.
     #[new(default)]
     altered_records: LogThrottle<String>,
+    #[new(default)]
+    pub uses: use_samples::UseSamples,
 }
 
 impl Keyring {
@@ -166,6 +169,7 @@ impl Keyring {
     /// Encrypts an object's content.
     pub fn seal_content(&self, name: ContentKey, content: &EnvelopeContent) -> ApiResult<Envelope> {
         let (key, nonce) = (self.envelope_key(name.generation)?, random_bytes().map_err(internal)?);
+        self.uses.count_envelope(name.generation);
         envelope::seal(&key, self.cx.group, name, content, nonce).map_err(internal)
     }
 }

@@ -1,12 +1,13 @@
 //! C_SetAttributeValue, and compare-and-set.
 
+use super::key_rings::version_of;
 use super::{Objects, SlotError, SlotResult};
 use crate::context::{rejection_failure, unexpected};
 use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
-    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, Feature, ObjectId, Version,
-    WrapAlgorithm,
+    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, Feature, ObjectId,
+    PartitionId, Version, WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{may_change, may_touch};
@@ -116,6 +117,20 @@ impl Objects {
         }
     }
 
+    /// Takes a usage from a key, as an operator would. Runs at the primary.
+    pub(super) async fn remove_usage(
+        &self,
+        partition: PartitionId,
+        object: ObjectId,
+        usage: A,
+    ) -> ApiResult<()> {
+        let change = Change { request: self.cx.own_request()?, watermark: 0 };
+        let (attributes, permit) =
+            ([(usage, AttributeValue::Bool(false))].into(), self.operator_permit(partition)?);
+        let until = self.cx.clock.now() + limits::OVERALL;
+        self.set_object_attributes(change, object, &attributes, &permit, until).await.map(drop)
+    }
+
     /// Records that a locked key has an unlocked copy in another group. Runs at the primary.
     pub async fn mark_was_unlocked(&self, change: Change, object: ObjectId, until: Instant) -> ApiResult<()> {
         let request = self.keyring.request_context(change.request, change.watermark, &object)?;
@@ -206,6 +221,9 @@ impl Objects {
         let command = if differs {
             Command::CompareFailed { request, object, version: name.version }
         } else {
+            if version_of(&before).is_some_and(|version| version_of(&content.record) != Some(version)) {
+                self.prevent_fallback(permit.partition(), object, false).await?;
+            }
             let generation =
                 self.cx.run_until(swap.until, Box::pin(self.keyring.writable_generation())).await?;
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };

@@ -5,7 +5,8 @@ use crate::context::token_failure;
 use crate::virtual_slot::inputs;
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{
-    ContentKey, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, PartitionId, UseKind, is_slow_signature,
+    ContentKey, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, Parameters, PartitionId, UseKind,
+    is_slow_signature,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{KeyUsage, may_use, may_wrap};
@@ -157,7 +158,11 @@ impl Objects {
         match key {
             KeyRef::Object(object) => {
                 let (traits, used) = self.known_key(*object, version.ok_or_else(|| usage.unknown())?)?;
-                Ok((used, check(&traits)?))
+                let pace = check(&traits)?;
+                if usage == KeyUsage::Encrypt && matches!(mechanism.parameters, Parameters::Gcm { .. }) {
+                    self.keyring.uses.count_version(*object, || self.version_by_label(*object).is_some());
+                }
+                Ok((used, pace))
             }
             KeyRef::Session { name, sealed } => {
                 let opened = self.open_session_object(*name, sealed.as_deref(), usage.bad_handle())?;

@@ -76,8 +76,11 @@ impl Objects {
         let ids = match self.cx.repeated(&context)? {
             Some(state) => self.created(self.wait_finished(context.id, state).await?)?,
             None => {
-                let kept = kept?;
+                let mut kept = kept?;
                 self.cx.run_until(until, Box::pin(self.check_not_restored(&kept))).await?;
+                for (_, content) in &mut kept {
+                    Box::pin(self.prevent_restored_fallback(partition, &mut content.record)).await?;
+                }
                 let (source, to) = (ObjectSource::Kept(kept), Destination::new(permit));
                 self.create_and_replicate(context, &source, &to, until).await?
             }
@@ -114,6 +117,7 @@ impl Objects {
         tasks.spawn(self.clone().age_kept_objects());
         tasks.spawn(self.clone().erase_unused_envelopes());
         tasks.spawn(self.clone().expire_streams());
+        tasks.spawn(self.clone().report_uses());
         tasks.spawn(self.clone().maintain_values());
     }
 

@@ -19,12 +19,14 @@ mod key_comparison; // compares objects without a token (pure)
 mod key_identity; // fingerprints, and whether a key exists
 mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
+mod key_rings; // what members do for key rings
 mod kmip; // what only the calls of KMIP clients need
 mod permits; // asks for the permit of a call
 mod replication; // replicates new objects
 mod source; // how objects are created (pure)
 mod stream_table; // the limits and lifetimes of streams (pure)
 mod streams; // operations that are too long for one call
+mod use_counts; // reports how often keys have encrypted
 mod values; // values by name
 
 pub(crate) use replication::Destination;
@@ -262,6 +264,7 @@ impl Objects {
             SlotRequest::Values(request) => {
                 self.slot_values(call, request, permit, until).boxed().await.map(SlotAnswer::Values)
             }
+            SlotRequest::AwaitMembers => self.await_members().boxed().await.map(|()| SlotAnswer::Done),
             SlotRequest::Random { bytes } => self.slot_random(*bytes, permit).await,
             SlotRequest::Reseal { name, sealed } => {
                 Box::pin(self.rotation.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)
@@ -389,6 +392,7 @@ impl Objects {
         self.keyring.check_decodable(&content)?;
         let key = self.keyring.envelope_key(generation)?;
         let nonce = random_bytes().map_err(internal)?;
+        self.keyring.uses.count_envelope(generation);
         let sealed =
             sealed::seal((generation, &key), self.cx.group, name, &content, nonce).map_err(internal)?;
         self.session_objects.lock().keep(name, generation, content);

@@ -111,7 +111,7 @@ impl Dispatcher {
 
     /// Executes a call to the virtual slot at the right member. `by` is set to the member that executed it.
     pub(super) async fn slot_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
-        if matches!(call.request, SlotRequest::Partitions) {
+        if matches!(call.request, SlotRequest::Partitions | SlotRequest::AwaitMembers) {
             return self.objects.slot_here(&call).await;
         }
         if call.is_to_member_slot() {
@@ -206,7 +206,10 @@ impl Dispatcher {
                 let removed = propose(Command::RemoveClient { name }).await;
                 self.primary.wait_until_final(removed).await
             }
-            ClientRequest::Management(request) => self.access.execute_management(*request, id).await,
+            ClientRequest::Management(request) => {
+                self.objects.prevent_fallback_by_move(&request).boxed().await?;
+                self.access.execute_management(*request, id).await
+            }
             ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,
             ClientRequest::Clients => self.access.clients().await,
             ClientRequest::SetWeight { member, weight } => {

@@ -132,6 +132,9 @@ impl Dispatcher {
             MemberRequest::Envelope(name) => {
                 MemberAnswer::Envelope(self.scrubber.envelope_for_repair(name).await?)
             }
+            MemberRequest::CountUses(counts) => {
+                self.objects.count_uses(counts).boxed().await.map(|()| MemberAnswer::Acknowledged)?
+            }
             MemberRequest::Roster => MemberAnswer::Roster(self.cx.roster()),
             MemberRequest::HealthReport => {
                 MemberAnswer::HealthReport(Box::new(self.diagnostics.health_report()))

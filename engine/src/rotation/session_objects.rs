@@ -57,6 +57,7 @@ impl Rotation {
             }
         }
         let (key, nonce) = (self.keyring.envelope_key(generation)?, random_bytes().map_err(internal)?);
+        self.keyring.uses.count_envelope(generation);
         sealed::seal((generation, &key), self.cx.group, name, &content, nonce).map_err(internal)
     }
 }

@@ -216,6 +216,7 @@ pub struct State {
     tombstones: objects::tombstones::Tombstones,
     retirements: retirements::Retirements,
     erasure: Erasure,
+    key_uses: std::sync::Arc<smk::key_uses::KeyUses>,
     backups: objects::backups::Backups,
     values: objects::values::Values,
 

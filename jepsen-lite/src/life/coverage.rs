@@ -72,7 +72,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (USES, &["key csr", "kms-plugin"]),
     (READS, &["key-ring show", "recovery-key list"]),
     (NO_GROUP, &["copy-module"]),
-    (DrawnIfReal, &["key-ring create", "key-ring rotate"]),
+    (DrawnIfReal, &["key-ring create", "key-ring retire", "key-ring rotate"]),
     (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),
     (
         ROUTES,
@@ -220,7 +220,7 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         | R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_) | K::ListFingerprints(_)) => {
             READS
         }
-        R::Stream { .. } => DrawnIfReal,
+        R::Stream { .. } | R::AwaitMembers => DrawnIfReal,
         R::Renew | R::Random { .. } | R::Reseal { .. } => USES,
         R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => OFFICER,
     }

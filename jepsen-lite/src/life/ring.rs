@@ -86,6 +86,9 @@ impl Life<'_> {
             // A call that retires several versions may stop between them, which the model cannot express.
             ("retire", &[oldest, next, ..]) if oldest < next => {
                 let retire = |life: &mut Self| {
+                    if serial % 2 == 1 {
+                        return life.command(at, &format!("key-ring retire {NAME} --below {next}")).map(drop);
+                    }
                     let retired = life.ring.open(&sockets).and_then(|ring| ring.retire_below(next));
                     retired.map(drop).map_err(as_command_error)
                 };

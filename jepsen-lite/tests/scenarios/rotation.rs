@@ -1,10 +1,15 @@
 //! The rotation of the SMK: under load, with crashes and absent members, and on a schedule.
 
 use crate::harness::*;
-use keyraft_core::domain::{Generation, GroupOption, RotationInterval, RotationReason};
+use cryptoki_sys::CKM_AES_GCM;
+use keyraft_client::objects::create_request;
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, Attributes, Generation, GroupOption, Mechanism, ObjectId,
+    Parameters, RotationInterval, RotationReason, UseKind,
+};
 use keyraft_core::limits::*;
 use keyraft_engine::member::data_dir;
-use keyraft_protocol::ClientRequest;
+use keyraft_protocol::{ClientRequest, Persistence, SlotRequest};
 use std::time::Duration;
 
 /// In the order in which a rotation reaches them, so that one rotation is interrupted at all of them.
@@ -104,5 +109,75 @@ fn scheduled_rotation_begins_one_interval_after_the_last() {
             Duration::from_millis(at.0.checked_sub(due).expect("is not early")),
             ..=ROTATION_CHECK_INTERVAL,
         );
+    });
+}
+
+/// After this, a key is used up by 32 encryptions.
+fn inflate_uses(group: &mut Group) {
+    group.hold_at("uses.inflated");
+    restart_all(group);
+}
+
+fn restart_all(group: &mut Group) {
+    group.advance(3 * USE_REPORT_PAUSE);
+    (0..3).for_each(|member| group.kill(member));
+    (0..3).for_each(|member| group.start(member));
+    group.wait_in_sync();
+}
+
+/// All members take turns.
+fn encrypt_with_gcm(group: &mut Group, key: ObjectId, count: usize) {
+    for turn in 0..count {
+        let parameters = Parameters::Gcm { iv: vec![7; 12], aad: Vec::new(), tag_bits: 128 };
+        let (objects, gcm) =
+            (group.socket(turn % 3).objects(), Mechanism { number: CKM_AES_GCM, parameters });
+        group
+            .run(async move { objects.use_key(key, UseKind::Encrypt, gcm, secret(BLOCK)).await })
+            .expect("encrypts");
+    }
+    group.advance(3 * USE_REPORT_PAUSE);
+}
+
+#[test]
+fn key_ring_rotates_once_when_all_members_together_have_used_up_its_version() {
+    scenario(3, |group| {
+        let ring = Attributes::from([(A::ID, V::Bytes(b"key-ring/orders".into()))]);
+        let first = labelled("key-ring/orders/v1-0000000000000000").into_iter().chain(ring.clone()).collect();
+        let objects = group.socket(0).objects().protecting(true);
+        let first =
+            group.run(async move { objects.create(&AES, &first).await }).expect("is created").remove(0);
+        inflate_uses(group);
+        encrypt_with_gcm(group, first.object, 31);
+        assert_eq!(group.find(0, ring.clone()), Ok(vec![first.object]));
+        restart_all(group);
+        encrypt_with_gcm(group, first.object, 9);
+
+        let objects = group.socket(0).objects();
+        let (versions, protected) = group
+            .run(async move { (objects.list(&ring, 9).await.expect("lists").0, objects.protected().await) });
+        let [_, second] = &versions[..] else { panic!("{versions:?}") };
+        assert!(second.bytes(A::LABEL).is_some_and(|label| label.starts_with(b"key-ring/orders/v2-")));
+        assert!(protected.expect("lists").contains(&second.object) && second.algorithm == first.algorithm);
+        for flag in [A::PRIVATE, A::SENSITIVE, A::EXTRACTABLE, A::ENCRYPT, A::DECRYPT, A::WRAP, A::SIGN] {
+            assert_eq!(second.attributes.get(&flag), first.attributes.get(&flag), "{flag}");
+        }
+    });
+}
+
+#[test]
+fn generation_rotates_when_session_keys_have_used_up_its_envelope_key() {
+    scenario(3, |group| {
+        inflate_uses(group);
+        for (count, expected) in [(30, 1), (2, 2)] {
+            for turn in 0..count {
+                let mut request = create_request(change_id(1), &AES, &labelled("session")).expect("is valid");
+                if let SlotRequest::Create { keep, .. } = &mut request {
+                    *keep = Persistence::Session;
+                }
+                group.call(turn % 3, operator_call(request)).expect("is created");
+            }
+            group.advance(3 * USE_REPORT_PAUSE);
+            assert_generations(group, &[expected]);
+        }
     });
 }

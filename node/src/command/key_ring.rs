@@ -22,6 +22,15 @@ pub enum KeyRingCommand {
     },
     /// Add a version, which encrypts from now on. Earlier versions still decrypt
     Rotate(RingName),
+    /// Delete the versions below a number, once nobody can still encrypt with them. Their data no longer decrypts
+    Retire {
+        /// The ring.
+        #[command(flatten)]
+        ring: RingName,
+        /// The number of the oldest version to keep
+        #[arg(long, value_name = "NUMBER")]
+        below: u32,
+    },
     /// Show the versions of a key ring
     Show(RingName),
 }
@@ -41,11 +50,20 @@ impl Action for KeyRingCommand {
     const EXAMPLES: &[&str] = &[
         "key-ring create orders --protect",
         "key-ring rotate orders",
+        "key-ring retire orders --below 2",
         "key-ring show orders --partition shop",
     ];
 
+    fn question(&self) -> Option<String> {
+        let Self::Retire { ring, below } = self else { return None };
+        Some(format!("deletes the versions of '{}' below {below}, which their ciphertexts need", ring.name))
+    }
+
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let (Self::Create { ring: place, .. } | Self::Rotate(place) | Self::Show(place)) = self;
+        let (Self::Create { ring: place, .. }
+        | Self::Retire { ring: place, .. }
+        | Self::Rotate(place)
+        | Self::Show(place)) = self;
         let name = &place.name;
         // A missing partition gets the message and the exit code that it has in all commands.
         client.in_partition(&place.partition).await?;
@@ -63,18 +81,27 @@ impl Action for KeyRingCommand {
                 ring.rotate().await?;
                 (ring, true)
             }
+            (Self::Retire { below, .. }, Ok(ring)) => {
+                ring.retire_below(*below).await?;
+                (ring, false)
+            }
             (Self::Show(_), Ok(ring)) => (ring, false),
         };
-        let versions = output::names(ring.versions().await.map_err(|error| match has_new_key {
+        let not_shown = |error: Error| match has_new_key {
             true => CommandError::from(error).about("the new version exists, but cannot be shown"),
             false => error.into(),
-        })?);
-        let current = versions.last().cloned();
+        };
+        let (current, warning) = match ring.current().await {
+            Err(Error::NotFound(why)) => (None, Some(format!("\nwarning: {why}"))),
+            current => (Some(current.map_err(not_shown)?.to_string()), None),
+        };
+        let versions = output::names(ring.versions().await.map_err(not_shown)?);
         let rows = versions.iter().map(|version| {
             let uses = if Some(version) == current.as_ref() { "encrypts and decrypts" } else { "decrypts" };
             vec![format!("{ID_PREFIX}{name}/{version}"), uses.into()]
         });
         let mut text = table(&["KEY", "USE"], rows);
+        text.extend(warning);
         text.extend(
             has_new_key.then_some("\nNo backup has the new version yet: run 'keyraft backup create'"),
         );
@@ -108,6 +135,7 @@ impl From<Error> for CommandError {
             Error::NotFound(_) => {
                 Self::new(Exit::NotFound, error, "'keyraft key list' shows the existing keys")
             }
+            Error::NotFinal { .. } => Self::new(Exit::NotFinal, error, ""),
             Error::Unavailable(_) => Self::new(Exit::TryAgain, error, "see 'keyraft status'"),
             Error::Undecided(_) => Self::new(
                 Exit::TryAgain,

@@ -113,13 +113,11 @@ fn plugin_follows_rotations_and_never_hides_a_lost_key() {
     }
 
     member.json(&format!("key delete {second}"));
-    member.expect_error("key-ring rotate k8s", 4, "key restore");
-    for (method, bytes) in [("Status", &b""[..]), ("Encrypt", b"x"), ("Decrypt", &new.ciphertext)] {
-        assert!(
-            plugin.failure(method, bytes).message().contains(&format!("key restore {second}")),
-            "{method}"
-        );
+    assert!(member.json("key-ring show k8s")["current"].is_null());
+    for (method, bytes) in [("Status", &b""[..]), ("Encrypt", b"x")] {
+        assert!(plugin.failure(method, bytes).message().contains("only decrypts"), "{method}");
     }
+    assert!(plugin.failure("Decrypt", &new.ciphertext).message().contains(&format!("key restore {second}")));
     member.json(&format!("key delete {}", newest_label(&first)));
     assert_eq!(plugin.failure("Status", b"").code(), Code::NotFound);
     member.expect_error("key-ring create k8s --if-absent", 4, "key restore");

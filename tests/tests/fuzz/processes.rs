@@ -21,6 +21,13 @@ pub fn requests() -> [Request; 9] {
         Request::Client(ClientRequest::RemoveMember(MEMBER).with_new_id(LogIndex(7), 7)),
         Request::Client(ClientRequest::AwaitFinality(LogIndex(7))),
         Request::Member(MemberRequest::StoreApplied(LogIndex(7))),
+        Request::Member(MemberRequest::CountUses(keyraft_core::domain::UseCounts {
+            generations: [(crate::samples::GENERATION, 7)].into(),
+            versions: [(crate::samples::OBJECT, 7)].into(),
+        })),
+        Request::Client(ClientRequest::Slot(
+            keyraft_protocol::SlotCall::new(keyraft_protocol::SlotRequest::AwaitMembers).into(),
+        )),
         Request::Client(ClientRequest::FailedLookups),
         Request::Member(MemberRequest::FailedLookups),
         Request::Client(ClientRequest::OwnList(OwnListRequest::Clients)),

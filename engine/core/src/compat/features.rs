@@ -89,6 +89,8 @@ pub enum Feature {
     SuspendedClients,
     /// Each group has a range of revisions of its own, and knows since when a caller has access.
     OwnRevisions,
+    /// The group counts the encryptions of key rings and envelope keys.
+    KeyUses,
 }
 
 impl Feature {
@@ -120,6 +122,7 @@ impl Feature {
             Self::Finality | Self::Leases => 9,
             Self::Retirements | Self::PrivateKeyReports => 9,
             Self::SuspendedClients | Self::OwnRevisions => 9,
+            Self::KeyUses => 9,
         })
     }
 }

@@ -54,6 +54,7 @@ pub use ids::{
     Version,
 };
 pub use key_fingerprint::{KeyFingerprint, NoFingerprint};
+pub use key_ring::{RING_ID_PREFIX, RingVersion};
 pub use key_state::{KeyState, Tombstone};
 pub use key_types::{
     Curve, HmacHash, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_MAX_BITS,
@@ -87,5 +88,6 @@ pub use quota::{QuotaUsage, Resource, UNLIMITED};
 pub use retirement::{LabelDigest, Retired, Revoked};
 pub use roles::{AutoRecovery, RejoinAttempts, ServingRole};
 pub use rotation::{Recipient, RotationInterval, RotationReason};
+pub use use_counts::UseCounts;
 pub use value::{Revision, ValueOutcome};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

@@ -11,7 +11,7 @@ pub enum RotationReason {
     /// An operator asked for it.
     #[display("requested")]
     Requested,
-    /// The interval of the option `smk_rotation` had passed.
+    /// The interval of the option `smk_rotation` had passed, or the envelope key had encrypted as much as it may.
     #[display("scheduled")]
     Scheduled,
     /// A former member knows the generation before it.

@@ -25,3 +25,13 @@ pub const CEREMONY_LIFE_DEFAULT: Duration = Duration::from_secs(4 * 3600);
 pub const CEREMONY_LIFE_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// Locked SMKs in one ceremony, or in the report of one token.
 pub const LOCKED_SMKS_MAX: usize = 64;
+/// The encryptions after which an envelope key or the version of a key ring is replaced. Random nonces are safe for twice
+/// as many (NIST SP 800-38D, 8.3), which leaves room for the error of the estimate and for delays.
+pub const GCM_USES_MAX: u64 = 1 << 31;
+/// Members count one random encryption in this many, as this many. The estimate of [`GCM_USES_MAX`] then has a standard
+/// deviation of 2 %.
+pub const GCM_USES_PER_SAMPLE: u64 = 1 << 20;
+/// The versions of key rings whose counts a member keeps until the primary has them.
+pub const COUNTED_VERSIONS_MAX: usize = 4096;
+/// The pause after a member has sent counts to the primary, or has failed to.
+pub const USE_REPORT_PAUSE: Duration = Duration::from_secs(1);

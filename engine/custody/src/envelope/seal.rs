@@ -1,8 +1,8 @@
 //! Encryption and decryption. The caller provides the nonce: 12 random bytes, new for each encryption.
 //!
 //! A repeated nonce would let an attacker forge envelopes. Members encrypt under the same key without a common counter,
-//! so nonces are random, which is safe for 2^32 envelopes of one generation. Nothing counts them. The associated data
-//! of objects and of other secrets begin with different labels, so neither opens as the other.
+//! so nonces are random, which is safe for 2^32 envelopes of one generation. The group rotates after half as many. The
+//! associated data of objects and of other secrets begin with different labels, so neither opens as the other.
 
 use super::{EnvelopeError, EnvelopeKey};
 use aes_gcm::aead::{Aead, Payload};

@@ -2,7 +2,7 @@
 
 use super::Group;
 use super::ciphers::check_associated_data;
-use super::ring_keys::{self, RingKeys, Version};
+use super::ring_keys::{self, Listing, RingKeys, Version};
 use crate::error::{Error, fill_random};
 use crate::key_version::HEADER_BYTES;
 use crate::partition::PartitionClient;
@@ -10,8 +10,8 @@ use crate::requests::Call;
 use crate::runtime::Handle;
 use crate::{KeySpec, KeyVersion, Mechanism};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
-use keyraft_client::domain::{Attributes, KeyAlgorithm};
-use keyraft_client::protocol::ApiError;
+use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, KeyAlgorithm};
+use keyraft_client::protocol::{ApiError, SlotRequest};
 use keyraft_client::{limits, run_blocking};
 use std::fmt;
 use std::sync::Arc;
@@ -31,24 +31,24 @@ const ASSOCIATED_DATA_MAX_BYTES: usize = limits::PARAMETER_MAX_BYTES - HEADER_BY
 ///
 /// # Rotate
 ///
-/// Nonces are random, so one version may encrypt at most 2³² messages and data keys, in all programs together. Nothing
-/// counts them: [rotate](KeyRing::rotate) early enough. At 1,000 encryptions a second, that is within 49 days.
+/// Nonces are random, so one version may encrypt at most 2³² messages and data keys, in all programs together. The group
+/// counts them roughly, and adds a version after half as many. You can also [rotate](KeyRing::rotate) at any time.
 ///
 /// A handle decrypts with a new version at once. It encrypts with it at once after its own rotation, and otherwise
 /// within [`KeyRing::REFRESH`], which is 5 seconds. Without a quorum, a ring is opened, encrypts and decrypts wherever
 /// a key is found and used, but only with the versions that those members know.
+///
+/// If the newest version is deleted, the ring does not encrypt until you rotate it or restore that version.
 ///
 /// # Retire old versions
 ///
 /// The group does not know your ciphertexts. It is your duty that none needs a version that you retire:
 ///
 /// 1. Rotate.
-/// 2. Wait for [`KeyRing::REFRESH`], and until your programs have stored what they had encrypted by then. Check that no
-///    member is cut off from the group: it may encrypt with an old version until it is back, even with a retired one.
+/// 2. Wait for [`KeyRing::REFRESH`], and until your programs have stored what they had encrypted by then.
 /// 3. [Rewrap](KeyRing::rewrap) each ciphertext for which [`KeyVersion::of`] is older. Remember the backups of your
 ///    data.
-/// 4. Call [`KeyRing::retire_below`]. A handle that still takes a retired version for the newest changes to the right
-///    one, and its caller notices nothing.
+/// 4. Call [`KeyRing::retire_below`], which waits until nobody can still encrypt with these versions.
 #[derive(Clone)]
 pub struct KeyRing {
     keys: Arc<RingKeys>,
@@ -93,7 +93,10 @@ impl Group {
         for _ in 0..limits::CONDITION_TRIES {
             let listing = keys.search()?;
             if let Some(newest) = listing.versions.last() {
-                self.only_matching_key(newest.key.label(), vec![newest.row.clone()], &spec)?;
+                // A ring whose newest version was deleted still decrypts, and can be rotated.
+                let mut row = newest.row.clone();
+                row.attributes.insert(AttributeType::ENCRYPT, AttributeValue::Bool(true));
+                self.only_matching_key(newest.key.label(), vec![row], &spec)?;
                 return Ok(KeyRing { keys: Arc::new(keys), spec });
             }
             keys.add(&listing, spec.clone())?;
@@ -163,12 +166,21 @@ impl KeyRing {
     /// ```
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`Error::NotFound`] while the newest version is deleted.
     pub fn encrypt(&self, data: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, Error> {
         let _call = Call::begin();
         check_associated_data(associated_data, ASSOCIATED_DATA_MAX_BYTES)?;
-        self.keys.with_retry(self.keys.recent()?, |listing| {
-            let newest = self.keys.newest(listing)?;
+        self.encrypt_with_newest(self.keys.recent()?, data, associated_data)
+    }
+
+    fn encrypt_with_newest(
+        &self,
+        listing: Listing,
+        data: &[u8],
+        associated_data: &[u8],
+    ) -> Result<Vec<u8>, Error> {
+        self.keys.with_retry(listing, |listing| {
+            let newest = self.keys.encrypting(listing)?;
             let header = newest.name.header();
             let body =
                 newest.key.encrypt_with(Mechanism::AesGcm, data, &[&header, associated_data].concat())?;
@@ -224,8 +236,8 @@ impl KeyRing {
         Ok((key, wrapped))
     }
 
-    /// Encrypts the content of a ciphertext again, with the newest version. Data that a rewrapped data key has encrypted
-    /// stays as it is. The content passes through this program's memory, and is wiped there.
+    /// Encrypts the content of a ciphertext again, with the version that the group names as the newest now. Data that a
+    /// rewrapped data key has encrypted stays as it is. The content passes through this program's memory, and is wiped there.
     ///
     /// ```
     /// # doc_group::blocking(|group| {
@@ -237,10 +249,11 @@ impl KeyRing {
     /// ```
     ///
     /// # Errors
-    /// Like [`KeyRing::decrypt`].
+    /// Like [`KeyRing::decrypt`] and [`KeyRing::encrypt`]. [`Error::Unavailable`] without a quorum.
     pub fn rewrap(&self, ciphertext: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, Error> {
         let _call = Call::begin();
-        self.encrypt(&self.decrypt(ciphertext, associated_data)?, associated_data)
+        let content = self.decrypt(ciphertext, associated_data)?;
+        self.encrypt_with_newest(self.keys.confirmed()?, &content, associated_data)
     }
 
     /// Adds a version, which encrypts from then on. Programs that rotate at the same time may share one new version. It is
@@ -256,8 +269,7 @@ impl KeyRing {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] if the ring has 10,000 versions that are not retired. An operator or a member is also refused
-    /// while the newest version is deleted and can be restored.
+    /// [`Error::Refused`] if the ring has 10,000 versions that are not retired.
     pub fn rotate(&self) -> Result<KeyVersion, Error> {
         let _call = Call::begin();
         // Only a version after one that a quorum has confirmed as the newest is known to be later than this call.
@@ -291,10 +303,10 @@ impl KeyRing {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NotFound`] if all versions were deleted.
+    /// [`Error::NotFound`] while the newest version is deleted.
     pub fn current(&self) -> Result<KeyVersion, Error> {
         let _call = Call::begin();
-        self.keys.with_retry(self.keys.search()?, |listing| Ok(self.keys.newest(listing)?.name))
+        self.keys.with_retry(self.keys.search()?, |listing| Ok(self.keys.encrypting(listing)?.name))
     }
 
     /// Asks the group for the versions that decrypt, the oldest first. A member without a quorum names those that it
@@ -320,7 +332,8 @@ impl KeyRing {
     /// Deletes the versions whose number is lower than this one, and returns them. **Their ciphertexts cannot be decrypted
     /// afterwards**, so follow the [steps](KeyRing#retire-old-versions). The newest version always remains.
     ///
-    /// `keyraft key restore` brings a version back only if the partition keeps deleted keys, and not every partition does.
+    /// It first waits until every member knows the newer version, and then for [`KeyRing::REFRESH`], which does not count
+    /// against the timeout. `keyraft key restore` brings a version back for as long as the partition keeps deleted keys.
     ///
     /// ```
     /// # doc_group::blocking(|group| {
@@ -331,19 +344,20 @@ impl KeyRing {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] if the ring has not reached this number, or a version is protected. Versions are deleted one
-    /// by one, the oldest first, so after an error some may be gone. The call can be repeated.
+    /// [`Error::Refused`] if the ring has not reached this number, or a version is protected.
+    /// [`Error::Unavailable`] names a member that is down or cut off, and could still encrypt with these versions. Versions
+    /// are deleted one by one, the oldest first, so after another error some may be gone. The call can be repeated.
     pub fn retire_below(&self, number: u32) -> Result<Vec<KeyVersion>, Error> {
         let _call = Call::begin();
-        let listing = self.keys.search()?;
-        if !listing.is_confirmed {
-            return Err(self.keys.unconfirmed());
-        }
+        let listing = self.keys.confirmed()?;
         let (name, newest) = (self.name(), self.keys.newest(&listing)?.name.number());
         if number > newest {
             return Err(Error::Refused(format!(
                 "version {newest} is the newest of the key ring '{name}', and cannot be retired: rotate first"
             )));
+        }
+        if listing.versions.iter().any(|version| version.name.number() < number) {
+            self.wait_for_other_programs()?;
         }
         let mut retired = Vec::new();
         for version in listing.versions.iter().filter(|version| version.name.number() < number) {
@@ -363,7 +377,22 @@ impl KeyRing {
             }
         }
         retired.dedup();
+        if !retired.is_empty() {
+            self.keys.group.0.confirm_deletion()?;
+        }
         Ok(retired)
+    }
+
+    /// Waits until nobody takes an earlier version for the newest. A member that is behind may start without the others,
+    /// and a program relies on the last search that it has made there.
+    fn wait_for_other_programs(&self) -> Result<(), Error> {
+        run_blocking(self.keys.group.0.objects()?.call(SlotRequest::AwaitMembers)).map_err(|failure| {
+            let message =
+                format!("no version of the key ring '{}' can be retired yet: {failure}", self.name());
+            ApiError { message, ..failure }
+        })?;
+        Call::pause(Self::REFRESH);
+        Ok(())
     }
 
     fn is_protected(&self, version: &Version) -> Result<bool, Error> {

@@ -27,6 +27,13 @@ pub(super) struct Version {
     pub row: ObjectRow,
 }
 
+impl Version {
+    /// False once a later version was deleted.
+    pub fn encrypts(&self) -> bool {
+        self.row.attributes.get(&A::ENCRYPT) == Some(&AttributeValue::Bool(true))
+    }
+}
+
 /// The result of a search.
 #[derive(Clone, Default)]
 pub(super) struct Listing {
@@ -36,11 +43,13 @@ pub(super) struct Listing {
     pub versions: Arc<[Version]>,
     /// False if the member had no quorum, so that versions may be missing.
     pub is_confirmed: bool,
+    /// No version with a lower number may encrypt, whatever a member that is behind knows.
+    lowest_number: u32,
 }
 
 impl Listing {
     fn has_same_versions(&self, other: &Self) -> bool {
-        let identity = |version: &Version| (version.name, version.row.object);
+        let identity = |version: &Version| (version.name, version.row.object, version.encrypts());
         self.versions.iter().map(identity).eq(other.versions.iter().map(identity))
     }
 }
@@ -85,6 +94,13 @@ impl RingKeys {
         self.search_after(&last)
     }
 
+    /// A listing with all versions that were acknowledged before this call.
+    pub fn confirmed(&self) -> Result<Listing, Error> {
+        Some(self.search_after(&self.last())?)
+            .filter(|listing| listing.is_confirmed)
+            .ok_or_else(|| self.unconfirmed())
+    }
+
     /// Asks the group, and reads all labels again.
     pub fn search(&self) -> Result<Listing, Error> {
         self.search_after(&Listing::default())
@@ -92,7 +108,12 @@ impl RingKeys {
 
     fn search_after(&self, last: &Listing) -> Result<Listing, Error> {
         let began = Clock.now();
-        let listing = self.list(last)?;
+        let mut listing = self.list(last)?;
+        let newest = listing.versions.last();
+        let lowest =
+            newest.map_or(0, |newest| newest.name.number().saturating_add((!newest.encrypts()).into()));
+        listing.lowest_number =
+            if listing.is_confirmed { lowest } else { lowest.max(self.last().lowest_number) };
         // A search without a quorum is slow, and must not delay every encryption.
         let until = if listing.is_confirmed { began + REFRESH } else { Clock.now() + REFRESH };
         let mut known = self.known.lock();
@@ -117,7 +138,8 @@ impl RingKeys {
             // A new group at the same address gives the same ids to other keys.
             let newest = Vec::from_iter(last.versions.last().map(|newest| newest.row.object));
             let now = run_blocking(client.read_all(&newest))?.pop().and_then(|row| self.version_of(row));
-            if now.map(|newest| newest.name) == last.versions.last().map(|newest| newest.name) {
+            let identity = |newest: &Version| (newest.name, newest.encrypts());
+            if now.as_ref().map(identity) == last.versions.last().map(identity) {
                 return Ok(Listing { is_confirmed: found.is_confirmed, ..last.clone() });
             }
         }
@@ -128,6 +150,7 @@ impl RingKeys {
             objects: found.objects.into(),
             versions: versions.into(),
             is_confirmed: found.is_confirmed,
+            lowest_number: 0,
         })
     }
 
@@ -151,21 +174,22 @@ impl RingKeys {
         Ok(versions.filter(|(ring, _)| ring.to_string() == self.name).map(|(_, version)| version).max())
     }
 
-    /// Works with a listing, and with a new one as long as a key is not found and the ring has changed. A key can have
-    /// been added, retired, or restored under another object id.
+    /// Works with a listing, and with a new one as long as a key is not found or refuses, and the ring has changed. A key
+    /// can have been added, retired, kept from encrypting, or restored under another object id.
     pub fn with_retry<T>(
         &self,
         mut listing: Listing,
         work: impl Fn(&Listing) -> Result<T, Error>,
     ) -> Result<T, Error> {
         for _ in 0..limits::CONDITION_TRIES {
-            let missing = match work(&listing) {
-                Err(missing @ Error::NotFound(_)) => missing,
+            let error = match work(&listing) {
+                Err(error @ (Error::NotFound(_) | Error::Refused(_))) => error,
                 result => return result,
             };
             let next = self.search()?;
-            if next.has_same_versions(&listing) {
-                return Err(if next.is_confirmed { missing } else { self.unconfirmed() });
+            if next.has_same_versions(&listing) && next.lowest_number == listing.lowest_number {
+                let is_certain = next.is_confirmed || matches!(error, Error::Refused(_));
+                return Err(if is_certain { error } else { self.unconfirmed() });
             }
             listing = next;
         }
@@ -179,18 +203,32 @@ impl RingKeys {
             .ok_or_else(|| Error::NotFound(format!("there is no key ring '{}'", self.name)))
     }
 
+    /// The newest version, unless a later one was deleted: the ring may have been rotated because this one has leaked.
+    pub fn encrypting<'a>(&self, listing: &'a Listing) -> Result<&'a Version, Error> {
+        let newest = self.newest(listing)?;
+        if newest.name.number() >= listing.lowest_number {
+            return Ok(newest);
+        }
+        let (name, earlier) = (&self.name, newest.name);
+        Err(Error::NotFound(format!(
+            "the newest version of the key ring '{name}' was deleted, and {earlier} only decrypts: add a version with \
+             'keyraft key-ring rotate {name}', or bring the deleted one back with 'keyraft key restore'"
+        )))
+    }
+
     /// Generates the version after those of the listing. None if the ring has got another key since then, which the
     /// primary checks.
     pub fn add(&self, listing: &Listing, spec: KeySpec) -> Result<Option<KeyVersion>, Error> {
-        let number = listing.versions.last().map_or(Some(1), |newest| newest.name.number().checked_add(1));
+        // A deleted version keeps its number, or it could be taken for the newest once it is restored.
+        let (deleted, newest) = (self.newest_deleted()?, listing.versions.last().map(|newest| newest.name));
+        let number = newest.max(deleted).map_or(Some(1), |highest| highest.number().checked_add(1));
         let Some(number) = number.filter(|_| listing.versions.len() < VERSIONS_MAX) else {
             let name = &self.name;
             return Err(Error::Refused(format!(
                 "the key ring '{name}' has {VERSIONS_MAX} versions, or the last number: retire some, or use a new ring"
             )));
         };
-        // Once that one is restored, it could be taken for the newest.
-        if let Some(deleted) = self.newest_deleted()?.filter(|deleted| deleted.number() >= number) {
+        if let (Some(deleted), None) = (deleted, newest) {
             if !self.search()?.has_same_versions(listing) {
                 return Ok(None);
             }
@@ -211,6 +249,9 @@ impl RingKeys {
         let created = run_blocking(client.create_together(&new, &condition));
         let (mut known, now) = (self.known.lock(), Clock.now());
         (known.since, known.until) = (now, now);
+        if matches!(created, Ok(Some(_))) {
+            known.listing.lowest_number = number;
+        }
         Ok(created?.map(|_| version))
     }
 

@@ -7,7 +7,8 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use keyraft::blocking::{Group, KeyRing};
 use keyraft::operations::request;
 use keyraft::{ConnectOptions, Error, KeySpec, KeyVersion};
-use keyraft_client::domain::{PartitionChange, PartitionSettings};
+use keyraft_client::clock::Clock;
+use keyraft_client::domain::{AttributeType, AttributeValue, PartitionChange, PartitionSettings};
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::objects::ObjectClient;
 use keyraft_client::protocol::{ClientRequest, typed};
@@ -133,10 +134,12 @@ async fn stale_handles_follow_rotations_retirements_and_restores() {
     assert_eq!(ring.retire_below(1).expect("has nothing to do"), []);
 
     let second = ring.rotate().expect("rotates");
-    let new = ring.rewrap(&old, b"").expect("rewraps");
+    let new = rotator.rewrap(&old, b"").expect("rewraps");
     assert_eq!(KeyVersion::of(&new).expect("has a header"), second);
     assert_eq!(*orders(group).decrypt(&new, b"").expect("decrypts"), b"2 apples");
+    let began = Clock.now();
     assert_eq!(ring.retire_below(2).expect("retires"), [KeyVersion::of(&old).expect("has a header")]);
+    assert!(Clock.now() >= began + KeyRing::REFRESH, "other programs may still take it for the newest");
     assert_eq!(version_of_new_ciphertext(&writer), second);
     assert_missing(&reader, &old);
 
@@ -162,7 +165,9 @@ async fn another_key_with_the_same_number_is_not_taken_for_a_lost_one() {
     let lost = ring.rotate().expect("rotates");
     let ciphertext = ring.encrypt(b"2 apples", b"").expect("encrypts");
     group.find(&format!("key-ring/orders/{lost}")).expect("is an ordinary key").delete().expect("deletes");
-    let successor = orders(group).rotate().expect("rotates");
+    let spec = KeySpec::aes(256).label("key-ring/orders/v2-0000000000000000").id("key-ring/orders");
+    group.generate(spec).expect("generates");
+    let successor = orders(group).current().expect("has a version");
     assert!(successor.number() == lost.number() && successor != lost);
     assert_missing(&ring, &ciphertext);
     assert_eq!(version_of_new_ciphertext(&ring), successor);
@@ -170,6 +175,65 @@ async fn another_key_with_the_same_number_is_not_taken_for_a_lost_one() {
     group.keys().expect("lists").into_iter().for_each(|key| key.delete().expect("deletes"));
     assert!(matches!(ring.encrypt(b"", b""), Err(Error::NotFound(_))));
     assert!(matches!(ring.rotate(), Err(Error::NotFound(_))));
+}
+
+#[tokio::test]
+async fn earlier_version_never_encrypts_because_the_newest_is_gone() {
+    let (dir, member) = one_member().await;
+    let (group, operator) = (member.group().blocking(), operator(dir.path()));
+    let keep =
+        PartitionChange::Set(PartitionSettings { keep_deleted_seconds: Some(3600), ..Default::default() });
+    run_blocking(operator.change_partition(&"default".parse().expect("is a name"), keep)).expect("sets it");
+    let object_of = |version: KeyVersion| {
+        let label = AttributeValue::Bytes(format!("key-ring/orders/{version}").into());
+        run_blocking(operator.find(&[(AttributeType::LABEL, label)].into(), None)).expect("searches").0[0]
+    };
+    let assert_only_decrypts = |ring: &KeyRing| {
+        let result = ring.encrypt(b"", b"");
+        assert!(matches!(&result, Err(Error::NotFound(why)) if why.contains("only decrypts")), "{result:?}");
+    };
+    let (ring, stale) = (orders(group), orders(group));
+    let old = stale.encrypt(b"2 apples", b"").expect("encrypts");
+    let first = object_of(ring.current().expect("has a version"));
+    run_blocking(operator.delete(object_of(ring.rotate().expect("rotates")))).expect("deletes");
+    for handle in [&ring, &stale, &orders(group)] {
+        assert_only_decrypts(handle);
+        assert_eq!(*handle.decrypt(&old, b"").expect("decrypts"), b"2 apples");
+    }
+
+    let third = ring.rotate().expect("rotates");
+    assert_eq!((third.number(), version_of_new_ciphertext(&stale)), (3, third));
+    let renamed = [(AttributeType::LABEL, AttributeValue::Bytes(b"other".into()))].into();
+    run_blocking(operator.set_attributes(object_of(ring.rotate().expect("rotates")), &renamed))
+        .expect("renames");
+    assert_only_decrypts(&orders(group));
+
+    let [earlier, newest] = [(); 2].map(|()| object_of(ring.rotate().expect("rotates")));
+    for object in [first, object_of(third), earlier, newest] {
+        run_blocking(operator.delete(object)).expect("deletes");
+    }
+    run_blocking(operator.restore(&[earlier])).expect("restores");
+    assert_only_decrypts(&ring);
+    run_blocking(operator.restore(&[newest])).expect("restores");
+    assert_eq!(version_of_new_ciphertext(&ring).number(), 5);
+}
+
+#[tokio::test]
+async fn no_version_is_retired_while_a_member_could_still_encrypt_with_it() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let mut members = three_members(dir.path()).await;
+    members[0].group().blocking().admin().set_user_pin("default", "1234-user").expect("sets the PIN");
+    let operator =
+        ConnectOptions::new().member(dir.path().join("a/keyraft.sock")).timeout(Duration::from_secs(8));
+    let rings = [operator.clone().pin("1234-user"), operator]
+        .map(|options| orders(&Group::connect_with(options).expect("has a member")));
+    members.pop().expect("has three").stop().await;
+    let newest = rings[0].rotate().expect("rotates");
+    for ring in &rings {
+        let result = ring.retire_below(newest.number());
+        assert!(matches!(&result, Err(Error::Unavailable(why)) if why.contains("'c'")), "{result:?}");
+        assert_eq!(ring.versions().expect("lists").len(), 2);
+    }
 }
 
 fn rotate_smk(dir: &Path) {
@@ -317,6 +381,7 @@ async fn known_versions_work_without_a_quorum() {
     }
     let unknown = late.decrypt(&hex(RECORDED), b"");
     assert!(matches!(unknown, Err(Error::Unavailable(_))), "the others may have it: {unknown:?}");
+    assert!(matches!(late.rewrap(&old, b""), Err(Error::Unavailable(_))));
     assert!(matches!(late.retire_below(2), Err(Error::Unavailable(_))));
     assert!(matches!(late.rotate(), Err(Error::Unavailable(_) | Error::Undecided(_))));
 }

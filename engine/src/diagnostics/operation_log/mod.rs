@@ -95,7 +95,7 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         KeyRef::Session { .. } => None,
     };
     let (kind, object) = match request {
-        SlotRequest::Info | SlotRequest::Partitions => (Kind::Info, None),
+        SlotRequest::Info | SlotRequest::Partitions | SlotRequest::AwaitMembers => (Kind::Info, None),
         SlotRequest::Manage(
             KeyManagement::ListProtected(_)
             | KeyManagement::ListDeleted(_)

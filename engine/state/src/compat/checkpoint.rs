@@ -28,6 +28,7 @@ struct NewerParts {
     operator_limits: crate::access::operators::OperatorLimits,
     recorded_uses: crate::partitions::recorded_uses::RecordedUses,
     erasure: Erasure,
+    key_uses: std::sync::Arc<crate::smk::key_uses::KeyUses>,
     tombstones: Tombstones,
     retirements: crate::retirements::Retirements,
     values: Values,
@@ -41,7 +42,7 @@ keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
-    15 => admissions
+    15 => admissions, 16 => key_uses
 });
 
 impl NewerParts {
@@ -55,6 +56,7 @@ impl NewerParts {
             operator_limits: state.operator_limits.clone(),
             recorded_uses: state.recorded_uses.clone(),
             erasure: state.erasure.clone(),
+            key_uses: state.key_uses.clone(),
             tombstones: state.tombstones.clone(),
             retirements: state.retirements.clone(),
             values: state.values.clone(),
@@ -76,6 +78,7 @@ impl NewerParts {
             operator_limits: state.operator_limits,
             recorded_uses: state.recorded_uses,
             erasure: state.erasure,
+            key_uses: state.key_uses,
             tombstones: state.tombstones,
             retirements: state.retirements,
             values: state.values,
@@ -116,7 +119,7 @@ released_parts! {
         suspension: _, former_members: _, admissions: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
-        approvals: _, operator_limits: _, tombstones: _, finality: _,
+        approvals: _, operator_limits: _, tombstones: _, finality: _, key_uses: _,
         access: Access {
             changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
         },

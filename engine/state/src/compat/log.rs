@@ -207,6 +207,7 @@ impl RotationChange {
             | Self::Retire(_)
             | Self::StartSchedule(_) => Base,
             Self::SetRecoveryKeys(_) => RecoveryKeys,
+            Self::CountUses(_) => KeyUses,
         }
     }
 }

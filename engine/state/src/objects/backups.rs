@@ -17,7 +17,7 @@ pub(crate) struct Backups {
     newer_keys: u64,
     /// The first id of each existing object that was restored.
     #[serde(deserialize_with = "shared::map")]
-    origins: OrdMap<ObjectId, ObjectId>,
+    pub origins: OrdMap<ObjectId, ObjectId>,
 }
 
 impl State {

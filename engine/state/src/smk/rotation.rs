@@ -149,6 +149,9 @@ impl State {
         if self.has_new_clone_recipient() {
             return Some(RotationReason::NewToken);
         }
+        if self.is_generation_used_up() {
+            return Some(RotationReason::Scheduled);
+        }
         // A start far in the future comes from a wrong clock, and must not suspend the schedule.
         let elapsed = self.rotation.schedule_start?.0.abs_diff(now.0);
         (elapsed >= self.options.smk_rotation.millis()?).then_some(RotationReason::Scheduled)
@@ -211,6 +214,7 @@ impl State {
                 Ok(Effects { group_data_changed: true, ..Effects::default() })
             }
             RotationChange::SetRecoveryKeys(change) => self.set_recovery_keys(*change),
+            RotationChange::CountUses(counts) => self.count_uses(counts),
             RotationChange::StartSchedule(at) => {
                 self.rotation.schedule_start.get_or_insert(at);
                 Ok(Effects::default())

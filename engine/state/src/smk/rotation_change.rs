@@ -4,6 +4,7 @@ use crate::RecoveryChange;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     CloningKey, ContentKey, Envelope, Generation, MemberId, Recipient, RecoveryCopy, RotationReason,
+    UseCounts,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -47,6 +48,9 @@ pub enum RotationChange {
     /// Names other recovery keys. No other entry does.
     #[display("SetRecoveryKeys")]
     SetRecoveryKeys(Box<RecoveryChange>),
+    /// Adds the encryptions that a member has counted.
+    #[display("CountUses")]
+    CountUses(UseCounts),
 }
 
 /// A new generation. Nothing in it is encrypted under an older one.

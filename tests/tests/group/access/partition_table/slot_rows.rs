@@ -208,6 +208,7 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
                 (S::Values(call.into()), row)
             })
         };
+        S::AwaitMembers => [(S::AwaitMembers, changes(Yes))];
         S::Random { .. } => [(S::Random { bytes: 8 }, uses(Yes))];
         S::Use { .. } => [
             (encrypt(&keys.aes), uses(Code(CKR_KEY_HANDLE_INVALID))),

@@ -1,0 +1,215 @@
+//! What members do for key rings, whichever interface a caller uses. A ring's versions are ordinary keys, and its
+//! newest one encrypts if it has CKA_ENCRYPT. So a version loses that before it can become the newest again.
+
+use super::{Objects, by_operator};
+use crate::context::{calls, internal};
+use crate::transport::random_bytes;
+use cryptoki_sys::CKM_AES_KEY_GEN;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ManagementChange,
+    Mechanism, MemberId, ObjectClass, ObjectId, PartitionChange, PartitionId, RingVersion,
+};
+use keyraft_core::limits;
+use keyraft_policy::object_flags::FLAGS;
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind,
+    ManagementRequest, Persistence, RetryAdvice, SlotAnswer, SlotRequest,
+};
+use keyraft_state::SyncState;
+use std::collections::BTreeSet;
+
+/// The flags that only a token sets, or that only the security officer may.
+const NOT_INHERITED: [A; 4] = [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE, A::TRUSTED];
+
+pub(super) fn version_of(record: &AttributeRecord) -> Option<RingVersion> {
+    RingVersion::of(record.algorithm, &record.attributes)
+}
+
+/// The template of a version that is like its predecessor.
+fn successor_template(predecessor: &AttributeRecord, bits: u16, next: &RingVersion) -> Attributes {
+    let mut template = predecessor.attributes.clone();
+    template.retain(|name, _| FLAGS.contains(name) && !NOT_INHERITED.contains(name));
+    template.extend([
+        (A::TOKEN, V::Bool(true)),
+        (A::VALUE_LEN, V::Number(u64::from(bits / 8))),
+        (A::LABEL, V::Bytes(next.label().into())),
+        (A::ID, V::Bytes(next.id().into())),
+    ]);
+    template
+}
+
+/// The objects with the CKA_ID of a ring.
+struct Ring {
+    objects: BTreeSet<ObjectId>,
+    /// Those that are versions, the oldest first.
+    versions: BTreeSet<(RingVersion, ObjectId)>,
+}
+
+impl Objects {
+    /// The version that an object is if it also has the ring's CKA_ID. This decrypts nothing.
+    pub(super) fn version_by_label(&self, object: ObjectId) -> Option<RingVersion> {
+        let entry = self.index.entry(object)?;
+        RingVersion::of_label(entry.algorithm, &entry.label)
+    }
+
+    async fn ring_of(&self, partition: PartitionId, version: &RingVersion) -> ApiResult<Ring> {
+        self.quorum.wait_read_index_with_retry().await?;
+        let template = [(A::ID, V::Bytes(version.id().into()))].into();
+        let page = self.cx.state.read(|state| {
+            let is_active = |id| state.content_in(partition, id).is_some();
+            self.index.search(&template, true, None, state.content_count(), is_active)
+        });
+        let versions = page.objects.iter().filter_map(|id| Some((self.version_by_label(*id)?, *id)));
+        let versions = versions.filter(|(other, _)| other.ring == version.ring).collect();
+        Ok(Ring { objects: page.objects.into_iter().collect(), versions })
+    }
+
+    /// Precedes the deletion of an object, and any other change after which it is no version of its ring. Older versions
+    /// count too, because the newer ones may be deleted at the same time.
+    pub(super) fn prevent_fallback(
+        &self,
+        partition: PartitionId,
+        object: ObjectId,
+        is_forced: bool,
+    ) -> BoxFuture<'_, ApiResult<()>> {
+        let prevent = async move {
+            let is_refused = !is_forced && self.cx.state.read(|state| state.placement(object).protected);
+            let name = self.cx.active_content(partition, object).filter(|_| !is_refused);
+            // A damaged envelope must not keep its object from being deleted.
+            let record = name.and_then(|name| self.keyring.record(name).ok());
+            let Some(version) = record.as_ref().and_then(version_of) else { return Ok(()) };
+            let Ring { versions, .. } = self.ring_of(partition, &version).await?;
+            let Some((earlier, id)) = versions.iter().rfind(|(other, _)| *other < version) else {
+                return Ok(());
+            };
+            if self.index.entry(*id).is_none_or(|entry| !entry.flags.is_set(A::ENCRYPT)) {
+                return Ok(());
+            }
+            let is_newest = versions.last().is_some_and(|(_, newest)| *newest == object);
+            match self.remove_usage(partition, *id, A::ENCRYPT).await {
+                Err(failure) if failure.retry_advice() != RetryAdvice::Fail => Err(failure),
+                Err(failure) if is_newest && !failure.is_not_found() => {
+                    let text = format!(
+                        "'{}' is the newest version of its key ring, and '{}' would encrypt again, because it cannot \
+                         be changed ({failure}): run 'keyraft key-ring rotate {}' first",
+                        version.label(),
+                        earlier.label(),
+                        version.ring
+                    );
+                    Err(ApiError::new(FailureKind::Refused, text))
+                }
+                _ => Ok(()),
+            }
+        };
+        prevent.boxed()
+    }
+
+    /// The same before a request that moves objects to another partition.
+    pub async fn prevent_fallback_by_move(&self, request: &ManagementRequest) -> ApiResult<()> {
+        let ManagementRequest::Change { change: ManagementChange::Partition(from, change), .. } = request
+        else {
+            return Ok(());
+        };
+        let PartitionChange::Move(objects, to) = change else { return Ok(()) };
+        let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
+        // Any other request is refused, or changes nothing.
+        let Some((from, _)) = id_of(from).zip(id_of(to)).filter(|(from, to)| from != to) else {
+            return Ok(());
+        };
+        for object in objects.iter().take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+            self.prevent_fallback(from, *object, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes CKA_ENCRYPT from a version that is restored as the newest of its ring while a later one stays deleted.
+    pub(super) async fn prevent_restored_fallback(
+        &self,
+        partition: PartitionId,
+        record: &mut AttributeRecord,
+    ) -> ApiResult<()> {
+        let Some(version) = version_of(record) else { return Ok(()) };
+        let is_later = |other: &RingVersion| other.ring == version.ring && other.number > version.number;
+        if self.ring_of(partition, &version).await?.versions.iter().any(|(other, _)| is_later(other)) {
+            return Ok(());
+        }
+        let pinned = self.cx.consensus.pin_applied();
+        let kept = pinned.state.kept_after(None);
+        let keys = kept.filter(|row| row.partition == partition && row.class == ObjectClass::SecretKey);
+        if keys
+            .filter_map(|row| version_of(&self.keyring.record(row.content).ok()?))
+            .any(|other| is_later(&other))
+        {
+            record.attributes.insert(A::ENCRYPT, V::Bool(false));
+        }
+        Ok(())
+    }
+
+    /// Precedes the retirement of versions: a member that lacks the rotation would encrypt with one while it is cut off.
+    pub(super) async fn await_members(&self) -> ApiResult<()> {
+        let index = self.quorum.share_confirmed_index(limits::QUORUM_WAIT).await?;
+        let (members, mut lacking) = self.cx.state.read(|state| {
+            // With fencing, a member that is behind gets no lease. One that was never in sync has never served.
+            let listed = state.members().filter(|(_, row)| row.sync_state != SyncState::OutOfSync(None));
+            let removed = state.members_lacking(index).filter(|member| state.member(*member).is_none());
+            let may_serve = |member: &MemberId| !state.is_fenced(*member);
+            (
+                Vec::from_iter(listed.map(|(id, _)| id).filter(may_serve)),
+                Vec::from_iter(removed.filter(may_serve)),
+            )
+        });
+        let store = members.into_iter().map(|member| async move {
+            let stored = match member == self.cx.me {
+                true => self.primary.store_applied(index).await,
+                false => self.cx.call_member(member, calls::store_applied(index), limits::MEMBER_DEAD).await,
+            };
+            stored.is_err().then_some(member)
+        });
+        lacking.extend(join_all(store).await.into_iter().flatten());
+        let Some(member) = lacking.first() else { return Ok(()) };
+        let name = self.cx.state.read(|state| state.machine_name(*member).unwrap_or_default().to_string());
+        let text = format!(
+            "{member} ('{name}') may lack the latest changes, and uses keys without them while it is cut off: bring it \
+             back, or state with 'keyraft member remove' that its machine is off"
+        );
+        Err(ApiError::new(FailureKind::NoQuorum, text))
+    }
+
+    /// Adds a version like this one, unless its ring has a later one.
+    pub(super) async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
+        let placement = self.cx.state.read(|state| state.placement(object));
+        let Some(name) = self.cx.active_content(placement.partition, object) else { return Ok(()) };
+        let record = self.keyring.record(name)?;
+        let (Some(version), Some(KeyAlgorithm::Aes { bits })) = (version_of(&record), record.algorithm)
+        else {
+            return Ok(());
+        };
+        let Ring { objects, versions } = self.ring_of(placement.partition, &version).await?;
+        if versions.last().is_none_or(|(_, newest)| *newest != object) || !record.flag(A::ENCRYPT) {
+            return Ok(());
+        }
+        let last_number = || ApiError::new(FailureKind::Refused, "it has the last number: use a new ring");
+        let number = version.number.checked_add(1).ok_or_else(last_number)?;
+        let next =
+            RingVersion { number, random: u64::from_be_bytes(random_bytes().map_err(internal)?), ..version };
+        let key =
+            BatchPart::Generate(Mechanism::plain(CKM_AES_KEY_GEN), successor_template(&record, bits, &next));
+        // Programs that rotate at the same time get one version, as among themselves.
+        let condition = Condition { unused: [(A::ID, next.id().into())].into(), except: objects };
+        let request = SlotRequest::Create {
+            change: Change { request: self.cx.own_request()?, watermark: 0 },
+            keep: if placement.protected { Persistence::Protected } else { Persistence::Replicated },
+            by: Box::new(CreateMethod::Batch(Batch { parts: vec![key], condition })),
+        };
+        if let Answer::Slot(reply) = self.slot_here(&by_operator(placement.partition, request)).await?
+            && matches!(reply.answer, SlotAnswer::Created(created) if !created.is_empty())
+        {
+            let (label, uses) = (next.label(), limits::GCM_USES_MAX);
+            let detail = format!("'{label}' follows object {object}, which has encrypted about {uses} times");
+            self.audit.audit_event("key-ring rotate", detail, &[("label", &label)]);
+        }
+        Ok(())
+    }
+}
