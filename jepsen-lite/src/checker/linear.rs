@@ -121,11 +121,14 @@ mod tests {
 
     #[test]
     fn stale_reads_of_isolated_members_pass_only_in_serve_mode() {
-        for (mode, passes) in [("serve", true), ("fence", false)] {
+        for (mode, found, passes) in
+            [("serve", &[1][..], true), ("serve", &[], false), ("fence", &[1], false)]
+        {
             let mut history = HistoryBuilder::new(mode);
             history.create(1);
+            history.create(2);
             history.fault("partition", true, &[1]);
-            history.find(&[]);
+            history.find(found);
             history.heal("partition", true);
             let (_, finding) = check(&history.build(), 1000).expect("is checked");
             assert_eq!(finding.passes(), passes, "{mode}: {finding:?}");
