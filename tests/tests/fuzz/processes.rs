@@ -11,7 +11,7 @@ fn process() -> MemberProcess {
     MemberProcess { id: 7, address: "a:1".into(), machine_address: Some("b:1".into()), is_copy: false }
 }
 
-pub fn requests() -> [Request; 9] {
+pub fn requests() -> [Request; 14] {
     [
         Request::Process(ProcessRequest::Call(process(), MemberRequest::ReadIndex)),
         Request::Process(ProcessRequest::Identify),

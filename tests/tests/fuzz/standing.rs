@@ -70,7 +70,7 @@ pub fn responses() -> [Response; 5] {
     ]
 }
 
-pub fn commands() -> [Command; 4] {
+pub fn commands() -> [Command; 7] {
     use keyraft_core::domain::{Fingerprint, LabelDigest, ObjectId, PartitionId};
     let labels = vec![(LabelDigest(Fingerprint([6; 32])), ObjectId(7))];
     [
