@@ -5,7 +5,6 @@ use super::source::{assert_none, production, root, text};
 use std::collections::BTreeSet;
 
 const GUIDE: &str = "docs/security/auditors-guide.md";
-const LINES_MAX: usize = 28_000;
 const CRYPTOGRAPHY: &str = "cryptography";
 const UNSAFE: &str = "unsafe";
 
@@ -84,7 +83,7 @@ fn cryptography_and_unsafe_are_only_in_the_files_that_are_listed_for_them() {
 }
 
 #[test]
-fn list_names_existing_files_and_is_short_enough() {
+fn list_names_existing_files_and_states_its_size() {
     let listed: Vec<String> = rows().into_iter().flat_map(|row| row.paths).collect();
     let is_missing = |path: &&String| {
         let found = root().join(path.as_str());
@@ -96,7 +95,11 @@ fn list_names_existing_files_and_is_short_enough() {
     }
     let files = shipped().into_iter().filter(|(path, _)| listed.iter().any(|listed| covers(listed, path)));
     let lines: usize = files.map(|(_, code)| code.lines().filter(|line| !line.is_empty()).count()).sum();
-    assert!(lines <= LINES_MAX, "the files in {GUIDE} have {lines} lines");
+    let guide = text(GUIDE);
+    let stated = guide.split("The listed files have about ").nth(1).and_then(|rest| rest.split(' ').next());
+    let stated: usize =
+        stated.and_then(|number| number.replace(',', "").parse().ok()).expect("states a size");
+    assert!(lines.abs_diff(stated) <= 1000, "the files in {GUIDE} have {lines} lines");
 }
 
 #[test]
