@@ -72,7 +72,6 @@ join() {
     retry at "$2" invite
     at "$2" --json invite | jq --raw-output .invitation >invitation
     at "$1" join invitation "${new_token[@]}"
-    start "$1"
 }
 
 # Arguments: a member, and the label of a key that signs the file domain-secret.
@@ -110,8 +109,10 @@ record_unequal_logs() {
     prepare unequal
     at a init --label test "${new_token[@]}"
     start a
-    join b a
-    join c a
+    for member in b c; do
+        join $member a
+        start $member
+    done
     wait_settled a 3
     fill a
     change_without_c a
@@ -132,7 +133,7 @@ record_unequal_logs() {
 remove_x() { at a member remove x || { at x step-down && false; }; }
 
 # No log has the entries that c lacks. Early releases purge only after 20,000 entries, or when they restore a backup. So a
-# restored group writes a checkpoint, and a and b join with that and replace the members that have the entries.
+# restored group writes a checkpoint, and a and b start with that and replace the members that have the entries.
 record_purged_log() {
     prepare purged
     openssl genrsa -out recovery.key 2048
@@ -145,23 +146,28 @@ record_purged_log() {
     at x backup restore backup --recovery-key recovery.key "${new_token[@]}"
     start x
     wait_settled x 1
-    join y x
-    join c x
+    for member in y c; do
+        join $member x
+        start $member
+    done
     wait_settled x 3
+    # c has to know them, or it would refuse them later.
+    join a x
+    join b x
     fill x
     change_without_c x
     # Members write a checkpoint to confirm fencing, which c cannot.
     timeout 5 "$program" --config x/keyraft.toml option set isolated_service fence || true
     at x option set isolated_service serve
-    join a x
-    join b x
+    start a
+    start b
     wait_settled x 4
     end TERM y
     retry at a member remove y
     retry remove_x
+    # Before 0.2.0, x then stays a voter until c is back, which leaves a change of the voters unfinished too.
+    sleep 3
     end KILL x
-    # The removals have begun a rotation, which waits for c.
-    retry reports a '(.members | length) == 3 and ([.members[] | select(.in_sync and .voter)] | length) == 2'
     end TERM a
     end TERM b
     pack purged-log.tar.gz

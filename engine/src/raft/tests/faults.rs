@@ -2,7 +2,7 @@ use super::group::{Group, M1, M2, M3, SLOW_TIMINGS, TIMEOUT};
 use super::samples;
 use crate::raft::{ConsensusError, Timings};
 use keyraft_core::domain::Feature;
-use keyraft_state::{Command, CommandResult, State};
+use keyraft_state::{CommandResult, State};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -229,9 +229,10 @@ async fn member_with_a_failed_store_stops_and_another_leads() {
 #[tokio::test(start_paused = true)]
 async fn leader_with_a_longer_lease_than_its_voters_gives_no_stale_read_index() {
     for (feature, uses_lease) in [(Feature::Histories, false), (Feature::Leases, true)] {
-        let mut group =
-            Group::of_one(Timings { election_max: Duration::from_secs(20), ..SLOW_TIMINGS }).await;
-        group.propose(Command::Upgrade(feature.level())).await;
+        let mut group = Group::new(Timings { election_max: Duration::from_secs(20), ..SLOW_TIMINGS });
+        let mut bootstrap = samples::bootstrap();
+        bootstrap.info.release.newest_level = feature.level();
+        group.start(M1).await.bootstrap(bootstrap).await.expect("bootstraps");
         group.timings = SLOW_TIMINGS;
         for member in [M2, M3] {
             group.start(member).await;

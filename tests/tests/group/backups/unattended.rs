@@ -2,9 +2,9 @@
 
 use super::recovery_keys::expect;
 use keyraft_node::exit::Exit::{Done, Refused, TryAgain, Usage};
-use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{remove_member, run, run_json};
+use keyraft_tests::{Group, eventually};
 use serde_json::json;
 use std::fs;
 
@@ -43,6 +43,12 @@ async fn command_of_the_timer_prunes_only_after_a_confirmed_backup() {
     assert_eq!(run_json(&group, line).await["pruned"], json!([]));
     assert_eq!(run_json(&group, line).await["pruned"], json!([oldest]));
     group.kill(1);
+    // Until its lease ends, a primary still confirms the backup.
+    eventually(async || match run_json(&group, "client list").await {
+        listed if listed["quorum"] == false => Ok(()),
+        listed => Err(listed.to_string()),
+    })
+    .await;
     expect(&group, line, TryAgain, "Z.unconfirmed\nno earlier backup was deleted").await;
     assert_eq!(fs::read_dir(group.path("nightly")).expect("lists").count(), 4);
 }

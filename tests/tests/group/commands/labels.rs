@@ -17,7 +17,7 @@ async fn second_key_under_a_label_is_refused_even_for_commands_at_once() {
 
     let file = group.path("web.hex");
     write_private(&file, &"07".repeat(32));
-    let import = format!("key import aes:256 {} --encoding hex", file.display());
+    let import = format!("key import aes:256 {} --encoding hex --label web", file.display());
     let count = async || run_json(&group, "key list --label web").await["objects"].as_array().map(Vec::len);
     for line in ["key create aes:256 --label web", &import] {
         let before = count().await;
