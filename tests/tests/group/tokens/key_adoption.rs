@@ -95,6 +95,7 @@ async fn check_adoption_into_a_partition(group: &Group) {
     assert_eq!(list(&group.members[0].socket).await.len(), 1);
     crate::access::audit::wait_for_record_in_ca(group, "key adopt").await;
     group.json(0, &["key", "delete", "taken", "--partition", "ca"]).await;
+    group.json(0, &["key", "purge", "taken", "--partition", "ca"]).await;
     group.json(0, &["partition", "delete", "ca"]).await;
 }
 
