@@ -37,13 +37,14 @@ manual_restores_a_backup() {
     on a install -m 600 /etc/keyraft/user-pin user-pin
     for number in 1 2; do on a "$(block how-to/restore-group.md '## Restore with the packages' $number)"; done
     eventually sign a
-    sign a KEYRAFT_CONFIG=/etc/keyraft/restored/client-b-m2/client.toml
+    on a test ! -e /etc/keyraft/restored/client-b-m2
+    on a keyraft client resume --all
     on a "$(replacement 2)"
     join_c_again 2
 
     # The same on a terminal, by another user.
     printf 'restore\n/srv/drill/keys.backup\n/srv/drill/recovery.key\ndrill\nlocalhost:7500\n' >"${work:?}/answers"
     on a 'install -d -o app /srv/drill && install -o app -m 600 keys.backup recovery.key /srv/drill'
-    prints "backup is intact.*'drill' is set up.*/srv/drill/etc/restored" on a "${as_application:?} script --quiet --return \
+    prints "backup is intact.*'drill' is set up.*keyraft client resume" on a "${as_application:?} script --quiet --return \
         --command 'keyraft --config /srv/drill/etc/k.toml setup --data /srv/drill/data' /dev/null" <"$work/answers"
 }
