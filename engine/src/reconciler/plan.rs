@@ -70,7 +70,10 @@ pub fn held_before_restart<'a>(
 ) -> impl Fn(ContentKey) -> bool + use<'a> {
     let was_in_sync = token.residency == Residency::Session
         && before.member(me).is_some_and(|row| {
-            row.sync_state == SyncState::InSync && row.info.profile == before.decodable_capabilities(token)
+            // That report is about the machine, and not about the token.
+            let known =
+                TokenCapabilities { private_recovery_keys: Default::default(), ..row.info.profile.clone() };
+            row.sync_state == SyncState::InSync && known == before.decodable_capabilities(token)
         });
     move |name| {
         was_in_sync
