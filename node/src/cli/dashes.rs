@@ -20,6 +20,7 @@ use Stream::{DefaultInput, Input, Output};
 const STREAMS: &[(&str, &str, Stream)] = &[
     ("join", "invitation", Input),
     ("setup", "join", Input),
+    ("setup", "recovery_key_out", Output),
     ("apply", "file", Input),
     ("audit find", "file", Input),
     ("backup create", "file", Output),

@@ -49,7 +49,7 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_CREATE_ON_REQUEST", value_parser = BoolishValueParser::new())]
     pub create_on_request: bool,
     /// With --create-on-request: a setup that begins before this time, in seconds since 1970, makes the request itself
-    #[arg(long, env = "KEYRAFT_CREATE_BEFORE", value_name = "TIME")]
+    #[arg(long, env = "KEYRAFT_CREATE_BEFORE", value_name = "TIMESTAMP")]
     pub create_before: Option<u64>,
     /// Only ask the setup that waits on this machine, which is the first peer, to create a group if no peer has one
     #[arg(long)]
@@ -90,7 +90,7 @@ pub struct Setup {
     /// of each share
     #[arg(long, env = "KEYRAFT_RECOVERY_KEY", value_name = "KEY")]
     pub recovery_key: Vec<PathBuf>,
-    /// Generate the recovery key of a new group, and write the private key to this new file or pipe, or with - to
+    /// Generate the recovery key of a new group, and write the private key to this new file or pipe, or - for
     /// standard output. It cannot be among the member's files
     #[arg(long, env = "KEYRAFT_RECOVERY_KEY_OUT", value_name = "FILE")]
     pub recovery_key_out: Option<PathBuf>,

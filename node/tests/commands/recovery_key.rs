@@ -76,45 +76,69 @@ fn init_needs_a_recovery_key_or_its_refusal() {
     assert!(init("--no-recovery-key").status.success());
 }
 
-#[test]
-fn member_with_the_private_key_fails_its_check_and_leaves_only_after_a_new_key() {
-    let mut members = ["a", "b", "c"].map(|name| {
+/// Starts a group whose recovery key is in the first member's directory `in`, and returns that key's fingerprint.
+fn group<const N: usize>(names: [&str; N]) -> ([Member; N], String) {
+    let mut members = names.map(|name| {
         let member = Member::new();
         let config = member.text_of("keyraft.toml").replace("\"a\"", &format!("\"{name}\""));
         fs::write(member.path("keyraft.toml"), config).expect("writes");
         member
     });
-    let [a, b, c] = &mut members;
-    let old = a.json("recovery-key create --out in")["fingerprint"].take();
-    let old = old.as_str().expect("is text");
-    a.json("init --create-token --so-pin-file so-pin --recovery-key in/recovery.pem");
-    a.serve();
-    for member in [&mut *b, c] {
-        member.run_ok("join - --create-token --so-pin-file so-pin --deadline 120", &a.run_ok("invite", b""));
+    let (first, others) = members.split_first_mut().expect("has a member");
+    let key = first.json("recovery-key create --out in")["fingerprint"].as_str().expect("is text").into();
+    first.json("init --create-token --so-pin-file so-pin --recovery-key in/recovery.pem");
+    first.serve();
+    for member in others {
+        member.run_ok(
+            "join - --create-token --so-pin-file so-pin --deadline 120",
+            &first.run_ok("invite", b""),
+        );
         member.serve();
     }
-    let is_reported =
-        |status: &serde_json::Value| status.to_string().contains("recovery key is on the machine of m1");
+    (members, key)
+}
+
+fn is_reported(status: &serde_json::Value) -> bool {
+    status.to_string().contains("recovery key is on the machine of m1")
+}
+
+#[test]
+fn group_that_has_lost_the_machine_with_the_private_key_is_not_ok_until_it_has_a_new_key() {
+    let ([mut a, mut b], old) = group(["a", "b"]);
+    fs::copy(a.path("in/recovery.key"), a.path("recovery.key")).expect("copies");
+    b.wait_for_status(is_reported);
+    assert_eq!([b.stop(), a.stop()], [Some(0); 2]);
+    b.json("force-quorum --discard-other-members");
+    b.serve();
+    assert!(wait_for_exit(&b, "status", 11).contains("('a') has the private recovery key"));
+    b.json("recovery-key create --out new");
+    b.json(&format!("recovery-key replace {old} new/recovery.pem"));
+    wait_for_exit(&b, "status", 0);
+}
+
+#[test]
+fn member_with_the_private_key_fails_its_check_and_leaves_only_after_a_new_key() {
+    let ([mut a, b, _c], old) = group(["a", "b", "c"]);
     let place_key = || fs::copy(a.path("in/recovery.key"), a.path("recovery.key")).expect("copies");
 
     place_key();
-    assert!(wait_for_exit(a, "check", 9).contains("recovery.key is on this machine"));
+    assert!(wait_for_exit(&a, "check", 9).contains("recovery.key is on this machine"));
     b.wait_for_status(is_reported);
     b.expect_error("member leave a", 4, &format!("recovery-key replace {old}"));
     fs::remove_file(a.path("recovery.key")).expect("deletes");
-    wait_for_exit(a, "check", 0);
+    wait_for_exit(&a, "check", 0);
     b.wait_for_status(|status| !is_reported(status));
 
     // The group still knows it when the machine is dead.
     place_key();
     b.wait_for_status(is_reported);
     assert_eq!(a.stop(), Some(0));
-    assert!(wait_for_exit(a, "check", 9).contains("recovery.key is on this machine"));
+    assert!(wait_for_exit(&a, "check", 9).contains("recovery.key is on this machine"));
     b.wait_for_status(|status| status["can_change"] == true);
-    b.expect_error("member remove a", 4, "has the private recovery key");
+    b.expect_error("member remove a --machine off", 4, "has the private recovery key");
     b.json("recovery-key create --out new");
     b.json(&format!("recovery-key replace {old} new/recovery.pem"));
-    b.json("member remove a");
+    b.json("member remove a --machine off");
     b.json("backup create later.backup");
     let verify = format!("backup verify later.backup --recovery-key {}", a.path("recovery.key").display());
     assert_eq!(b.run(&verify, b"").status.code(), Some(4));

@@ -243,7 +243,7 @@ mod tests {
     fn private_recovery_keys_are_reported_from_level_9_on() {
         let private_recovery_keys = [crate::domain::Fingerprint([7; 32])].into();
         let token = TokenCapabilities { private_recovery_keys, ..Default::default() };
-        let bytes = [&[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 13, 33, 1][..], &[7; 32]].concat();
+        let bytes = [&[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 13, 1][..], &[7; 32]].concat();
         assert_eq!(encode(&token).expect("encodes"), bytes);
         assert_eq!(token.at_level(FeatureLevel(8)), TokenCapabilities::default());
         assert_eq!((token.feature(), read(&bytes)), (Feature::PrivateKeyReports, token));

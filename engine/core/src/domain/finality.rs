@@ -78,4 +78,6 @@ pub struct AbsentMachine {
     pub pins: Vec<Role>,
     /// The join secret that the group had when the member was removed.
     pub join_secret: Option<JoinSecretCheck>,
+    /// The present recovery keys whose private half it had.
+    pub recovery_keys: Vec<super::Fingerprint>,
 }

@@ -13,7 +13,7 @@
 use crate::apply::Applied;
 use crate::{Authorship, Command, Effects, ObjectChange, PinChange, Rejection, State, SyncState};
 use keyraft_core::domain::{
-    AbsentMachine, Certification, ClientChange, Feature, JoinSecretCheck, LogIndex, LoginMethod,
+    AbsentMachine, Certification, ClientChange, Feature, Fingerprint, JoinSecretCheck, LogIndex, LoginMethod,
     MachineState, ManagementChange, MemberId, PartitionChange, PartitionId, Principal, Revocation, Role,
     machine_client,
 };
@@ -42,6 +42,8 @@ struct RemovedMachine {
     /// The versions of the PINs that setup has left there.
     pins: Vec<(Role, u32)>,
     join_secret: Option<JoinSecretCheck>,
+    /// The recovery keys whose private half it had.
+    recovery_keys: Vec<Fingerprint>,
 }
 
 impl State {
@@ -90,11 +92,18 @@ impl State {
                 lacks: lacks.map(|(_, revocation)| revocation.clone()).collect(),
                 pins: known.filter(is_valid).map(|(role, _)| *role).collect(),
                 join_secret: machine.and_then(|machine| machine.join_secret),
+                recovery_keys: self
+                    .present_recovery_keys(machine.into_iter().flat_map(|it| &it.recovery_keys)),
             }
         };
         let machines = away.chain(removed.keys()).map(describe);
         machines
-            .filter(|it| !it.lacks.is_empty() || !it.pins.is_empty() || it.join_secret.is_some())
+            .filter(|it| {
+                !it.lacks.is_empty()
+                    || !it.pins.is_empty()
+                    || it.join_secret.is_some()
+                    || !it.recovery_keys.is_empty()
+            })
             .collect()
     }
 
@@ -201,9 +210,10 @@ impl State {
         join_secret: Option<JoinSecretCheck>,
     ) -> Applied {
         let (row, is_fenced) = (self.member(member).cloned(), self.is_fenced(member));
+        let recovery_keys = self.exposed_recovery_keys(member);
         let effects = self.remove_member(member)?;
         let Some(row) = row.filter(|_| self.supports(Feature::Finality)) else { return Ok(effects) };
-        self.retire_machine(member, &row.info.name, is_fenced, join_secret);
+        self.retire_machine(member, &row.info.name, is_fenced, join_secret, recovery_keys);
         let lacking = &mut Arc::make_mut(&mut self.finality).lacking;
         match row.sync_state {
             SyncState::OutOfSync(reason) if has_stopped || reason.is_none() => drop(lacking.remove(&member)),
@@ -219,6 +229,7 @@ impl State {
         name: &str,
         is_fenced: bool,
         join_secret: Option<JoinSecretCheck>,
+        recovery_keys: Vec<Fingerprint>,
     ) {
         let staying = || self.members().map(|(id, row)| (id, row.info.name.as_str()));
         let clients = self.applications.all().map(|(client, _)| client.clone());
@@ -240,7 +251,10 @@ impl State {
         if let Some(oldest) = oldest.filter(|_| removed.len() >= limits::REMOVED_MACHINES_MAX) {
             removed.remove(&oldest);
         }
-        removed.insert(member, RemovedMachine { name: name.into(), is_fenced, pins, join_secret });
+        removed.insert(
+            member,
+            RemovedMachine { name: name.into(), is_fenced, pins, join_secret, recovery_keys },
+        );
     }
 
     /// Stating it for a machine that is forgotten changes nothing.
@@ -275,12 +289,12 @@ impl State {
         *finality = Finality { removed: std::mem::take(&mut finality.removed), ..Finality::default() };
         self.begin_keeping(None);
         for (member, row) in before.members() {
-            let name = &row.info.name;
+            let (name, recovery_keys) = (&row.info.name, before.exposed_recovery_keys(member));
             match self.member(member) {
                 Some(survivor) if survivor.info.name == *name => {}
                 // The new epoch skips this id.
-                Some(_) => self.retire_machine(before.next_member_id(), name, false, None),
-                None => self.retire_machine(member, name, false, None),
+                Some(_) => self.retire_machine(before.next_member_id(), name, false, None, recovery_keys),
+                None => self.retire_machine(member, name, false, None, recovery_keys),
             }
         }
     }

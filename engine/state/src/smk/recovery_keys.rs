@@ -79,9 +79,17 @@ impl State {
     /// The present recovery keys whose private half may be on this member's machine.
     pub fn exposed_recovery_keys(&self, member: MemberId) -> Vec<Fingerprint> {
         let reported = self.member(member).map(|row| &row.info.profile.private_recovery_keys);
+        self.present_recovery_keys(reported.into_iter().flatten())
+    }
+
+    /// Those of these recovery keys that the group still has.
+    pub(crate) fn present_recovery_keys<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Fingerprint>,
+    ) -> Vec<Fingerprint> {
         let is_present =
             |key: &Fingerprint| self.recovery_keys().iter().any(|own| Fingerprint::of(own) == *key);
-        reported.into_iter().flatten().copied().filter(is_present).collect()
+        keys.copied().filter(is_present).collect()
     }
 
     /// The recovery keys after a ceremony, if it changes them.

@@ -40,6 +40,7 @@ pub enum Cause {
     Expired(&'static str, String),
     LostKeys,
     NotFinal,
+    KnownRecoveryKey,
     StalledRotation,
     UnheldAddress(std::net::IpAddr),
 }

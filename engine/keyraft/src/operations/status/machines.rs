@@ -14,6 +14,7 @@ pub(super) fn findings(status: &GroupStatus, reports: &[MemberHealth]) -> (Vec<F
             text => notes.extend(text),
         }
         notes.extend(known_secrets(machine, reports));
+        problems.extend(known_recovery_key(machine));
     }
     (problems, notes)
 }
@@ -31,6 +32,18 @@ fn not_final(AbsentMachine { member, name, is_removed, lacks, .. }: &AbsentMachi
             printable(name)
         )
     })
+}
+
+/// An operator's removal is refused in this case, but a namesake, a forced quorum and a locked group remove it anyway.
+fn known_recovery_key(AbsentMachine { member, name, recovery_keys, .. }: &AbsentMachine) -> Option<Finding> {
+    let text = format!(
+        "the machine of the removed member {member} ('{}') has the private recovery key, which opens all later backups. \
+         Run 'keyraft recovery-key replace {} NEW', or wipe the machine and run 'keyraft member remove {member} \
+         --machine wiped'",
+        printable(name),
+        recovery_keys.first()?
+    );
+    Some(Cause::KnownRecoveryKey.finding(*member, text))
 }
 
 fn known_secrets(machine: &AbsentMachine, reports: &[MemberHealth]) -> Option<String> {
