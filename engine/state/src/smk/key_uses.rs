@@ -65,7 +65,7 @@ mod tests {
         let counts =
             UseCounts { generations: [(Generation(2), 3)].into(), versions: [(ObjectId(4), 5)].into() };
         let entry = crate::Command::Rotation(crate::RotationChange::CountUses(counts));
-        assert_eq!(keyraft_core::codec::encode(&entry), Ok(vec![30, 7, 1, 2, 3, 1, 4, 5]));
+        assert_eq!(keyraft_core::codec::encode(&entry), Ok(vec![1, 30, 7, 1, 2, 3, 1, 4, 5]));
     }
 
     #[test]
@@ -84,6 +84,6 @@ mod tests {
         );
         assert_eq!(count(current, 1), Some(RotationReason::Scheduled));
         assert!(!state.is_locked_smk_used_up());
-        assert_eq!(keyraft_core::codec::encode(&*state.key_uses), Ok(vec![1, 1, 252, 0, 0, 0, 128, 0, 0]));
+        assert_eq!(keyraft_core::codec::encode(&*state.key_uses), Ok(vec![1, 1, 1, 252, 0, 0, 0, 128, 0, 0]));
     }
 }
