@@ -270,6 +270,7 @@ def test_backup_is_restored_without_the_private_key_in_the_cluster(release, back
     run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/component=member")
     assert "has had a group" in refusal("helm", "install", "keyraft", CHART, "--values=-", stdin=values)
     run("helm", "install", "keyraft", CHART, "--no-hooks", "--values=-", "--set=createGroup=false", stdin=values)
+    release.expect_no_new_group()
     follow("All volumes are lost", "kubernetes-recover")
     release.expect_group(3)
     run("kubectl", "delete", "secret", "web-keyraft")

@@ -88,3 +88,7 @@ def test_rendering_contains_no_request_to_create_a_group():
 def test_backups_are_on_by_default(option, kinds):
     objects = yaml.safe_load_all(run(*TEMPLATE, f"--set={option}"))
     assert {it["kind"] for it in objects} & {"CronJob", "PersistentVolumeClaim"} == kinds
+
+
+def test_values_of_an_earlier_release_give_the_same_backups():
+    assert run(*TEMPLATE, "--set=backup.enabled=null,backup.keep=null,backup.size=null") == run(*TEMPLATE)

@@ -1,6 +1,11 @@
+{{/* An upgrade with --reuse-values lacks the defaults that are newer than its release, so the templates have them too. */}}
+{{- define "keyraft.backsUp" -}}
+{{ if ne (toString .Values.backup.enabled) "false" }}true{{ end }}
+{{- end }}
+
 {{/* The name of the chart's own claim for backups, if it needs one. */}}
 {{- define "keyraft.ownClaim" -}}
-{{- if and .Values.backup.enabled (not .Values.backup.claimName) (not .Values.backup.upload) -}}
+{{- if and (include "keyraft.backsUp" .) (not .Values.backup.claimName) (not .Values.backup.upload) -}}
 {{ include "keyraft.name" . }}-backups
 {{- end -}}
 {{- end }}
@@ -36,7 +41,7 @@ spec:
   storageClassName: {{ quote . }}
   {{- end }}
   resources:
-    requests: {storage: {{ quote .Values.backup.size }}}
+    requests: {storage: {{ .Values.backup.size | default "4Gi" | quote }}}
 ---
 apiVersion: batch/v1
 kind: Job

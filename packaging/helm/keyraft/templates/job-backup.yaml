@@ -12,7 +12,7 @@
   env:
     {{- include "keyraft.backupVariables" . | nindent 4 }}
   {{- else }}
-  args: [--operator=/run/operator/folder, backup, create, /backups, --keep={{ int .Values.backup.keep }}]
+  args: [--operator=/run/operator/folder, backup, create, /backups, --keep={{ .Values.backup.keep | default 30 | int }}]
   {{- end }}
   volumeMounts:
     - {name: operator, mountPath: /run/operator, readOnly: true}
@@ -27,7 +27,7 @@
 - {{ mergeOverwrite (include "keyraft.restricted" . | fromYaml) $upload $own | toJson }}
 {{- end }}
 
-{{- if .Values.backup.enabled -}}
+{{- if include "keyraft.backsUp" . -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
