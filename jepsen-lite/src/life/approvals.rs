@@ -8,13 +8,15 @@ use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use keyraft_client::objects::ObjectClient;
-use keyraft_core::domain::{Approval, ApprovalId, Feature, Fingerprint, ObjectId};
+use keyraft_core::domain::{
+    Approval, ApprovalId, ApprovalRequest, Certification, ClusterEpoch, Feature, Fingerprint, ObjectId,
+};
 use keyraft_engine::transport::pki;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{ApiError, FailureKind, typed};
 use serde_json::Value;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 /// Every rule demands both.
@@ -26,7 +28,7 @@ const LATER: &str = "invite --life 61s";
 #[derive(Default)]
 pub struct Approvers {
     /// PKCS#8. They are created when they are needed, so that a life without rules draws no random numbers for them.
-    keys: OnceCell<[Vec<u8>; 2]>,
+    keys: OnceCell<[RefCell<Vec<u8>>; 2]>,
     /// What each key has made of the block, so that not every check needs approvals.
     ciphertexts: futures::lock::Mutex<BTreeMap<Fingerprint, Vec<u8>>>,
 }
@@ -44,24 +46,66 @@ pub struct Approvals {
     pub violation: Option<String>,
 }
 
+fn new_key() -> Vec<u8> {
+    pki::new_tls_key().expect("generates").to_vec()
+}
+
+fn refused(why: CommandError) -> ApiError {
+    ApiError::new(FailureKind::Refused, why)
+}
+
 impl Approvers {
     /// False until a step has tried to set a rule.
     pub fn exist(&self) -> bool {
         self.keys.get().is_some()
     }
 
-    fn key(&self, approver: usize) -> &[u8] {
-        &self.keys.get_or_init(|| NAMES.map(|_| pki::new_tls_key().expect("generates").to_vec()))[approver]
+    fn key(&self, approver: usize) -> &RefCell<Vec<u8>> {
+        &self.keys.get_or_init(|| NAMES.map(|_| new_key().into()))[approver]
     }
 
+    /// A restored group refuses the approvers' old keys, so they get new ones when they are first needed.
     async fn approve(&self, member: Requests<'_>, id: ApprovalId, approver: usize) -> Result<(), ApiError> {
-        let row = member.approval(id).await.map_err(|why| ApiError::new(FailureKind::Refused, why))?;
-        let key =
-            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, self.key(approver)).expect("is valid");
-        let signature = key.sign(&SystemRandom::new(), &row.status.request.signed_bytes().expect("encodes"));
+        let request = member.approval(id).await.map_err(refused)?.status.request;
+        match member.request(typed::approve(id, self.sign(&request, approver))).await {
+            Err(refusal) if refusal.kind == FailureKind::Refused && request.epoch > ClusterEpoch(1) => {
+                self.replace_key(member, approver).await?;
+                member.request(typed::approve(id, self.sign(&request, approver))).await.map(drop)
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// The recovery key alone has to be enough for this.
+    async fn replace_key(&self, member: Requests<'_>, approver: usize) -> Result<(), ApiError> {
+        let (key, name) = (new_key(), NAMES[approver].parse().expect("is a name"));
+        let (objects, csr) =
+            (member.objects().map_err(refused)?, pki::signing_request(&key).expect("is valid"));
+        self.key(approver).replace(key);
+        let replace = async || objects.certify(&name, &csr, &Certification::ReplaceOperator).await.map(drop);
+        let id = match replace().await {
+            Err(ApiError { approval: Some(id), .. }) => id,
+            result => return result,
+        };
+        let signed =
+            member.approval(id).await.map_err(refused)?.status.request.signed_bytes().expect("encodes");
+        for key in super::recovery_keys::all() {
+            let approval =
+                Approval { public_key: key.public().to_vec(), signature: key.sign(&signed).expect("signs") };
+            if member.request(typed::approve(id, approval)).await.is_ok() {
+                break;
+            }
+        }
+        // The caller must not take this request for its own.
+        replace().await.map_err(|failure| ApiError { approval: None, ..failure })
+    }
+
+    fn sign(&self, request: &ApprovalRequest, approver: usize) -> Approval {
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &self.key(approver).borrow());
+        let key = key.expect("is valid");
+        let signature = key.sign(&SystemRandom::new(), &request.signed_bytes().expect("encodes"));
         let public_key = key.public_key().as_der().expect("encodes").as_ref().to_vec();
-        let approval = Approval { public_key, signature: signature.expect("signs").as_ref().to_vec() };
-        member.request(typed::approve(id, approval)).await.map(drop)
+        Approval { public_key, signature: signature.expect("signs").as_ref().to_vec() }
     }
 
     /// [`encrypt`] under a rule. A key is used once, and from then on recognized by the fingerprint from its token.
@@ -138,7 +182,8 @@ impl Life<'_> {
         let socket = self.site.socket(at);
         let member = Requests::new(&socket, self.patience(3));
         for (approver, name) in NAMES.into_iter().enumerate() {
-            let request = pki::signing_request(self.values.approvers.key(approver)).expect("is valid");
+            let request =
+                pki::signing_request(&self.values.approvers.key(approver).borrow()).expect("is valid");
             let add = typed::add_operator(name.parse().expect("is a name"), request, true);
             let _ = block_on(self.site, member.request(add));
         }

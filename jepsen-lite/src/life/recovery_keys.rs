@@ -22,6 +22,11 @@ static KEYS: LazyLock<Vec<(&str, Arc<RecoveryKey>)>> = LazyLock::new(|| {
     NAMES.into_iter().zip(keys).collect()
 });
 
+/// The private keys.
+pub fn all() -> impl Iterator<Item = &'static RecoveryKey> {
+    KEYS.iter().map(|(_, key)| &**key)
+}
+
 fn names(is_selected: impl Fn(&[u8]) -> bool) -> KeyNames {
     KEYS.iter().filter(|(_, key)| is_selected(key.public())).map(|(name, _)| *name).collect()
 }

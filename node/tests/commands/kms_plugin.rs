@@ -145,6 +145,7 @@ fn plugin_outlasts_a_wrong_pin_a_kill_and_a_new_epoch() {
     fs::remove_dir_all(member.path("data/token")).expect("removes");
     member.json("force-restore --discard-other-members --recovery-key vault/recovery.key --create-token --token-so-pin-file so-pin");
     member.serve();
+    member.json("client resume --all");
     let health = (0..20).find_map(|_| plugin.call::<Health>("Status", b"").ok());
     assert_ne!(health.expect("becomes healthy").key_id, encrypted.key_id);
     drop(plugin);

@@ -230,5 +230,5 @@ fn check_released_backup(archive: &Path) {
     assert!(machine.json("status")["suspended_clients"].to_string().contains("client:web"));
     machine.json("client set web --login certificate");
     machine.sign_as("restored/client-web", "").expect("the new folder works");
-    assert_eq!(machine.json("partition show default")["keep_deleted_seconds"], 0);
+    assert_eq!(machine.json("partition show default")["keep_deleted_seconds"], WEEK);
 }

@@ -56,7 +56,7 @@ impl State {
             .is_some_and(|resumed| !resumed.contains(&Principal::of_user(uid)))
     }
 
-    /// True if an operator may connect with this TLS key.
+    /// True if an operator may connect and approve with this TLS key.
     pub fn accepts_operator(&self, name: &Name, tls: Fingerprint) -> bool {
         self.access.has_operator(name, tls) && self.suspension.operators.get(name) != Some(&tls)
     }

@@ -81,8 +81,7 @@ impl State {
             BTreeMap::from_iter(open.request.steps.iter().flat_map(|step| self.rules_for(&step.action)));
         let rules = rules.into_iter().map(|(scope, rule)| {
             // By key, so that one that is listed under two names counts once.
-            let name_of =
-                |key| rule.operators.iter().find(|name| self.access.has_operator(name, key)).cloned();
+            let name_of = |key| rule.operators.iter().find(|name| self.accepts_operator(name, key)).cloned();
             let approved_by = open.signers.iter().copied().filter_map(name_of).collect();
             RuleProgress { scope: scope.clone(), rule: rule.clone(), approved_by }
         });
@@ -253,10 +252,7 @@ impl State {
         let (key, rules) = (Fingerprint::of(&approval.public_key), self.status_of(open).rules);
         let algorithm: &dyn VerificationAlgorithm = if self.recovery_fingerprints().contains(&key) {
             &RSA_PKCS1_2048_8192_SHA256
-        } else if rules
-            .iter()
-            .flat_map(|it| &it.rule.operators)
-            .any(|name| self.access.has_operator(name, key))
+        } else if rules.iter().flat_map(|it| &it.rule.operators).any(|name| self.accepts_operator(name, key))
         {
             &ECDSA_P256_SHA256_ASN1
         } else {

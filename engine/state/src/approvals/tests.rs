@@ -315,3 +315,15 @@ fn entries_and_signed_bytes_have_their_format() {
         Ok([&b"keyraft approval 1\0\x01"[..], &[5; 8], &[3, 7, 1, b'a', 9, 1, 16, 2, 0, 0]].concat())
     );
 }
+
+/// It may have been stolen and replaced after the backup.
+#[test]
+fn key_from_before_a_restore_approves_nothing() {
+    let mut it = Fixture::new(RuleScope::Group);
+    it.state.feature_level = Feature::SuspendedClients.level();
+    it.state.suspend_clients();
+    let request = it.begin(GuardedAction::ResumeClients(None)).request;
+    let refused = it.change(ApprovalChange::Approve(request.id, it.sign("ann", &request)));
+    assert_eq!(refused, Err(ApprovalRejection::NotAnApprover(request.id).into()));
+    assert!(it.manage(M::ResumeClients(None)).is_err());
+}
