@@ -190,13 +190,16 @@ async fn wait_for_new_authority(client: Requests<'_>) -> Result<()> {
 /// What the operator has to do before other machines join, each with its command or path.
 pub(super) fn next_steps(installation: &Installation, mut step: impl FnMut(&str, &str)) {
     step(
-        "Remove the recovery key from this machine. Repeat what was deleted, revoked or changed after the backup",
+        "Approval rules still hold. If the group has any, let the recovery key approve a new folder for each approver",
+        "keyraft operator add NAME --replace --out NAME; keyraft approval approve NUMBER --recovery-key FILE",
+    );
+    step(
+        "Repeat what was deleted, revoked or changed after the backup",
         "keyraft key list; keyraft client list; keyraft operator list",
     );
-    step("Then resume the clients. Until that, only their new folders work", "keyraft client resume --all");
     step(
-        "Approval rules still hold. If the group has any, give each approver a new folder. The recovery key approves that",
-        "keyraft operator add NAME --replace --out NAME; keyraft approval approve NUMBER --recovery-key FILE",
+        "Resume the clients, whose old folders are refused until then. Remove the recovery key from this machine",
+        "keyraft client resume --all",
     );
     let pin = installation.path(files::USER_PIN);
     if !pin.exists() {
