@@ -129,6 +129,9 @@ record_unequal_logs() {
     pack unequal-logs.tar.gz
 }
 
+# From feature level 9, the removal of a member that is stopped is not final.
+remove_y() { at a member remove y || at a member remove y --machine off; }
+
 # Without c, the others need its vote. A primary cannot be removed.
 remove_x() { at a member remove x || { at x step-down && false; }; }
 
@@ -163,7 +166,7 @@ record_purged_log() {
     start b
     wait_settled x 4
     end TERM y
-    retry at a member remove y
+    retry remove_y
     retry remove_x
     # Before 0.2.0, x then stays a voter until c is back, which leaves a change of the voters unfinished too.
     sleep 3

@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn exit_codes_match_the_documentation() {
         let codes: Vec<u8> = Exit::ALL.iter().map(|e| e.code()).collect();
-        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 75, 130]);
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 75, 130]);
         assert!(Exit::table().lines().all(|line| line.len() <= 80));
         for exit in Exit::ALL {
             assert!(Exit::table().contains(exit.meaning()), "{exit:?}");

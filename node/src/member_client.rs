@@ -144,7 +144,11 @@ impl<'a> Requests<'a> {
     /// Succeeds if all that was taken away through this member since the last call is final.
     pub async fn confirm_final(self) -> Result<()> {
         let Some(after) = self.member.revoked_after.lock().take() else { return Ok(()) };
-        Ok(finality::confirm(&self, after).await?)
+        match finality::confirm(&self, after).await {
+            // The operator has ended its own access, and a quorum confirms an operator before each change or use of a key.
+            Err(failure) if failure.kind == FailureKind::Forbidden && self.member.is_remote => Ok(()),
+            verdict => Ok(verdict?),
+        }
     }
 
     async fn send_as_it_is(&self, request: ClientRequest) -> Result<Answer, ApiError> {

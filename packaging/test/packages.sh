@@ -188,7 +188,7 @@ purge_keeps_the_keys() {
 # Removes the member of a machine from its group, and deletes its files, as docs/how-to/install.md describes.
 remove_member() {
     on "$1" systemctl disable --now keyraft keyraft-backup.timer
-    eventually on a keyraft member remove "$2"
+    eventually on a keyraft member remove "$2" --machine off
     on "$1" 'rm -r /etc/keyraft /var/lib/keyraft'
     on a keyraft member remove "$2" --machine wiped
 }

@@ -33,14 +33,20 @@ pub async fn remove_member(group: &Group, member: &str) {
     remove_member_at(group, 0, member).await;
 }
 
-/// Removes a member through another one, and returns the output. A primary has to step down first.
+/// Removes a member through another one, and returns the output. A primary has to step down first. The machine of
+/// one that does not answer is stated to be off.
 pub async fn remove_member_at(group: &Group, at: usize, member: &str) -> String {
     let mut output = group.run(at, &["member", "remove", member]).await;
     if output.stderr.contains("is the primary: transfer leadership") {
         group.json(at, &["step-down", "--to", &group.status(at).await.answered_by.to_string()]).await;
         output = group.run(at, &["member", "remove", member]).await;
     }
-    assert_eq!(output.code, 0, "{}", output.text());
+    if output.code == 17 {
+        let stated = group.run(at, &["member", "remove", member, "--machine", "off"]).await;
+        assert_eq!(stated.code, 0, "{}", stated.text());
+    } else {
+        assert_eq!(output.code, 0, "{}", output.text());
+    }
     output.text()
 }
 

@@ -147,7 +147,8 @@
 //! # Ok(()) });
 //! ```
 //!
-//! If a member has lost its disk, [remove](Admin::remove_member) it, and let it join again. If all are lost,
+//! If a member has lost its disk, [remove](Admin::remove_member) it, which reports [`Error::NotFinal`], and let it join
+//! again under its name. If all are lost,
 //! [restore](MemberOptions::restore_group) the group. A [`HostConfig`] says which members and sites applications use.
 //!
 //! # Errors

@@ -142,10 +142,9 @@ impl Primary {
     }
 
     /// Prepares a removal. Afterwards the member gets no more entries, so it has to learn now that it may not serve. Some
-    /// if it has stored that, or if nothing listens at its address: then the operator has stopped it, or has found it dead.
+    /// if it has stored that. A member that has ended has not, and may be started again where nobody can tell it.
     pub(super) async fn stop_member(&self, member: MemberId) -> Option<Leaving<'_>> {
-        if !self.cx.supports(Feature::Finality) || !(self.is_heard(member) || self.cx.links.is_absent(member))
-        {
+        if !self.cx.supports(Feature::Finality) || !self.is_heard(member) {
             return None;
         }
         self.reports.lock().leaving = Some(member);
@@ -154,7 +153,7 @@ impl Primary {
             // It is rejected if the member has left the in-sync set already.
             let leave = Command::LeaveInSync { member, reason: LeaveReason::Stopped };
             let (index, _) = self.cx.consensus.propose(leave).await.ok()?;
-            (self.cx.links.is_absent(member) || self.has_stored(member, index).await).then_some(leaving)
+            self.has_stored(member, index).await.then_some(leaving)
         };
         timeout(limits::ATTEMPT, stop).await.ok()?
     }

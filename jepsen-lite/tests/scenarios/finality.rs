@@ -24,6 +24,10 @@ fn change(group: &mut Group, change: PartitionChange) -> Result<(), ApiError> {
     group.run(async move { objects.change_partition(&name, change).await })
 }
 
+fn remove(group: &mut Group, member: usize) {
+    group.call(0, ClientRequest::RemoveMember(group.id(member))).expect("is removed");
+}
+
 fn is_kept(group: &mut Group, key: ObjectId) -> bool {
     let objects = group.socket(0).objects();
     group.run(async move { objects.find_deleted(key).await }).expect("is listed").is_some()
@@ -45,12 +49,14 @@ fn deleted_key_is_kept_for_its_whole_time_after_an_isolated_member_has_stopped_u
         let settings = PartitionSettings { keep_deleted_seconds: Some(time.as_secs()), ..Default::default() };
         change(group, PartitionChange::Set(settings)).expect("is set");
         let key = group.create(0, "key");
+        group.assert_usable(&[key]);
         group.isolate(2);
         group.delete(0, key);
         assert_eq!(await_finality(group), [group.id(2)]);
         assert_eq!(change(group, PartitionChange::Purge(vec![key])).map_err(lacking), Err(vec![group.id(2)]));
         group.advance(2 * time);
-        assert!(group.use_at(2, key).is_ok() && is_kept(group, key));
+        group.use_at(2, key).expect("is still used");
+        assert!(is_kept(group, key));
         assert_eq!(group.status(1).absent_machines[0].member, group.id(2));
 
         group.heal();
@@ -79,10 +85,11 @@ fn with_fencing_the_end_of_a_lease_is_enough() {
     scenario(3, |group| {
         group.set(GroupOption::IsolatedService(IsolatedService::Fence));
         let key = group.create(0, "key");
+        group.assert_usable(&[key]);
         group.isolate(2);
         group.delete(0, key);
         assert_eq!(await_finality(group), []);
-        group.change(ClientRequest::RemoveMember(group.id(2)));
+        remove(group, 2);
         assert_eq!(await_finality(group), []);
     });
 }
@@ -91,7 +98,7 @@ fn with_fencing_the_end_of_a_lease_is_enough() {
 fn member_that_answers_at_its_removal_never_serves_again() {
     scenario(3, |group| {
         let key = group.create(0, "key");
-        group.change(ClientRequest::RemoveMember(group.id(2)));
+        remove(group, 2);
         assert_eq!(await_finality(group), []);
         start_alone(group, 2);
         assert_eq!(group.use_at(2, key), Err(FailureKind::NotInSync));
@@ -102,8 +109,9 @@ fn member_that_answers_at_its_removal_never_serves_again() {
 fn removal_of_an_isolated_member_is_final_only_with_a_statement() {
     scenario(3, |group| {
         let (key, removed) = (group.create(0, "key"), group.id(2));
+        group.assert_usable(&[key]);
         group.isolate(2);
-        group.change(ClientRequest::RemoveMember(removed));
+        remove(group, 2);
         group.delete(0, key);
         assert!(group.use_at(2, key).is_ok());
         assert_eq!(await_finality(group), [removed]);
@@ -111,6 +119,16 @@ fn removal_of_an_isolated_member_is_final_only_with_a_statement() {
         let statement = ManagementChange::DeclareMachine(removed, MachineState::Off);
         group.run(async move { objects.manage(statement).await }).expect("is recorded");
         assert_eq!(await_finality(group), []);
+    });
+}
+
+#[test]
+fn removal_of_a_member_that_has_ended_is_not_final_because_it_can_be_started_again() {
+    scenario(3, |group| {
+        let removed = group.id(2);
+        group.kill(2);
+        remove(group, 2);
+        assert_eq!(await_finality(group), [removed]);
     });
 }
 

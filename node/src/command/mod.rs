@@ -122,6 +122,7 @@ commands! {
 impl Command {
     /// Executes it at this member, and returns its output.
     pub async fn execute(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        self.run(client, global).await
+        let view = self.run(client, global).await?;
+        client.confirm_final().await.map(|()| view)
     }
 }

@@ -94,7 +94,8 @@ impl Admin {
     /// # Errors
     /// [`Error::Refused`] if it is the primary (see [`Admin::step_down`]), if no other member is known to have one of the
     /// group's keys or mechanisms that it has, or if the other voters that answer would be no quorum.
-    /// [`Error::NotFound`] if there is no such member.
+    /// [`Error::NotFound`] if there is no such member. [`Error::NotFinal`] if it was removed, but did not answer, so that it
+    /// may still serve: see [`Admin::declare_off`].
     ///
     /// ```
     /// # doc_group::with_member(async |a| {

@@ -1,38 +1,40 @@
 //! Tells an operator whether a revocation is final.
 
 use super::request;
-use keyraft_client::domain::{IsolatedService, LogIndex};
+use keyraft_client::domain::{IsolatedService, LogIndex, MemberId};
 use keyraft_client::objects::SendRequest;
-use keyraft_client::protocol::{ApiError, FailureKind, GroupStatus, MemberStatus, typed};
+use keyraft_client::protocol::{ApiError, FailureKind, GroupStatus, MemberHealth, typed};
 
 /// Succeeds if the revocations after this entry are final. Otherwise the error [says so](ApiError::is_not_final).
 pub async fn confirm(group: &impl SendRequest, after: LogIndex) -> Result<(), ApiError> {
     let Err(failure) = request(group, typed::await_finality(after)).await else { return Ok(()) };
-    if failure.is_not_final() {
+    if failure.is_not_final() || failure.kind == FailureKind::Forbidden {
         return Err(failure);
-    }
-    // The operator has ended its own access, and a quorum confirms an operator before each change or use of a key.
-    if failure.kind == FailureKind::Forbidden {
-        return Ok(());
     }
     let text = format!("the change was made, but is not known to be final: {failure}");
     let unknown = ApiError::new(FailureKind::Deadline, text);
     let Ok(status) = request(group, typed::status()).await else { return Err(unknown) };
-    match judge_by_status(&status) {
+    let Ok(reports) = request(group, typed::health_reports()).await else { return Err(unknown) };
+    match check_none(lacking_by_status(&status, &reports)) {
         Ok(()) if failure.kind != FailureKind::Unsupported => {
-            check_none(status.members.iter().filter(|row| row.member != status.answered_by)).and(Err(unknown))
+            let others = status.members.iter().filter(|row| row.member != status.answered_by);
+            check_none(others.map(|row| (row.member, row.name.clone())).collect()).and(Err(unknown))
         }
         verdict => verdict,
     }
 }
 
-/// For a group that cannot be asked. A member that is not in sync may lack the change, unless it needs a lease.
-pub(super) fn judge_by_status(status: &GroupStatus) -> Result<(), ApiError> {
+/// For a group that cannot be asked. A member that is silent or not in sync may lack the change, unless it needs a lease.
+pub(super) fn lacking_by_status(status: &GroupStatus, reports: &[MemberHealth]) -> Vec<(MemberId, String)> {
     let serves_alone = status.options.isolated_service == IsolatedService::Serve;
-    check_none(status.members.iter().filter(|row| serves_alone && !row.in_sync))
+    let is_silent = |member| reports.iter().any(|row| row.member == member && row.report.is_none());
+    let away = status.members.iter().filter(|row| serves_alone && (!row.in_sync || is_silent(row.member)));
+    let removed = status.absent_machines.iter().filter(|it| it.is_removed && !it.lacks.is_empty());
+    away.map(|row| (row.member, row.name.clone()))
+        .chain(removed.map(|it| (it.member, it.name.clone())))
+        .collect()
 }
 
-fn check_none<'a>(lacking: impl Iterator<Item = &'a MemberStatus>) -> Result<(), ApiError> {
-    let lacking = Vec::from_iter(lacking.map(|row| (row.member, row.name.clone())));
+pub(super) fn check_none(lacking: Vec<(MemberId, String)>) -> Result<(), ApiError> {
     if lacking.is_empty() { Ok(()) } else { Err(ApiError::not_final("the change was made, but it", lacking)) }
 }

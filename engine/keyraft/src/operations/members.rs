@@ -81,22 +81,25 @@ pub struct Removed {
     pub vacated: Places,
     /// The clients of its machine, which have ended with it.
     pub clients: Vec<Name>,
-    /// Some if the group cannot be asked any more, because the caller has lost its member, or the group its quorum.
-    verdict: Option<Result<(), ApiError>>,
+    /// Some if the group cannot be asked: the caller has lost its member, the group has lost its quorum, or its feature
+    /// level records no finality. Then these are the members that may lack the removal.
+    lacking: Option<Vec<(MemberId, String)>>,
+    member: MemberId,
 }
 
 impl Removed {
     /// Succeeds if the removal is final.
     pub async fn confirm(&self, client: &impl SendRequest) -> Result<(), ApiError> {
-        match &self.verdict {
-            Some(verdict) => verdict.clone(),
+        match &self.lacking {
+            Some(lacking) => finality::check_none(lacking.clone()),
             None => finality::confirm(client, LogIndex(0)).await,
         }
     }
 
-    /// True if the caller can go on with requests.
-    pub fn leaves_group_reachable(&self) -> bool {
-        self.verdict.is_none()
+    /// Takes the operator's word that the machine is off. True if the group can record it, which the caller then does.
+    pub fn accept_statement(&mut self) -> bool {
+        self.lacking.iter_mut().for_each(|lacking| lacking.retain(|(member, _)| *member != self.member));
+        self.lacking.is_none()
     }
 }
 
@@ -123,6 +126,8 @@ pub async fn remove(
     let has_join_secret =
         reports.iter().flat_map(|row| &row.report).any(|report| report.join_secret.is_some());
     let is_cut_off = member == group.answered_by || quorum_lost(&group, &reports, member).is_some();
+    let lacking = (is_cut_off || !group.supports(Feature::Finality))
+        .then(|| finality::lacking_by_status(&group, &reports));
     group.members.retain(|row| row.member != member);
     let mut addresses = request(client, typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
@@ -160,7 +165,7 @@ pub async fn remove(
         ));
     }
     warnings.extend(SingleMember::find(&group, &addresses, &places).iter().map(SingleMember::warning));
-    Ok(Removed { warnings, vacated, clients, verdict: is_cut_off.then(|| finality::judge_by_status(&group)) })
+    Ok(Removed { warnings, vacated, clients, lacking, member })
 }
 
 /// Says what a removal does not take from a member, if the group serves KMIP.

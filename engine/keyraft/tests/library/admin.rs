@@ -151,7 +151,8 @@ async fn remote_operator_manages_and_a_read_only_one_only_looks() {
     assert_refused(viewer.force_remove_member("c").await, "read-only");
 
     members.remove(2).stop().await;
-    ann.remove_member("c").await.expect("removes");
+    assert!(matches!(ann.remove_member("c").await, Err(Error::NotFinal { .. })));
+    ann.declare_off("c").await.expect("is recorded");
     let invitation = ann.invite(Default::default()).await.expect("invites");
     options(dir.path(), "d").join(&invitation).await.expect("joins");
 }

@@ -40,7 +40,8 @@ async fn same_call_forms_a_group_and_brings_a_lost_or_removed_member_back() {
             let refused = a.form_group("other", &peers).await.expect_err("is another group");
             assert!(refused.to_string().contains("has the label 'shop'"), "{refused}");
         } else {
-            second.group().admin().remove_member(&addresses[0]).await.expect("is removed");
+            let removal = second.group().admin().remove_member(&addresses[0]).await;
+            assert!(matches!(removal, Err(keyraft::Error::NotFinal { .. })), "{removal:?}");
         }
         founder = a.form_group("shop", &peers).await.expect("joins");
         founder.ready().await.expect("serves");

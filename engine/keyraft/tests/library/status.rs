@@ -128,7 +128,8 @@ async fn member_that_lost_its_disk_is_removed_and_joins_again_under_its_name() {
     std::fs::remove_dir_all(dir.path().join("c")).expect("deletes");
     assert!(refusal(admin.remove_member("a").await).contains("is the primary"));
     assert!(matches!(admin.remove_member("m3").await, Err(Error::NotFound(_))));
-    admin.remove_member("c").await.expect("removes");
+    assert!(matches!(admin.remove_member("c").await, Err(Error::NotFinal { .. })));
+    admin.declare_wiped("c").await.expect("is recorded");
     assert!(matches!(admin.remove_member("c").await, Err(Error::NotFound(_))));
     events_until(&mut events, |event| matches!(event, GroupEvent::MemberRemoved(row) if row.id == "m3"))
         .await;
@@ -200,7 +201,8 @@ async fn silent_member_does_not_count_as_a_holder_of_keys_if_members_may_lack_so
     let admin = members[0].group().admin();
     let why = refusal(admin.remove_member("b").await);
     assert!(why.contains("m3 did not report in time"), "{why}");
-    admin.remove_member("c").await.expect("its own silence loses nothing");
+    let removal = admin.remove_member("c").await;
+    assert!(matches!(removal, Err(Error::NotFinal { .. })), "its own silence loses nothing: {removal:?}");
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@ use crate::virtual_slot::mechanisms::tests::token;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ClientId, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId, GroupOption, InviteId,
-    LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, PartialKeys, Release, RequestId,
-    Residency, TokenCapabilities, Version,
+    LogIndex, ManagementChange, MemberId, MemberInfo, ObjectClass, ObjectId, Options, PartialKeys,
+    PartitionChange, PartitionSettings, Release, RequestId, Residency, TokenCapabilities, Version,
 };
 use keyraft_core::limits::{ID_BLOCK_COUNT, TEXT_MAX_BYTES};
 use keyraft_state::raft::{LeaderId, LogId, Membership};
@@ -128,6 +128,13 @@ fn put_wide(object: u64) -> Command {
         author: Authorship::Unchecked(None),
         change: ObjectChange::Create { objects: vec![new], protected: false },
     }
+}
+
+pub(super) fn keep_no_deleted_objects() -> Command {
+    let settings = PartitionSettings { keep_deleted_seconds: Some(0), ..PartitionSettings::default() };
+    let change =
+        ManagementChange::Partition("default".parse().expect("is a name"), PartitionChange::Set(settings));
+    Command::Manage { request: context(3, 1), change: change.into() }
 }
 
 fn done(request: RequestId) -> Command {

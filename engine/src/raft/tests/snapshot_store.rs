@@ -70,6 +70,7 @@ fn keys(objects: &[u64]) -> BTreeSet<ContentKey> {
 async fn only_unreferenced_contents_are_deleted() {
     let fixture = Fixture::new();
     fixture.bootstrap(10).await;
+    fixture.apply(samples::keep_no_deleted_objects()).await;
     for object in 1..=4 {
         fixture.put(object).await;
     }

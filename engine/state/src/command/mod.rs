@@ -87,7 +87,7 @@ pub enum Command {
     EndMembership {
         /// The member.
         member: MemberId,
-        /// True if it has stored that it left the in-sync set, or if nothing listens at its address.
+        /// True if it has stored that it left the in-sync set.
         has_stopped: bool,
         /// The primary's join secret.
         join_secret: Option<keyraft_core::domain::JoinSecretCheck>,

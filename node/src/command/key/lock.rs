@@ -5,6 +5,7 @@ use super::selection::ids_of;
 use crate::command::prelude::*;
 use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
+use keyraft::operations::finality;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm,
     KeyFingerprint, KeyLock, Unlocked,
@@ -78,6 +79,7 @@ impl Action for KeysToLock {
         if let Some(why) = skipped.first().filter(|_| !self.all) {
             return Err(CommandError::refused(format!("{why}. Nothing was changed"), ""));
         }
+        let mut not_final = None;
         if !self.dry_run && !chosen.is_empty() {
             if should_ask(self.yes, global.json) {
                 confirm(&format!(
@@ -86,6 +88,7 @@ impl Action for KeysToLock {
                 ))?;
             }
             lock_keys(objects, &chosen).await?;
+            not_final = finality::confirm(&client, group.applied).await.err().map(Into::into);
         }
         let rows = if self.all { &chosen } else { &found };
         let locks =
@@ -103,7 +106,11 @@ impl Action for KeysToLock {
             output::objects_with_locks(rows, false, |id| protected.binary_search(&id).is_ok(), &locks);
         let verb = if self.dry_run { "would be" } else { "were" };
         view.text += &format!("\nkeys that {verb} changed: {}", chosen.len());
-        Ok(view.with(Locked { dry_run: self.dry_run }).with_warnings(&skipped))
+        with_problem(
+            view.with(Locked { dry_run: self.dry_run }).with_warnings(&skipped),
+            not_final,
+            global.json,
+        )
     }
 }
 

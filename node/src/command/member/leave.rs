@@ -1,6 +1,6 @@
 //! `member leave`: a removal that scripts can run, because it never costs the quorum and can be repeated.
 
-use super::remove::Statement;
+use super::remove::{Statement, removed_before};
 use crate::command::dependencies::warn_if_last;
 use crate::command::prelude::*;
 use keyraft::operations::{clients, members};
@@ -41,6 +41,13 @@ impl Leave {
         }
         let (mut left, mut warnings) = (Left { members: Vec::new(), clients: Vec::new() }, Vec::new());
         let mut not_final = None;
+        for member in self.members.iter().filter_map(|member| removed_before(&group, member)) {
+            // A script that repeats the command must not take the second answer for finality.
+            if let Some(machine) = group.absent_machines.iter().find(|machine| machine.member == member) {
+                let verdict = self.machine.repeat(client, &group, member).await?;
+                not_final = verdict.filter(|_| not_final.is_some() || !machine.lacks.is_empty());
+            }
+        }
         for (id, name) in leaving {
             let group = client.request(typed::status_at_read_index()).await?;
             if let Some(member) = id {

@@ -38,20 +38,10 @@ enum Machine {
 impl Remove {
     pub(super) async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let group = client.status().await?;
-        let earlier = match &self.member {
-            MemberName::Id(id) => group.members.iter().all(|row| row.member != *id).then_some(*id),
-            MemberName::Name(name) => members::removed_named(&group, name),
-        };
-        if let Some((member, machine)) = earlier.zip(self.machine.stated()) {
-            client.manage(ManagementChange::DeclareMachine(member, machine)).await?;
-            let view = CommandOutput::done(format!(
-                "the machine of the removed member {member} counts as {machine}"
-            ));
-            return with_problem(
-                view,
-                finality::confirm(&client, LogIndex(0)).await.err().map(Into::into),
-                global.json,
-            );
+        if let Some((member, machine)) = removed_before(&group, &self.member).zip(self.machine.stated()) {
+            let text = format!("the machine of the removed member {member} counts as {machine}");
+            let verdict = self.machine.repeat(client, &group, member).await?;
+            return with_problem(CommandOutput::done(text), verdict, global.json);
         }
         let member = find_member(client, &self.member).await?;
         let mut warnings = ask(client, &group, member, global).await?;
@@ -65,6 +55,14 @@ impl Remove {
         let view =
             CommandOutput::done(text).with_vacancies(&removed.vacated, |_| true).with_warnings(&warnings);
         with_problem(view, verdict, global.json)
+    }
+}
+
+/// The id of this member if the group does not have it any more.
+pub(super) fn removed_before(group: &GroupStatus, member: &MemberName) -> Option<MemberId> {
+    match member {
+        MemberName::Id(id) => group.members.iter().all(|row| row.member != *id).then_some(*id),
+        MemberName::Name(name) => members::removed_named(group, name),
     }
 }
 
@@ -102,6 +100,19 @@ impl Statement {
         })
     }
 
+    /// For a member that was removed before. Returns the error for a removal that is still not final.
+    pub(super) async fn repeat(
+        &self,
+        client: Requests<'_>,
+        group: &GroupStatus,
+        member: MemberId,
+    ) -> Result<Option<CommandError>> {
+        if let Some(machine) = self.stated().filter(|_| group.supports(Feature::Finality)) {
+            client.manage(ManagementChange::DeclareMachine(member, machine)).await?;
+        }
+        Ok(finality::confirm(&client, LogIndex(0)).await.err().map(Into::into))
+    }
+
     /// Removes a member, and returns the error for a removal that is not final. The removal never waits for the statement,
     /// because the machine may be in the wrong hands.
     pub(super) async fn remove(
@@ -111,11 +122,9 @@ impl Statement {
         member: MemberId,
         global: &Global,
     ) -> Result<(Removed, Option<CommandError>)> {
-        let has_finality = group.supports(Feature::Finality);
-        let removed = members::remove(&client, group, member).await?;
-        let may_declare = has_finality && removed.leaves_group_reachable();
-        if let Some(machine) = self.stated().filter(|_| may_declare) {
-            client.manage(ManagementChange::DeclareMachine(member, machine)).await?;
+        let mut removed = members::remove(&client, group, member).await?;
+        if let Some(machine) = self.stated() {
+            declare(client, &mut removed, member, machine).await?;
         }
         let mut verdict = removed.confirm(&client).await;
         let is_silent =
@@ -124,10 +133,26 @@ impl Statement {
             "{member} is removed, but it did not answer, so it may still serve. Continue only if its machine is off, and \
              this member will never run again."
         );
-        if is_silent && may_declare && global.should_ask() && confirm(&question).is_ok() {
-            client.manage(ManagementChange::DeclareMachine(member, MachineState::Off)).await?;
+        if is_silent && global.should_ask() && confirm(&question).is_ok() {
+            declare(client, &mut removed, member, MachineState::Off).await?;
             verdict = removed.confirm(&client).await;
         }
         Ok((removed, verdict.err().map(Into::into)))
     }
+}
+
+async fn declare(
+    client: Requests<'_>,
+    removed: &mut Removed,
+    member: MemberId,
+    machine: MachineState,
+) -> Result<()> {
+    if removed.accept_statement() {
+        return client.manage(ManagementChange::DeclareMachine(member, machine)).await;
+    }
+    removed.warnings.push(format!(
+        "the group cannot record now that the machine is {machine}. If 'keyraft status' names it later, run 'keyraft member \
+         remove {member} --machine {machine}'"
+    ));
+    Ok(())
 }

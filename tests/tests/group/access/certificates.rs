@@ -165,7 +165,7 @@ async fn removed_member_with_the_old_ca_key_is_neither_server_nor_caller() {
     let sign = start_signer(Command::new(program()), &dir);
     group.stop(2).await;
     let (stolen, old_key) = steal(&group.members[2]).await;
-    run(&group, 0, "member remove m3", Exit::Done).await;
+    run(&group, 0, "member remove m3 --machine off", Exit::Done).await;
     let topology = eventually(async || {
         sign();
         Some(check_renewed(&group, 0).await?)

@@ -136,8 +136,8 @@ async fn key_counts_as_locked_only_when_no_member_stores_its_unlocked_version() 
         |group: &Group, member: usize| !earlier.find_in_folder(&group.members[member].data()).hits.is_empty();
     assert!((0..3).all(|member| stores(&group, member)));
 
-    let shown = run_json(&group, "key lock web").await;
-    assert_eq!(shown["objects"][0]["lock"], "unlocked", "{shown}");
+    run(&group, 0, "key lock web", Exit::NotFinal).await;
+    assert_eq!(run_json(&group, "key show web").await["lock"], "unlocked");
     let status =
         locked::wait_status(&group, 0, |lock| lock["reasons"].as_array().is_some_and(|all| all.len() == 1))
             .await;

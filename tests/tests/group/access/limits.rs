@@ -364,7 +364,7 @@ async fn removed_member_forges_no_login_and_an_idle_application_keeps_its_own() 
         )
     };
 
-    run_json(&group, "member remove m3").await;
+    run_json(&group, "member remove m3 --machine off").await;
     run_json(&group, "client list").await;
     thief.ticket = forge("a guess", 2);
     let refused = thief.connect().expect("is a client").call(&thief.request(SlotRequest::Renew), STEP_LIMIT);

@@ -234,7 +234,8 @@ async fn locking_replaces_the_copies_in_all_tokens() {
     let counts = json!({"locked": 0, "was_unlocked": 1, "unlocked": 1});
     locked::wait_status(&group, 0, |lock| lock["keys"] == counts && lock["ceremony"].is_null()).await;
     // The stopped member still stores its unlocked version.
-    assert_eq!(run_json(&group, "key lock ec:p256").await["objects"][0]["lock"], "unlocked");
+    run(&group, 0, "key lock ec:p256", Exit::NotFinal).await;
+    assert_eq!(run_json(&group, "key show ec:p256").await["lock"], "unlocked");
     locked::start_waiting(&mut group, 2).await;
     locked::ceremony(&mut group, 0, DELIVER).await;
     check_everywhere(&group, &keys).await;

@@ -54,6 +54,7 @@ async fn removal_ends_the_machines_client_and_needs_a_statement_about_a_silent_m
             .await
             .contains("the removed member m3 ('c') may still serve")
     );
+    run(&group, 0, "member leave c --if-present", Exit::NotFinal).await;
     run(&group, 0, "member remove c --machine off", Exit::Done).await;
     let status = group.run(0, &["status"]).await.text();
     assert!(status.contains("m3 ('c') knows the user PIN") && !status.contains("not final"), "{status}");

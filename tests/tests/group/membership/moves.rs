@@ -177,7 +177,7 @@ async fn original_that_was_removed_for_its_outdated_copy_serves_no_deleted_key()
     group.spawn(3);
     wait_logged(&group.members[..2], &[Event::RolledBackMemberRemoved.code()]).await;
     group.kill(3);
-    group.json(0, &["key", "delete", "key"]).await;
+    assert_eq!(group.run(0, &["key", "delete", "key"]).await.code, 17, "the original is away");
     group.resume(2);
     eventually(async || match sign_once(&group.members[2].socket, &key, None, STEP_LIMIT).await {
         Err(FailureKind::NotInSync) => Ok(()),

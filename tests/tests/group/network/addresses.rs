@@ -200,7 +200,7 @@ async fn removed_member_that_still_runs_takes_no_address() {
     // So it cannot learn of its removal from the log.
     site.network.cut(2);
     site.group.wait_members_report(&[0, 1], 2).await;
-    site.group.json(0, &["member", "remove", "m3"]).await;
+    assert_eq!(site.group.run(0, &["member", "remove", "m3"]).await.code, 17);
     site.wait_for_log(0, "this member holds a virtual address").await;
     site.network.reconnect(2);
     site.expect("its return", 0, None).await;

@@ -196,7 +196,7 @@ async fn cut_off_site_serves_its_keys_until_its_member_is_removed() {
     assert_eq!(web.process.request_ok(&format!("find {session} nowhere")), "[]");
     web.wait_served_by(&group, &[2]).await;
 
-    run(&group, 0, &["member remove m3"]).await;
+    run(&group, 0, &["member remove m3 --machine off"]).await;
     // The application calls the other site only once, so its member must have applied the removal.
     group.wait_members_report(&[0, 1], 2).await;
     // The answer of the other site announces the change.

@@ -162,7 +162,7 @@ pub async fn rotation_continues_after_a_kill_at_every_step() {
         fs::write(pauses.join(format!("rotation.{step}")), "").expect("requests the pause");
     }
     group.stop(3).await;
-    group.json(0, &["member", "remove", "m4"]).await;
+    group.json(0, &["member", "remove", "m4", "--machine", "off"]).await;
     for step in STEPS {
         let reached = pauses.join(format!("rotation.{step}.reached"));
         eventually(async || reached.exists().then_some(()).ok_or(format!("'{step}' is not reached"))).await;

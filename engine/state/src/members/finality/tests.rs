@@ -32,9 +32,10 @@ fn add_client(state: &mut State, text: &str) {
     );
 }
 
+/// Between a removal and the next SMK, a PIN can only be cleared.
 fn set_pin(state: &State, text: &str) -> Command {
     let change = PinChange::Set {
-        hash: Some(pin_hash(text)),
+        hash: state.writable_generation().map(|_| pin_hash(text)),
         follows: state.pins().pin(Role::User).version,
         by: None,
     };

@@ -102,7 +102,11 @@ async fn delete_test_keys(objects: &Objects<'_>, label: &str) -> Result<usize> {
         kept => kept?,
     };
     let ids = Vec::from_iter(kept.iter().filter(|row| row.record.label() == label).map(|row| row.object));
-    objects.purge(&ids).await?;
+    // While a member is away, they stay among the deleted keys, which expire.
+    objects
+        .purge(&ids)
+        .await
+        .or_else(|failure| if failure.is_not_final() { Ok(()) } else { Err(failure) })?;
     Ok(rows.iter().filter(|row| row.class == ObjectClass::SecretKey).count())
 }
 

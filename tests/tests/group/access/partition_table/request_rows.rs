@@ -127,7 +127,7 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
             [ServingRole::Active, ServingRole::Standby].map(|serving_role| (R::Invite { life_seconds: 60, serving_role }, MANAGES));
         R::SetOption(_) => [(R::SetOption(GroupOption::AuditUses(false)), MANAGES)];
         R::RotateSmk { .. } => [(R::RotateSmk { after: Generation(0) }, MANAGES)];
-        R::Once(..) => [(R::RemoveMember(member).with_new_id(setup.status.applied, 7), TRIES)];
+        R::Once(..) => [(R::RemoveMember(member).with_new_id(setup.status.applied, u64::MAX), TRIES)];
         R::AwaitFinality(_) => [(R::AwaitFinality(setup.status.applied), LISTS)];
         R::RemoveMember(_) => [(R::RemoveMember(member), TRIES)];
         R::RecoverMember(_) => [(R::RecoverMember(member), TRIES)];
