@@ -182,6 +182,8 @@ pub const PIN_MIN_BYTES: usize = 4;
 pub const PIN_MAX_BYTES: usize = 255;
 /// How long a search waits for a quorum before a member that may serve alone answers from its own state.
 pub const FIND_WAIT: Duration = Duration::from_secs(1);
+/// How often a client searches if it needs a confirmed result. Together, these searches wait for [`QUORUM_WAIT`].
+pub const SEARCH_TRIES: u128 = QUORUM_WAIT.as_millis().div_ceil(FIND_WAIT.as_millis());
 /// How long a "not found" answer waits for the deletion to finish in a group with fencing: the longest lease,
 /// plus the time that a token may take, plus a margin.
 pub const DELETION_WAIT: Duration = Duration::from_secs(8);

@@ -124,7 +124,8 @@ impl Objects {
         Ok(())
     }
 
-    /// Takes CKA_ENCRYPT from a version that is restored as the newest of its ring while a later one stays deleted.
+    /// Takes CKA_ENCRYPT from a version that is restored as the newest of its ring while a later one stays deleted, or
+    /// although another key has replaced it under its number.
     pub(super) async fn prevent_restored_fallback(
         &self,
         partition: PartitionId,
@@ -132,8 +133,13 @@ impl Objects {
     ) -> ApiResult<()> {
         let Some(version) = version_of(record) else { return Ok(()) };
         let is_later = |other: &RingVersion| other.ring == version.ring && other.number > version.number;
-        if self.ring_of(partition, &version).await?.versions.iter().any(|(other, _)| is_later(other)) {
-            return Ok(());
+        match self.ring_of(partition, &version).await?.versions.last() {
+            Some((newest, _)) if *newest > version => return Ok(()),
+            Some((newest, _)) if newest.number == version.number && *newest != version => {
+                record.attributes.insert(A::ENCRYPT, V::Bool(false));
+                return Ok(());
+            }
+            _ => {}
         }
         let pinned = self.cx.consensus.pin_applied();
         let kept = pinned.state.kept_after(None);

@@ -10,8 +10,6 @@ use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, 
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, Role, SlotRequest, Ticket};
 
-/// How often a search is repeated while the group may be electing a primary. A member waits for one during each.
-const SEARCH_TRIES: u128 = limits::QUORUM_WAIT.as_millis().div_ceil(limits::FIND_WAIT.as_millis());
 /// Attributes that only certificates and data objects have.
 const OF_NO_KEY: [A; 7] = [
     A::CERTIFICATE_TYPE,
@@ -46,7 +44,9 @@ impl Session {
         found: Found,
     ) -> CallResult<Found> {
         let is_final = |found: &Found| found.is_confirmed || !found.objects.is_empty();
-        if is_final(&found) || self.role() != Some(Role::User) {
+        let sees_matches =
+            self.role() == Some(Role::User) || template.get(&A::PRIVATE) == Some(&V::Bool(false));
+        if is_final(&found) || !sees_matches {
             return Ok(found);
         }
         let names = key_names(template);
@@ -54,7 +54,7 @@ impl Session {
             return Ok(found);
         }
         let until = Clock.now() + limits::QUORUM_WAIT;
-        for _ in 0..SEARCH_TRIES {
+        for _ in 0..limits::SEARCH_TRIES {
             let mut is_named = false;
             for name in names.iter().filter(|name| *name != template) {
                 is_named = is_named || !self.first_page(group, name).await?.objects.is_empty();

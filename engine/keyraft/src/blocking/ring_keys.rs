@@ -96,9 +96,14 @@ impl RingKeys {
 
     /// A listing with all versions that were acknowledged before this call.
     pub fn confirmed(&self) -> Result<Listing, Error> {
-        Some(self.search_after(&self.last())?)
-            .filter(|listing| listing.is_confirmed)
-            .ok_or_else(|| self.unconfirmed())
+        // A member waits only briefly for a primary, which an election can outlast.
+        for _ in 0..limits::SEARCH_TRIES {
+            let listing = self.search_after(&self.last())?;
+            if listing.is_confirmed {
+                return Ok(listing);
+            }
+        }
+        Err(self.unconfirmed())
     }
 
     /// Asks the group, and reads all labels again.
@@ -221,7 +226,10 @@ impl RingKeys {
     pub fn add(&self, listing: &Listing, spec: KeySpec) -> Result<Option<KeyVersion>, Error> {
         // A deleted version keeps its number, or it could be taken for the newest once it is restored.
         let (deleted, newest) = (self.newest_deleted()?, listing.versions.last().map(|newest| newest.name));
+        // A client with a PIN sees no deleted keys, but a newest version that only decrypts has had a successor.
         let number = newest.max(deleted).map_or(Some(1), |highest| highest.number().checked_add(1));
+        let after_successor = listing.lowest_number.saturating_add(1);
+        let number = number.map(|number| number.max(after_successor));
         let Some(number) = number.filter(|_| listing.versions.len() < VERSIONS_MAX) else {
             let name = &self.name;
             return Err(Error::Refused(format!(

@@ -159,7 +159,7 @@ async fn stale_handles_follow_rotations_retirements_and_restores() {
 
 #[tokio::test]
 async fn another_key_with_the_same_number_is_not_taken_for_a_lost_one() {
-    let (_dir, member) = one_member().await;
+    let (dir, member) = one_member().await;
     let group = member.group().blocking();
     let ring = orders(group);
     let lost = ring.rotate().expect("rotates");
@@ -171,6 +171,11 @@ async fn another_key_with_the_same_number_is_not_taken_for_a_lost_one() {
     assert!(successor.number() == lost.number() && successor != lost);
     assert_missing(&ring, &ciphertext);
     assert_eq!(version_of_new_ciphertext(&ring), successor);
+    let operator = operator(dir.path());
+    let kept = run_blocking(operator.deleted()).expect("lists");
+    run_blocking(operator.restore(&[kept[0].object])).expect("restores");
+    assert_eq!(*ring.decrypt(&ciphertext, b"").expect("decrypts again"), b"2 apples");
+    assert!(matches!(ring.current(), Err(Error::NotFound(_))), "it was replaced, and may have leaked");
 
     group.keys().expect("lists").into_iter().for_each(|key| key.delete().expect("deletes"));
     assert!(matches!(ring.encrypt(b"", b""), Err(Error::NotFound(_))));
@@ -215,7 +220,7 @@ async fn earlier_version_never_encrypts_because_the_newest_is_gone() {
     run_blocking(operator.restore(&[earlier])).expect("restores");
     assert_only_decrypts(&ring);
     run_blocking(operator.restore(&[newest])).expect("restores");
-    assert_eq!(version_of_new_ciphertext(&ring).number(), 5);
+    assert_eq!(version_of_new_ciphertext(&ring).number(), 6);
 }
 
 #[tokio::test]
@@ -311,8 +316,11 @@ async fn client_with_a_pin_rotates_only_an_unprotected_ring() {
     let client = Group::connect_with(login).expect("has a member");
     let ring = orders(&client);
     let old = ring.encrypt(b"2 apples", b"").expect("encrypts");
-    assert_eq!(ring.rotate().expect("rotates").number(), 2);
+    let second = ring.rotate().expect("rotates");
+    assert_eq!(second.number(), 2);
     assert_eq!(*ring.decrypt(&old, b"").expect("decrypts"), b"2 apples");
+    client.find(&format!("key-ring/orders/{second}")).and_then(|key| key.delete()).expect("deletes");
+    assert_eq!(ring.rotate().expect("rotates").number(), 3, "the deleted version may be restored");
 
     let protected = group.key_ring("cards", KeySpec::aes(256).protected()).expect("creates it");
     assert_refused(client.find_key_ring("cards").expect("exists").rotate(), "only an operator rotates");
