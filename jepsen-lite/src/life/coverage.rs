@@ -4,7 +4,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use Coverage::{Drawn, DrawnIfReal, Missing, Neutral};
-use keyraft_core::domain::{ManagementChange, PartitionChange, ServingRole};
+use keyraft_core::domain::{Certification, ManagementChange, PartitionChange, ServingRole};
 use keyraft_protocol::{
     BackupRequest, ClientRequest, KeyAdoptionRequest, KeyCopyRequest, KeyManagement, KeyRestoreRequest,
     KmipAuthorityRequest, LockRequest, ManagementRequest, ScrubRequest, SlotRequest,
@@ -237,7 +237,7 @@ fn of_management(request: &ManagementRequest) -> Coverage {
         | R::Partitions
         | R::ReadOnlyOperators
         | R::ClientDetails => READS,
-        R::AddOperator { .. } => CERTIFIES,
+        R::AddOperator { .. } | R::Certify { purpose: Certification::ReplaceOperator, .. } => CERTIFIES,
         R::OperatorRoles | R::Retired => READS,
         R::Certify { .. } | R::Enroll(..) => Missing("'client add' is drawn only without options"),
     }

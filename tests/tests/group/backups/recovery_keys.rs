@@ -45,9 +45,9 @@ async fn assert_restores(group: &Group, file: &str, private: &str, key: &Created
 }
 
 /// Deletes the key `lost`, and gets it back from a backup for the key `recovery`, which the group no longer has.
-async fn assert_key_comes_back(group: &Group, options: &str) {
+async fn assert_key_comes_back(group: &Group, options: &str, deletion: Exit) {
     let before = run_json(group, "key show lost").await["fingerprint"].take();
-    run_json(group, "key delete lost").await;
+    expect(group, "key delete lost", deletion, "lost").await;
     let line = "backup restore first --recovery-key recovery.key --key lost";
     expect(group, line, Refused, "--current-recovery-key").await;
     expect(group, &format!("{line} {options}"), Done, "was restored").await;
@@ -84,7 +84,7 @@ async fn change_keys_while_a_member_is_away(replication: &str) {
     expect(&group, "backup verify both --recovery-key recovery.key", Refused, &second).await;
     assert_restores(&group, "both", "second.key", &kept).await;
     assert_restores(&group, "both", "third.key", &kept).await;
-    assert_key_comes_back(&group, "--current-recovery-key third.key").await;
+    assert_key_comes_back(&group, "--current-recovery-key third.key", Exit::NotFinal).await;
 
     run_json(&group, &format!("recovery-key remove {second}")).await;
     group.start(2).await;
@@ -150,7 +150,7 @@ async fn locked_group_with_two_keys_survives_the_loss_of_one() {
     assert_eq!(back_up(&group, "last").await, json!([second]));
     let smk = locked::status(&group, 0).await["smk"].take();
     let options = format!("--current-recovery-key second.key --confirm {}", smk.as_str().expect("is locked"));
-    assert_key_comes_back(&group, &options).await;
+    assert_key_comes_back(&group, &options, Done).await;
 }
 
 #[tokio::test]
