@@ -125,7 +125,8 @@ mod tests {
             let add = |number| Command::AddClient { name: name.clone(), tls: key(number), host_config: None };
             let remove = |_: &State| Command::RemoveClient { name: name.clone() };
             let operator = Command::AddOperator { name: name.clone(), tls: key(7), is_read_only: false };
-            let steps: [(&dyn Fn(&State) -> Command, &[usize]); 11] = [
+            type Step<'a> = (&'a dyn Fn(&State) -> Command, &'a [usize]);
+            let steps: [Step<'_>; 11] = [
                 (&|_| add(1), &[]),
                 (&renew(2, true), &[]),
                 (&manage(M::RevokeOldKeys(name.clone())), &[1]),

@@ -53,6 +53,7 @@ pub(super) fn on_terminal(member: &Member, line: &str, typed: &str) -> (Option<i
 }
 
 fn check_ambiguous_names(member: &Member) {
+    member.json("partition set default --keep-deleted off");
     let id = column(member, "key create aes:256 --label first", "object").remove(0);
     member.json(&format!("key create aes:128 --label {id}"));
     for command in ["delete", "show", "encrypt", "protect", "move --to ca"] {

@@ -76,7 +76,7 @@ async fn merge(group: &Group, list: &str) {
     let lines = "backup restore saved.backup --recovery-key recovery.key --key newca
         key verify newca --in domain-secret --signature newca.sig
         key show later
-        member remove m3";
+        member remove m3 --machine off";
     run_lines(group, lines).await;
     assert_eq!(run_json(group, "status").await["conflicts"], json!([]));
 }
