@@ -6,7 +6,7 @@ use crate::command::prelude::*;
 use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
 use futures::future::join_all;
-use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, PartitionChange};
+use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, PartitionChange, RingVersion};
 
 /// Delete a key. A label selects both keys of a pair, and the certificate that was imported with them. An object id
 /// selects only one object
@@ -69,6 +69,12 @@ impl Action for KeyDelete {
             // Scripts compare the line on standard output.
             if !global.json {
                 eprintln!("{} {outcome}", describe_object(row));
+                if let Some(RingVersion { ring, .. }) = RingVersion::of(row.algorithm, &row.attributes) {
+                    eprintln!(
+                        "if that was its newest version, the key ring '{ring}' encrypts nothing until you run 'keyraft \
+                         key-ring rotate {ring}'"
+                    );
+                }
             }
         }
 
