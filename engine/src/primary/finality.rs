@@ -99,6 +99,12 @@ impl Primary {
             .is_some_and(|report| is_recent(report, now) && !report.has_ended)
     }
 
+    /// A new primary has not heard from anybody yet.
+    fn is_new(&self) -> bool {
+        let since = self.reports.lock().since;
+        since.is_none_or(|since| self.cx.clock.now().saturating_duration_since(since) < limits::MEMBER_DEAD)
+    }
+
     /// Succeeds when the revocations after this entry are final.
     pub async fn await_finality(&self, after: LogIndex) -> ApiResult<Answer> {
         // A deposed primary would not know the revocation.
@@ -122,14 +128,11 @@ impl Primary {
                 return Ok(());
             }
             self.check_still_primary()?;
-            // A new primary has not heard from anybody yet.
-            let since = self.reports.lock().since;
-            let is_new = since.is_none_or(|since| now.saturating_duration_since(since) < limits::MEMBER_DEAD);
             let may_confirm = |member: &MemberId| {
                 *member == self.cx.me || self.is_heard(*member) || state.is_fenced(*member)
             };
             if now.saturating_duration_since(start) >= limits::FINALITY_WAIT
-                || !(is_new || lacking.iter().any(may_confirm))
+                || !(self.is_new() || lacking.iter().any(may_confirm))
             {
                 let named = |member| (member, state.machine_name(member).unwrap_or_default().to_string());
                 return Err(ApiError::not_final(what, lacking.into_iter().map(named).collect()));
@@ -144,7 +147,14 @@ impl Primary {
     /// Prepares a removal. Afterwards the member gets no more entries, so it has to learn now that it may not serve. Some
     /// if it has stored that. A member that has ended has not, and may be started again where nobody can tell it.
     pub(super) async fn stop_member(&self, member: MemberId) -> Option<Leaving<'_>> {
-        if !self.cx.supports(Feature::Finality) || !self.is_heard(member) {
+        if !self.cx.supports(Feature::Finality) {
+            return None;
+        }
+        // A primary that leaves has only just handed over.
+        while self.is_new() && self.cx.leads() && !self.is_heard(member) {
+            sleep(limits::RETRY_PAUSE).await;
+        }
+        if !self.is_heard(member) {
             return None;
         }
         self.reports.lock().leaving = Some(member);

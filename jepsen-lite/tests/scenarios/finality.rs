@@ -106,6 +106,16 @@ fn member_that_answers_at_its_removal_never_serves_again() {
 }
 
 #[test]
+fn removal_of_a_primary_that_has_just_handed_over_is_final() {
+    scenario(3, |group| {
+        let (old, new) = (group.id(0), group.id(1));
+        group.call(0, ClientRequest::StepDown { to: Some(new) }).expect("is transferred");
+        group.call(1, ClientRequest::RemoveMember(old)).expect("is removed");
+        group.call(1, ClientRequest::AwaitFinality(LogIndex(0))).expect("is final");
+    });
+}
+
+#[test]
 fn removal_of_an_isolated_member_is_final_only_with_a_statement() {
     scenario(3, |group| {
         let (key, removed) = (group.create(0, "key"), group.id(2));
