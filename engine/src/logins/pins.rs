@@ -9,7 +9,7 @@ use crate::transport::random_bytes;
 use crate::virtual_slot::pin;
 use crate::virtual_slot::pin::{PinError, PinVerifier};
 use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_PIN_INVALID, CKR_PIN_LEN_RANGE, CKR_USER_NOT_LOGGED_IN};
-use keyraft_core::domain::{Generation, Name, PartitionId, Principal, RequestId, Role};
+use keyraft_core::domain::{AbsentMachine, Generation, Name, PartitionId, Principal, RequestId, Role};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, ApiResult, Change, FailureKind, SecretBytes, SlotAnswer, SlotCall};
 use keyraft_state::{PinChange, PinHash, PinId, Rejection, RequestContext, State};
@@ -133,13 +133,33 @@ impl Logins {
         new: &SecretBytes,
         request: Option<RequestContext>,
     ) -> ApiResult<Answer> {
+        if let Some(answer) = self.cx.earlier_answer(request) {
+            return answer;
+        }
         let follows = self.cx.state.read(|state| state.pin(id).version);
+        self.check_replaces_known_pin(id, new).await?;
         let hash = Some(self.hash_pin(id, new).await?);
         let change = PinChange::Set { hash, follows, by: None };
         self.cx.propose_simple(self.pin_command(&Principal::operator(), id, change).once(request)).await
     }
 
-    /// The same in a named partition. The old PIN stays valid for `seconds`.
+    /// Setting a PIN ends the report that a removed machine knows it, so it has to be another PIN.
+    async fn check_replaces_known_pin(&self, id: PinId, new: &SecretBytes) -> ApiResult<()> {
+        let machines = self.cx.state.read(State::absent_machines);
+        let knowing = machines.iter().find(|machine| id.0.is_default() && machine.pins.contains(&id.1));
+        let Some(AbsentMachine { member, .. }) = knowing else { return Ok(()) };
+        let (current, _) = self.valid_pins(id, false)?;
+        if !current.verifier.accepts(&self.derive_key(&current, new).await?) {
+            return Ok(());
+        }
+        let text = format!(
+            "the machine of the removed member {member} knows this PIN, so nothing was changed. Choose another PIN, or wipe \
+             the machine and run 'keyraft member remove {member} --machine wiped'. To only unlock clients, add --keep-old"
+        );
+        Err(ApiError::new(FailureKind::Refused, text))
+    }
+
+    /// Like [`Self::set_pin`], in a named partition. The old PIN stays valid for `seconds`.
     pub async fn set_partition_pin(
         &self,
         name: &Name,

@@ -58,6 +58,8 @@ async fn removal_ends_the_machines_client_and_needs_a_statement_about_a_silent_m
     run(&group, 0, "member remove c --machine off", Exit::Done).await;
     let status = group.run(0, &["status"]).await.text();
     assert!(status.contains("m3 ('c') knows the user PIN") && !status.contains("not final"), "{status}");
+    let same_pin = format!("pin set --role user --pin-file {}", group.path("new-pin").display());
+    assert!(run(&group, 0, &same_pin, Exit::Refused).await.contains("m3 knows this PIN"));
     run(&group, 0, "member remove m3 --machine wiped", Exit::Done).await;
     assert_eq!(group.status(0).await.absent_machines, []);
     group.resume(2);
