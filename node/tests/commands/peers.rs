@@ -119,6 +119,7 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     peers.start(0, options);
     peers.expect_log(0, "is set up as m5");
     peers.sign_at(0);
+    peers.machines[1].expect_error("member remove p0 --machine wiped", 2, "give the id instead");
     let group = peers.machines[0].json("status")["group"].as_str().expect("is text").to_string();
     let aside = files(peers.machines[0].path(&format!("data/removed-m4-{group}")));
     stayed.retain(|file| {

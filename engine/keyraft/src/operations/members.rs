@@ -105,10 +105,14 @@ impl Removed {
 
 /// The id of the last removed member with this name, unless a member has it now.
 pub fn removed_named(group: &GroupStatus, name: &str) -> Option<MemberId> {
-    let machines = group.absent_machines.iter().map(|machine| (machine.member, &machine.name));
+    last_removed_named(group, name).filter(|_| group.members.iter().all(|row| row.name != name))
+}
+
+/// The id of the last removed member with this name.
+pub fn last_removed_named(group: &GroupStatus, name: &str) -> Option<MemberId> {
+    let machines = group.absent_machines.iter().filter(|it| it.is_removed).map(|it| (it.member, &it.name));
     let all = machines.chain(group.removed.iter().map(|row| (row.member, &row.name)));
-    let is_free = group.members.iter().all(|row| row.name != name);
-    all.filter(|(_, known)| is_free && *known == name).map(|(member, _)| member).max()
+    all.filter(|(_, known)| *known == name).map(|(member, _)| member).max()
 }
 
 /// Removes a member of this group. The caller has decided about what is [lost with it](lost_with).

@@ -44,6 +44,7 @@ impl Remove {
             return with_problem(CommandOutput::done(text), verdict, global.json);
         }
         let member = find_member(client, &self.member).await?;
+        self.check_statement(&group, member)?;
         let mut warnings = ask(client, &group, member, global).await?;
         let (removed, verdict) = self.machine.remove(client, group, member, global).await?;
         warnings.extend(removed.warnings);
@@ -55,6 +56,22 @@ impl Remove {
         let view =
             CommandOutput::done(text).with_vacancies(&removed.vacated, |_| true).with_warnings(&warnings);
         with_problem(view, verdict, global.json)
+    }
+
+    /// A statement about an old machine must not remove the member that has taken its name.
+    fn check_statement(&self, group: &GroupStatus, member: MemberId) -> Result<()> {
+        let MemberName::Name(name) = &self.member else { return Ok(()) };
+        let is_in_sync = group.members.iter().any(|row| row.member == member && row.in_sync);
+        if self.machine.stated().is_none() || !is_in_sync {
+            return Ok(());
+        }
+        let Some(old) = members::last_removed_named(group, name) else { return Ok(()) };
+        Err(CommandError::usage(
+            format!(
+                "'{name}' is the name of {member}, which is in sync, and of the removed member {old}. Nothing was changed"
+            ),
+            "give the id instead of the name",
+        ))
     }
 }
 
