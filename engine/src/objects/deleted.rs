@@ -33,10 +33,9 @@ impl Objects {
             let mut record = visible(&self.keyring.record(row.content)?);
             remove_secret_value(&mut record);
             // The time may have begun late. The timer steps rarely, so the date from it is used only if it is clearly later.
-            let left = pinned
-                .state
-                .kept_for_ms(row)
-                .saturating_sub(2 * limits::KEPT_AGING_INTERVAL.as_millis() as u64);
+            let step = 2 * limits::KEPT_AGING_INTERVAL.as_millis() as u64;
+            let slack = if row.awaits_finality.is_some() { step.min(row.keep_ms / 2) } else { step };
+            let left = pinned.state.kept_for_ms(row).saturating_sub(slack);
             let by_timer = if left > 0 { self.cx.clock.unix().0.saturating_add(left) } else { 0 };
             let until = UnixMillis(row.deleted.0.saturating_add(row.keep_ms).max(by_timer));
             let listed = DeletedObject {
