@@ -1,6 +1,6 @@
 //! No second feature leads around a guard.
 
-use keyraft_core::domain::{AttributeType, AttributeValue, ObjectId};
+use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, ObjectId};
 use keyraft_node::exit::Exit;
 use keyraft_state::store::Store;
 use keyraft_tests::TokenKind::{Embedded, Shim, SoftHsm};
@@ -118,12 +118,14 @@ async fn protected_key_is_not_moved_and_a_shorter_retention_is_named() {
     assert!(run_json(&group, "key move root --partition web --to ca").await["warnings"].is_null());
 }
 
-/// Stops a member, and returns patterns for the envelope of its newest object.
+/// Stops a member, and returns patterns for the envelope of its newest object that is no public key.
 async fn newest_envelope(group: &mut Group, member: usize) -> SecretPatterns {
     write_checkpoints(group).await;
     group.stop(member).await;
     let (storage, checkpoint) = open_store(group, member);
-    let newest = checkpoint.state.contents().max().expect("has an object");
+    let is_public = |id| checkpoint.state.object(id).is_some_and(|row| row.class == ObjectClass::PublicKey);
+    let newest =
+        checkpoint.state.contents().filter(|key| !is_public(key.object)).max().expect("has an object");
     SecretPatterns::of(&storage.store.content(newest).expect("reads").expect("is stored").sealed[..32])
 }
 
