@@ -116,7 +116,7 @@ async fn operator_manages_the_group_until_it_is_removed() {
     // An open connection is refused from the next request on.
     let credentials = OperatorFolder::read(ann.as_ref()).expect("reads the folder").credentials;
     let mut open = Connection::open_remote(&members[1].address, &credentials, STEP_LIMIT).expect("connects");
-    run_json(&group, &format!("--operator {bob} operator remove ann")).await;
+    assert_fails(&group, &format!("--operator {bob} operator remove ann"), Exit::NotFinal, "m1 ('a')").await;
     match open.call(&ClientRequest::Clients, STEP_LIMIT).expect_err("was removed") {
         CallError::Failed(failure) => assert_eq!(failure.kind, FailureKind::Forbidden),
         error => assert!(matches!(error, CallError::Lost(_)), "{error}"),

@@ -98,9 +98,10 @@ async fn interrupted_restore_is_finished_by_the_same_command() {
 #[tokio::test]
 async fn missing_recovery_key_is_reported() {
     let mut group = Group::prepare(&[Embedded]);
-    let output = group.run(0, &["init", "--create-token", "--so-pin-file", "so-pin"]).await;
-    output.assert_success();
-    assert!(output.stderr.contains("no --recovery-key was specified"), "{}", output.text());
+    group
+        .run(0, &["init", "--create-token", "--so-pin-file", "so-pin", "--no-recovery-key"])
+        .await
+        .assert_success();
     group.start(0).await;
     assert_eq!(group.json(0, &["status"]).await["recovery"], serde_json::json!([]));
     let refused = group.run(0, &["backup", "create", "keys.backup"]).await;
