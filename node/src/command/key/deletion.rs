@@ -59,7 +59,9 @@ impl Action for KeyDelete {
             let until =
                 objects.find_deleted(row.object).await.map(|kept| kept.map(|kept| format_utc(kept.until)));
             let outcome = match &until {
-                Ok(Some(until)) => format!("can be restored until {until} with 'keyraft key restore'"),
+                Ok(Some(until)) => {
+                    format!("can be restored until {until} with 'keyraft key restore {}'", row.object)
+                }
                 Ok(None) => "is not kept: only a backup can restore it".into(),
                 Err(_) => "may be kept: see 'keyraft key list --deleted'".into(),
             };
