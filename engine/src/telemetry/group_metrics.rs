@@ -63,6 +63,10 @@ pub fn group_metrics(
         evicted,
     );
     let lacking = Family::<[(&str, String); 1], Gauge>::default();
+    // A series that only appears with the problem cannot be told from a mistyped one.
+    for (member, _) in state.members() {
+        lacking.get_or_create(&[("absent", member.to_string())]).set(0);
+    }
     for machine in state.absent_machines().iter().filter(|machine| !machine.lacks.is_empty()) {
         lacking.get_or_create(&[("absent", machine.member.to_string())]).set(1);
     }
