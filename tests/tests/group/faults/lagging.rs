@@ -1,10 +1,11 @@
 //! A member that is not up to date neither hides a key, nor ends a login, nor refuses a new client for good.
 
 use keyraft_client::{CallError, Connection, Credentials};
+use keyraft_node::exit::Exit;
 use keyraft_protocol::FailureKind;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{Target, add_client, set_user_pin};
-use keyraft_tests::commands::make_primary;
+use keyraft_tests::clients::{PIN, Target, set_user_pin};
+use keyraft_tests::commands::{make_primary, run};
 use keyraft_tests::group::write_private;
 use keyraft_tests::network::Network;
 use keyraft_tests::test_application::{config_with, log_in};
@@ -27,7 +28,9 @@ async fn isolated_member_hides_neither_new_keys_nor_a_new_pin() {
     group.wait_in_sync().await;
     network.isolate(2);
     group.wait_members_report(&[0, 1], 2).await;
-    set_user_pin(&group).await;
+    write_private(&group.path("user-pin"), PIN);
+    let new_pin = format!("pin set --role user --pin-file {}", group.path("user-pin").display());
+    run(&group, 0, &new_pin, Exit::NotFinal).await;
     for label in ["new", "twice"] {
         group.json(0, &["key", "create", "aes:256", "--label", label, "--allow-duplicate"]).await;
     }
@@ -56,7 +59,7 @@ async fn search_without_a_quorum_has_the_result_of_the_newest_state() {
     group.wait_in_sync().await;
     group.stop(3).await;
     group.json(0, &["key", "create", "aes:256", "--label", "new"]).await;
-    group.json(0, &["key", "delete", "deleted"]).await;
+    run(&group, 0, "key delete deleted", Exit::NotFinal).await;
     // A primary would bring the returning member up to date.
     make_primary(&group, 0).await;
     group.kill(1);
@@ -127,8 +130,11 @@ fn refusal(address: &str, client: &Path) -> Option<FailureKind> {
 async fn unknown_client_is_refused_for_good_only_with_a_quorum() {
     let mut group = Group::form(&[Embedded; 3]).await;
     let address = group.status(0).await.members[2].address.clone();
+    set_user_pin(&group).await;
     group.stop(2).await;
-    let web = add_client(&group).await;
+    let web = group.path("web");
+    group.json(1, &["client", "add", "web", "--out", &web.display().to_string()]).await;
+    group.wait_applied().await;
     group.kill(0);
     group.kill(1);
     group.start(2).await;
@@ -143,7 +149,7 @@ async fn unknown_client_is_refused_for_good_only_with_a_quorum() {
     group.start(0).await;
     group.wait_applied().await;
     log_in(&config_with(&web, "fixed", &format!("members = ['{address}']\nfixed_members = true")));
-    group.json(0, &["client", "remove", "web"]).await;
+    run(&group, 0, "client remove web", Exit::NotFinal).await;
     wait_for(FailureKind::Forbidden).await;
 }
 

@@ -23,6 +23,7 @@ async fn softhsm_joins_only_without_such_keys_and_new_ones_need_two_options() {
     joined.assert_error(Exit::Refused, "does not support keys of type ml-dsa:65");
     assert_eq!(group.status(0).await.members.len(), 1);
     group.json(0, &["key", "delete", "earlier"]).await;
+    group.json(0, &["key", "purge", "earlier"]).await;
     group.join(1, 0, &create_token).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
