@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
-use tracing::warn;
+use tracing::{debug, warn};
 
 /// Executes the steps of ceremonies.
 #[derive(derive_new::new)]
@@ -223,7 +223,8 @@ impl Ceremonies {
                 Task::EndCeremony => self.watch_ceremony().await,
                 Task::MaintainToken => self.maintain_token().await,
             };
-            if let Err(failure) = result
+            if let Err(failure) =
+                result.inspect_err(|failure| debug!(%failure, "a step for the locked SMK is repeated"))
                 && !is_transient(&failure)
             {
                 if warnings.should_log((), self.cx.clock.now()) {
