@@ -2,6 +2,7 @@
 
 use super::Ceremonies;
 use crate::context::{consensus_failure, failpoints};
+use futures::FutureExt;
 use keyraft_core::domain::{Fingerprint, Generation, LockedSmkId, TokenReport, list_ways_out};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -106,7 +107,12 @@ impl Ceremonies {
         let primary =
             primary.ok_or_else(|| ApiError::new(FailureKind::NoQuorum, "the group has no primary now"))?;
         self.send_step(primary, step, limits::ATTEMPT).await?;
-        self.catch_up().await
+        self.catch_up_with_state().await
+    }
+
+    /// Does not wait for the index of objects. That can need a generation which this member gets only after these steps.
+    async fn catch_up_with_state(&self) -> ApiResult<()> {
+        self.quorum.share_confirmed_index(limits::ATTEMPT).boxed().await.map(drop)
     }
 
     /// Destroys a locked SMK that was retired, or whose ceremony ended without installing it.
@@ -150,7 +156,7 @@ impl Ceremonies {
         }
         self.token.drop_retired_smks(first).await.map_err(self.token_failure())?;
         // The answer to the last step of an earlier attempt may have been lost.
-        self.catch_up().await?;
+        self.catch_up_with_state().await?;
         let state = self.cx.state.read(State::clone);
         if !state.lock().replacing.contains(&me) {
             if !state.can_retire_transport_key(me) {
