@@ -224,7 +224,7 @@ def fetch():
 
 
 def resume():
-    assert all(is_refused(lambda: Connection(f"clients/{folder}")) for folder in ("db2", "csr"))
+    assert all(is_refused(lambda name=folder: Connection(f"clients/{name}")) for folder in ("db2", "csr"))
     run("client resume db")
     fetches("db2")
     assert is_refused(lambda: Connection("clients/csr"))
