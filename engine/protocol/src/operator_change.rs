@@ -1,8 +1,8 @@
 //! What holds for all changes by operators: each is executed once, and one that takes access away has to become final.
 
 use crate::{
-    Change, ClientRequest, EnrollmentPurpose, KeyManagement, KmipAuthorityRequest, ManagementRequest,
-    SlotRequest,
+    Change, ClientRequest, EnrollmentPurpose, KeyManagement, KmipAuthorityRequest, LockRequest,
+    ManagementRequest, SlotRequest,
 };
 use keyraft_core::domain::{
     Certification, ClientId, ClientRole, LogIndex, LoginMethod, ManagementChange, PartitionChange, RequestId,
@@ -19,6 +19,8 @@ impl ClientRequest {
             | Self::SetOption(_) => true,
             Self::SetPin { .. } | Self::AddClient { .. } | Self::RemoveClient(_) => true,
             Self::Management(request) => matches!(**request, ManagementRequest::AddOperator { .. }),
+            // The other steps of a ceremony name what they follow.
+            Self::Lock(request) => matches!(request, LockRequest::Cancel | LockRequest::AcceptToken(_)),
             Self::KmipAuthority(request) => !matches!(request, KmipAuthorityRequest::Show),
             _ => false,
         }

@@ -16,7 +16,9 @@ use keyraft_protocol::{
     ApiError, ApiResult, BeginCeremony, CeremonyAnswer, CeremonyReply, CeremonyRequest, CeremonyStep,
     FailureKind, LockAnswer, SetRecoveryKeys,
 };
-use keyraft_state::{Ceremony, LockChange, LockRejection, RecoveryChange, Rejection, RotationChange, State};
+use keyraft_state::{
+    Ceremony, LockChange, LockRejection, RecoveryChange, Rejection, RequestContext, RotationChange, State,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::info;
 
@@ -224,19 +226,27 @@ impl Ceremonies {
     }
 
     /// Does not wait for `conducting`, so that it also stops a step that hangs.
-    pub(super) async fn cancel(&self) -> ApiResult<Option<CeremonyId>> {
+    /// A repeated request leaves a later ceremony alone.
+    pub(super) async fn cancel(&self, request: Option<RequestContext>) -> ApiResult<Option<CeremonyId>> {
         self.catch_up().await?;
+        if let Some(answer) = self.cx.earlier_answer(request) {
+            return answer.map(|_| None);
+        }
         let Some(Ceremony { id, .. }) = self.running() else { return Ok(None) };
-        self.end(id, "it was cancelled").await.map(|()| Some(id))
+        self.end_once(id, "it was cancelled", request).await.map(|()| Some(id))
     }
 
     /// Ends a ceremony. A receiver that does not answer destroys its keys when it learns of that, or at the expiry.
     pub async fn end(&self, id: CeremonyId, reason: &str) -> ApiResult<()> {
+        self.end_once(id, reason, None).await
+    }
+
+    async fn end_once(&self, id: CeremonyId, reason: &str, request: Option<RequestContext>) -> ApiResult<()> {
         if self.running().is_none_or(|ceremony| ceremony.id != id) {
             return Ok(());
         }
         failpoints::point("ceremony.ending").await;
-        self.propose(LockChange::End(id)).await?;
+        self.propose_once(LockChange::End(id), request).await?;
         info!(code = Event::CeremonyEnded.code(), ceremony = %id, reason, "a ceremony has ended");
         self.audit.audit_event("ceremony end", format!("{id}: {reason}"), &[("ceremony", &id)]);
         self.clean_up().await;

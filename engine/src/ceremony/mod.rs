@@ -27,7 +27,7 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyStep, FailureKind,
     KeyCounts, LockAnswer, LockRequest, LockStatus,
 };
-use keyraft_state::{AnswerId, Command, LockChange};
+use keyraft_state::{AnswerId, Command, LockChange, RequestContext};
 use keyraft_token::{Token, TokenError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,15 +73,15 @@ enum Task {
 
 impl Ceremonies {
     /// Executes an operator's request. All but Status run at the primary.
-    pub async fn execute(&self, request: LockRequest) -> ApiResult<Answer> {
+    pub async fn execute(&self, request: LockRequest, id: Option<RequestContext>) -> ApiResult<Answer> {
         Ok(Answer::Lock(match request {
             LockRequest::Status => LockAnswer::Status(self.status().await.map(Box::new)),
             LockRequest::Begin(begin) => LockAnswer::Begun(Box::new(self.begin(begin, None).await?)),
             LockRequest::Apply(answer) => self.apply(answer).await?,
             LockRequest::SetRecoveryKeys(change) => return Box::pin(self.set_recovery_keys(&change)).await,
-            LockRequest::Cancel => LockAnswer::Cancelled(self.cancel().await?),
+            LockRequest::Cancel => LockAnswer::Cancelled(self.cancel(id).await?),
             LockRequest::AcceptToken(name) => {
-                return self.propose(LockChange::Accept(name)).await.map(|()| Answer::Done);
+                return self.propose_once(LockChange::Accept(name), id).await.map(|()| Answer::Done);
             }
         }))
     }
@@ -194,7 +194,11 @@ impl Ceremonies {
     }
 
     async fn propose(&self, change: LockChange) -> ApiResult<()> {
-        let proposal = Box::pin(self.cx.propose_simple(Command::Lock(Box::new(change))));
+        self.propose_once(change, None).await
+    }
+
+    async fn propose_once(&self, change: LockChange, id: Option<RequestContext>) -> ApiResult<()> {
+        let proposal = Box::pin(self.cx.propose_simple(Command::Lock(Box::new(change)).once(id)));
         self.cx.run_until(self.cx.clock.now() + limits::OVERALL, proposal).await.map(drop)
     }
 

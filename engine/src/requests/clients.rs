@@ -229,7 +229,7 @@ impl Dispatcher {
             ClientRequest::SetMemberAddress { member, address } => {
                 Box::pin(self.processes.set_member_address(member, address)).await
             }
-            ClientRequest::Lock(request) => self.ceremonies.execute(request).boxed().await,
+            ClientRequest::Lock(request) => self.ceremonies.execute(request, id).boxed().await,
             ClientRequest::OwnList(request) => Box::pin(self.own_list(request)).await,
             ClientRequest::FailedLookups => Ok(Box::pin(self.processes.failed_lookups_of_all()).await),
             ClientRequest::Copies => Ok(self.processes.copies().await),

@@ -1,9 +1,13 @@
-//! What the status of a locked group says about a ceremony that does not end well.
+//! What the status of a locked group says about a ceremony that is due, or does not end well.
 
+use keyraft_node::member_client::request;
+use keyraft_protocol::{ClientRequest, LockRequest};
+use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::commands::run_json;
 use keyraft_tests::locked::{self, ROTATE};
 use serde_json::Value;
+use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_names_a_key_that_is_not_rewrapped_and_a_silent_receiver() {
@@ -32,4 +36,34 @@ async fn status_names_a_key_that_is_not_rewrapped_and_a_silent_receiver() {
     assert!(lock["ceremony"].is_null() && has_doubt(&lock), "{lock:#}");
     group.resume(silent);
     locked::wait_status(&group, at, |lock| !has_doubt(lock)).await;
+}
+
+#[tokio::test]
+async fn ceremony_is_due_when_a_generation_has_encrypted_too_often() {
+    let mut group = Group::prepare(&[Embedded]);
+    // Then 32 encryptions reach the limit.
+    group.environment.push(("KEYRAFT_PAUSE_DIR".into(), group.path("").display().to_string()));
+    std::fs::write(group.path("uses.inflated"), "").expect("writes");
+    locked::create_group(&mut group, 1).await;
+    assert_eq!(locked::status(&group, 0).await["rotation_due"], false);
+    // Otherwise rewrapping the keys would use up the next generation too.
+    run_json(&group, "partition set default --keep-deleted off").await;
+    for _ in 0..32 {
+        run_json(&group, "key create aes:256 --label brief").await;
+        run_json(&group, "key delete brief").await;
+    }
+    locked::wait_status(&group, 0, |lock| lock["due"].to_string().contains("limit of its encryptions")).await;
+    locked::ceremony(&mut group, 0, ROTATE).await;
+    assert_eq!(locked::status(&group, 0).await["rotation_due"], false);
+}
+
+#[tokio::test]
+async fn repeated_cancellation_leaves_a_later_ceremony_alone() {
+    let group = locked::form(&[Embedded]).await;
+    let cancel = ClientRequest::Lock(LockRequest::Cancel).with_new_id(group.status(0).await.applied, 1);
+    for is_ended in [true, false] {
+        locked::request(&group, 0, ROTATE).await;
+        request(&group.members[0].socket, Duration::from_secs(30), cancel.clone()).await.expect("succeeds");
+        assert_eq!(locked::status(&group, 0).await["ceremony"].is_null(), is_ended);
+    }
 }
