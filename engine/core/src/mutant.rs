@@ -63,6 +63,8 @@ mutants! {
     ShowForeignKeys = "show-foreign-keys";
     /// A revocation is acknowledged, and the client keeps its role.
     IgnoreRevocation = "ignore-revocation";
+    /// A silent member counts as having stored a revocation: it serves without one that was reported as final.
+    ConfirmForSilentMember = "confirm-for-silent-member";
     /// An approval is not used up: its command runs again without a new one.
     ReuseApproval = "reuse-approval";
     /// A vote counts for a second candidate of the same term: the term has two primaries.

@@ -111,8 +111,9 @@ pub struct ApiError {
     pub tombstone: Option<Tombstone>,
     /// The request that has to be approved before this can be repeated.
     pub approval: Option<keyraft_core::domain::ApprovalId>,
-    /// The members, with their names, because of which a revocation is not final.
-    pub lacking: Vec<(MemberId, String)>,
+    /// The members because of which a revocation is not final: each with its id and its name, or only with its address if it
+    /// is from before a restore.
+    pub lacking: Vec<(Option<MemberId>, String)>,
 }
 
 /// The result of a request, or of one of its steps.
@@ -160,6 +161,7 @@ impl ApiError {
              the member will not return, switch its machine off, and run 'keyraft member remove {first} --machine off'",
             named.join(" and ")
         );
+        let lacking = lacking.into_iter().map(|(member, name)| (Some(member), name)).collect();
         Self { lacking, ..Self::new(FailureKind::Refused, text) }
     }
 

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use keyraft_core::domain::Principal;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{Hello, OtherEpoch};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, Hello, OtherEpoch};
 use keyraft_state::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,6 +38,24 @@ impl Diagnostics {
         let (mut seen, now) = (self.other_epochs.lock(), self.cx.clock.now());
         seen.retain(|_, at| now < *at + limits::OTHER_EPOCH_LIFETIME);
         seen.keys().cloned().collect()
+    }
+
+    /// A restore states that the former members are off. One that answers refutes that, and lacks every revocation.
+    pub fn check_no_former_member_runs(&self) -> ApiResult<()> {
+        let former = Vec::from_iter(self.other_epochs().into_iter().filter_map(|other| match other {
+            OtherEpoch::Former(address) => Some(address),
+            OtherEpoch::Later(_) => None,
+        }));
+        if former.is_empty() {
+            return Ok(());
+        }
+        let text = format!(
+            "the change was made, but it is not final: a member from before the restore still runs at {}, and serves \
+             without it. Stop that member for good",
+            former.join(" and ")
+        );
+        let lacking = former.into_iter().map(|address| (None, address)).collect();
+        Err(ApiError { lacking, ..ApiError::new(FailureKind::Refused, text) })
     }
 
     pub fn note_other_epoch(&self, other: OtherEpoch) {

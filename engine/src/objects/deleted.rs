@@ -75,11 +75,8 @@ impl Objects {
         let ids = match self.cx.repeated(&context)? {
             Some(state) => self.created(self.wait_finished(context.id, state).await?)?,
             None => {
-                let mut kept = kept?;
+                let kept = kept?;
                 self.cx.run_until(until, Box::pin(self.check_not_restored(&kept))).await?;
-                for (_, content) in &mut kept {
-                    Box::pin(self.prevent_restored_fallback(partition, &mut content.record)).await?;
-                }
                 let (source, to) = (ObjectSource::Kept(kept), Destination::new(permit));
                 self.create_and_replicate(context, &source, &to, until).await?
             }

@@ -2,14 +2,14 @@
 //! newest one encrypts if it has CKA_ENCRYPT. So a version loses that before it can become the newest again.
 
 use super::{Objects, by_operator};
-use crate::context::{calls, internal};
+use crate::context::internal;
 use crate::transport::random_bytes;
 use cryptoki_sys::CKM_AES_KEY_GEN;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ManagementChange,
-    Mechanism, MemberId, ObjectClass, ObjectId, PartitionChange, PartitionId, RingVersion,
+    Mechanism, ObjectClass, ObjectId, PartitionChange, PartitionId, RingVersion,
 };
 use keyraft_core::limits;
 use keyraft_policy::object_flags::FLAGS;
@@ -17,7 +17,6 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind,
     ManagementRequest, Persistence, RetryAdvice, SlotAnswer, SlotRequest,
 };
-use keyraft_state::SyncState;
 use std::collections::BTreeSet;
 
 /// The flags that only a token sets, or that only the security officer may.
@@ -66,6 +65,17 @@ impl Objects {
         Ok(Ring { objects: page.objects.into_iter().collect(), versions })
     }
 
+    /// None if the change will be refused anyway. A damaged envelope must not keep its object from being deleted.
+    fn record_if_changeable(
+        &self,
+        partition: PartitionId,
+        object: ObjectId,
+        is_forced: bool,
+    ) -> Option<AttributeRecord> {
+        let is_refused = !is_forced && self.cx.state.read(|state| state.placement(object).protected);
+        self.keyring.record(self.cx.active_content(partition, object).filter(|_| !is_refused)?).ok()
+    }
+
     /// Precedes the deletion of an object, and any other change after which it is no version of its ring. Older versions
     /// count too, because the newer ones may be deleted at the same time.
     pub(super) fn prevent_fallback(
@@ -75,10 +85,7 @@ impl Objects {
         is_forced: bool,
     ) -> BoxFuture<'_, ApiResult<()>> {
         let prevent = async move {
-            let is_refused = !is_forced && self.cx.state.read(|state| state.placement(object).protected);
-            let name = self.cx.active_content(partition, object).filter(|_| !is_refused);
-            // A damaged envelope must not keep its object from being deleted.
-            let record = name.and_then(|name| self.keyring.record(name).ok());
+            let record = self.record_if_changeable(partition, object, is_forced);
             let Some(version) = record.as_ref().and_then(version_of) else { return Ok(()) };
             let Ring { versions, .. } = self.ring_of(partition, &version).await?;
             let Some((earlier, id)) = versions.iter().rfind(|(other, _)| *other < version) else {
@@ -115,72 +122,42 @@ impl Objects {
         let PartitionChange::Move(objects, to) = change else { return Ok(()) };
         let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
         // Any other request is refused, or changes nothing.
-        let Some((from, _)) = id_of(from).zip(id_of(to)).filter(|(from, to)| from != to) else {
+        let Some((from, to)) = id_of(from).zip(id_of(to)).filter(|(from, to)| from != to) else {
             return Ok(());
         };
         for object in objects.iter().take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
             self.prevent_fallback(from, *object, false).await?;
+            if let Some(record) = self.record_if_changeable(from, *object, false)
+                && self.is_superseded(to, &record, false).await?
+            {
+                self.remove_usage(from, *object, A::ENCRYPT).await?;
+            }
         }
         Ok(())
     }
 
-    /// Takes CKA_ENCRYPT from a version that is restored as the newest of its ring while a later one stays deleted, or
-    /// although another key has replaced it under its number.
-    pub(super) async fn prevent_restored_fallback(
+    /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that
+    /// `was_deleted` itself may have leaked, so it also yields to a key that has replaced it under its number.
+    pub(super) async fn is_superseded(
         &self,
         partition: PartitionId,
-        record: &mut AttributeRecord,
-    ) -> ApiResult<()> {
-        let Some(version) = version_of(record) else { return Ok(()) };
-        let is_later = |other: &RingVersion| other.ring == version.ring && other.number > version.number;
+        record: &AttributeRecord,
+        was_deleted: bool,
+    ) -> ApiResult<bool> {
+        let Some(version) = version_of(record).filter(|_| record.flag(A::ENCRYPT)) else { return Ok(false) };
         match self.ring_of(partition, &version).await?.versions.last() {
-            Some((newest, _)) if *newest > version => return Ok(()),
-            Some((newest, _)) if newest.number == version.number && *newest != version => {
-                record.attributes.insert(A::ENCRYPT, V::Bool(false));
-                return Ok(());
+            Some((newest, _)) if *newest > version => return Ok(false),
+            Some((newest, _)) if was_deleted && newest.number == version.number && *newest != version => {
+                return Ok(true);
             }
             _ => {}
         }
         let pinned = self.cx.consensus.pin_applied();
         let kept = pinned.state.kept_after(None);
-        let keys = kept.filter(|row| row.partition == partition && row.class == ObjectClass::SecretKey);
-        if keys
+        Ok(kept
+            .filter(|row| row.partition == partition && row.class == ObjectClass::SecretKey)
             .filter_map(|row| version_of(&self.keyring.record(row.content).ok()?))
-            .any(|other| is_later(&other))
-        {
-            record.attributes.insert(A::ENCRYPT, V::Bool(false));
-        }
-        Ok(())
-    }
-
-    /// Precedes the retirement of versions: a member that lacks the rotation would encrypt with one while it is cut off.
-    pub(super) async fn await_members(&self) -> ApiResult<()> {
-        let index = self.quorum.share_confirmed_index(limits::QUORUM_WAIT).await?;
-        let (members, mut lacking) = self.cx.state.read(|state| {
-            // With fencing, a member that is behind gets no lease. One that was never in sync has never served.
-            let listed = state.members().filter(|(_, row)| row.sync_state != SyncState::OutOfSync(None));
-            let removed = state.members_lacking(index).filter(|member| state.member(*member).is_none());
-            let may_serve = |member: &MemberId| !state.is_fenced(*member);
-            (
-                Vec::from_iter(listed.map(|(id, _)| id).filter(may_serve)),
-                Vec::from_iter(removed.filter(may_serve)),
-            )
-        });
-        let store = members.into_iter().map(|member| async move {
-            let stored = match member == self.cx.me {
-                true => self.primary.store_applied(index).await,
-                false => self.cx.call_member(member, calls::store_applied(index), limits::MEMBER_DEAD).await,
-            };
-            stored.is_err().then_some(member)
-        });
-        lacking.extend(join_all(store).await.into_iter().flatten());
-        let Some(member) = lacking.first() else { return Ok(()) };
-        let name = self.cx.state.read(|state| state.machine_name(*member).unwrap_or_default().to_string());
-        let text = format!(
-            "{member} ('{name}') may lack the latest changes, and uses keys without them while it is cut off: bring it \
-             back, or state with 'keyraft member remove' that its machine is off"
-        );
-        Err(ApiError::new(FailureKind::NoQuorum, text))
+            .any(|other| other.ring == version.ring && other.number > version.number))
     }
 
     /// Adds a version like this one, unless its ring has a later one.

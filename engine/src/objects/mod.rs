@@ -106,7 +106,8 @@ pub(crate) fn to_slot_result(result: Result<SlotAnswer, SlotError>) -> SlotResul
 
 /// True for requests that only the primary can execute.
 pub(crate) fn is_change(request: &SlotRequest) -> bool {
-    matches!(request, SlotRequest::Login { .. }) || request.in_doubt() != InDoubt::Nothing
+    matches!(request, SlotRequest::Login { .. } | SlotRequest::AwaitMembers)
+        || request.in_doubt() != InDoubt::Nothing
 }
 
 /// The timeout of one attempt at another member.
@@ -264,7 +265,9 @@ impl Objects {
             SlotRequest::Values(request) => {
                 self.slot_values(call, request, permit, until).boxed().await.map(SlotAnswer::Values)
             }
-            SlotRequest::AwaitMembers => self.await_members().boxed().await.map(|()| SlotAnswer::Done),
+            SlotRequest::AwaitMembers => {
+                self.primary.await_members().boxed().await.map(|()| SlotAnswer::Done)
+            }
             SlotRequest::Random { bytes } => self.slot_random(*bytes, permit).await,
             SlotRequest::Reseal { name, sealed } => {
                 Box::pin(self.rotation.reseal(*name, sealed)).await.map(SlotAnswer::Resealed)

@@ -8,7 +8,8 @@ use crate::keyring::excluded_members;
 use crate::telemetry::step_ended;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId, PartitionId, RequestId, WeakKeys, fips,
+    AttributeType, AttributeValue, ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId,
+    PartitionId, RequestId, WeakKeys, fips,
 };
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
@@ -109,6 +110,14 @@ impl Objects {
         failpoints::point("create.checked").await;
         let ids = self.primary.take_ids(source.count()).await?;
         let mut created = self.create_on_token(source, generation, permit).await?;
+        if source.existed_before() {
+            let was_deleted = matches!(source, ObjectSource::Kept(_));
+            for EnvelopeContent { record, .. } in &mut created {
+                if Box::pin(self.is_superseded(permit.partition(), record, was_deleted)).await? {
+                    record.attributes.insert(AttributeType::ENCRYPT, AttributeValue::Bool(false));
+                }
+            }
+        }
         self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
         let sealed = ids.iter().zip(&mut created).map(|(id, content)| {

@@ -80,6 +80,11 @@ impl ObjectSource {
         }
     }
 
+    /// True for the sources of restores, copies and adoptions.
+    pub(super) fn existed_before(&self) -> bool {
+        matches!(self, Self::Record { .. } | Self::Delegated(_) | Self::Kept(_))
+    }
+
     /// False for objects without a wrapped key, such as certificates, and for those of another member's token.
     pub(crate) fn needs_token(&self) -> bool {
         match self {

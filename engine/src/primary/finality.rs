@@ -7,9 +7,10 @@ use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal};
 use futures::future::join_all;
 use keyraft_core::domain::{Feature, LeaveReason, LogIndex, MemberId};
-use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ApiResult};
-use keyraft_state::{Command, State};
+use keyraft_core::mutant::Mutant;
+use keyraft_core::{limits, mutant};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use keyraft_state::{Command, State, SyncState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
@@ -83,6 +84,9 @@ impl Primary {
         if member == self.cx.me {
             return self.store_applied(index).await.is_ok();
         }
+        if mutant::is_on(Mutant::ConfirmForSilentMember) && !self.is_heard(member) {
+            return true;
+        }
         let term = self.reports.lock().term;
         self.is_heard(member)
             && self.cx.call_member(member, calls::store_applied(index), limits::ATTEMPT).await.is_ok()
@@ -105,15 +109,15 @@ impl Primary {
         since.is_none_or(|since| self.cx.clock.now().saturating_duration_since(since) < limits::MEMBER_DEAD)
     }
 
-    /// Succeeds when the revocations after this entry are final.
-    pub async fn await_finality(&self, after: LogIndex) -> ApiResult<Answer> {
+    /// Succeeds when the revocations after this entry are final. False if there are none.
+    pub async fn await_finality(&self, after: LogIndex) -> ApiResult<bool> {
         // A deposed primary would not know the revocation.
         self.quorum.wait_confirmed_index().await?;
         let last = self.cx.state.read(State::last_revocation);
         if last > after {
             self.wait_for_finality(last, "the change was made, but it").await?;
         }
-        Ok(Answer::Done)
+        Ok(last > after)
     }
 
     /// Waits until the revocations up to an entry are final, as long as that can be expected. `what` begins the error.
@@ -142,6 +146,29 @@ impl Primary {
                 () = sleep(limits::RETRY_PAUSE) => {}
             }
         }
+    }
+
+    /// Precedes the retirement of a key ring's versions: a member that lacks the rotation would encrypt with one while it is
+    /// cut off.
+    pub async fn await_members(&self) -> ApiResult<()> {
+        let index = self.quorum.share_confirmed_index(limits::QUORUM_WAIT).await?;
+        let state = self.cx.state.read(State::clone);
+        // One that was never in sync has never served. With fencing, a member that is behind gets no lease.
+        let listed = state.members().filter(|(_, row)| row.sync_state != SyncState::OutOfSync(None));
+        let removed = state.members_lacking(index).filter(|member| state.member(*member).is_none());
+        let may_serve = listed.map(|(id, _)| id).chain(removed).filter(|member| !state.is_fenced(*member));
+        let lacks = async |member| {
+            (state.member(member).is_none() || !self.has_stored(member, index).await).then_some(member)
+        };
+        let Some(member) = join_all(may_serve.map(lacks)).await.into_iter().flatten().next() else {
+            return Ok(());
+        };
+        let text = format!(
+            "{member} ('{}') may lack the latest changes, and uses keys without them while it is cut off: bring it \
+             back, or state with 'keyraft member remove' that its machine is off",
+            state.machine_name(member).unwrap_or_default()
+        );
+        Err(ApiError::new(FailureKind::NoQuorum, text))
     }
 
     /// Prepares a removal. Afterwards the member gets no more entries, so it has to learn now that it may not serve. Some

@@ -111,7 +111,7 @@ impl Dispatcher {
 
     /// Executes a call to the virtual slot at the right member. `by` is set to the member that executed it.
     pub(super) async fn slot_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
-        if matches!(call.request, SlotRequest::Partitions | SlotRequest::AwaitMembers) {
+        if matches!(call.request, SlotRequest::Partitions) {
             return self.objects.slot_here(&call).await;
         }
         if call.is_to_member_slot() {
@@ -144,7 +144,12 @@ impl Dispatcher {
         let propose = |command: Command| self.cx.propose_simple(command.once(id));
         match request {
             ClientRequest::Once(..) => Err(ApiError::new(FailureKind::BadRequest, "a request has one id")),
-            ClientRequest::AwaitFinality(after) => self.primary.await_finality(after).boxed().await,
+            ClientRequest::AwaitFinality(after) => {
+                if self.primary.await_finality(after).boxed().await? {
+                    self.diagnostics.check_no_former_member_runs()?;
+                }
+                Ok(Answer::Done)
+            }
             ClientRequest::Status => Ok(self.diagnostics.status()),
             ClientRequest::Standing => Ok(Answer::Standing(Box::pin(self.diagnostics.standing()).await)),
             ClientRequest::ConflictReport => {

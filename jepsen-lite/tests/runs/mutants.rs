@@ -94,7 +94,7 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 10] = [
+const IN_SCENARIOS: [Mutant; 11] = [
     Mutant::TakeSilenceForEmpty,
     Mutant::ServeWhileForming,
     Mutant::VoteTwice,
@@ -104,6 +104,7 @@ const IN_SCENARIOS: [Mutant; 10] = [
     Mutant::TrustOwnState,
     Mutant::KeepOldRecoveryCopies,
     Mutant::ReuseApproval,
+    Mutant::ConfirmForSilentMember,
     Mutant::TrustObjectIds,
 ];
 

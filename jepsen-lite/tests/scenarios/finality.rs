@@ -11,7 +11,7 @@ use keyraft_protocol::{ApiError, ClientRequest, FailureKind, Role};
 
 fn lacking(failure: ApiError) -> Vec<MemberId> {
     assert!(failure.is_not_final(), "{failure}");
-    failure.lacking.into_iter().map(|(member, _)| member).collect()
+    failure.lacking.into_iter().filter_map(|(member, _)| member).collect()
 }
 
 /// The members because of which something is not final.

@@ -145,7 +145,7 @@ impl Statement {
         }
         let mut verdict = removed.confirm(&client).await;
         let is_silent =
-            verdict.as_ref().is_err_and(|failure| failure.lacking.iter().any(|(id, _)| *id == member));
+            verdict.as_ref().is_err_and(|failure| failure.lacking.iter().any(|(id, _)| *id == Some(member)));
         let question = format!(
             "{member} is removed, but it did not answer, so it may still serve. Continue only if its machine is off, and \
              this member will never run again."

@@ -113,6 +113,7 @@ async fn old_key_of_an_operator_is_refused_also_with_a_new_list_of_members() {
 async fn both_sides_name_the_conflict_while_former_members_run() {
     let (mut old, mut new) = (Group::form_recoverable(&[Embedded]).await, Group::prepare(&[Embedded]));
     run_json(&old, "backup create keys.backup").await;
+    run_json(&old, "key create aes:256 --label kept").await;
     let [file, key] = ["keys.backup", "recovery.key"].map(|name| old.path(name).display().to_string());
     // It is down during the restore, and returns later.
     old.stop(0).await;
@@ -130,6 +131,7 @@ async fn both_sides_name_the_conflict_while_former_members_run() {
         .await;
     }
 }
+    assert!(run(&new, 0, "key delete kept", Exit::NotFinal).await.contains("from before the restore"));
 
 #[tokio::test]
 async fn revisions_grow_through_restores_of_one_backup() {
