@@ -21,7 +21,7 @@ pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
         return Err(ApiError::unexpected_answer().into());
     };
     let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
-    Ok(source.describe(list_clients(&clients, &details, partitions.as_deref())))
+    Ok(source.describe(list_clients(&clients, &details, partitions.as_deref(), &status.suspended_clients)))
 }
 
 pub(crate) async fn show_one(client: Requests<'_>, who: &Principal) -> Result<CommandOutput> {
@@ -85,6 +85,7 @@ fn list_clients(
     clients: &[ClientRow],
     details: &BTreeMap<Name, ClientDetails>,
     partitions: Option<&[PartitionRow]>,
+    suspended: &[Principal],
 ) -> CommandOutput {
     let mut grants = roles_by_client(partitions.unwrap_or_default());
     let (mut rows, mut json) = (Vec::new(), Vec::new());
@@ -107,11 +108,15 @@ fn list_clients(
         users.push(Grants::new(user, roles));
         rows.push([&user.to_string(), "-", "pin", "", &roles_text(roles), "-", "-"].map(String::from).into());
     }
-    let text = if rows.is_empty() {
+    let mut text = if rows.is_empty() {
         "no client has a certificate: 'keyraft client add' creates one".into()
     } else {
         table(&["CLIENT", "HOST CONFIG", "LOGIN", "KEY SHA-256", "PARTITIONS", "KEYS", "EXPIRES"], rows)
     };
+    if !suspended.is_empty() {
+        let names = Vec::from_iter(suspended.iter().map(Principal::to_string)).join(", ");
+        text.push_str(&format!("\nsuspended since a restore, until 'keyraft client resume': {names}"));
+    }
     CommandOutput::new(text, Clients { clients: json, socket_users: users })
 }
 

@@ -38,8 +38,17 @@ enum Machine {
 impl Remove {
     pub(super) async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let group = client.status().await?;
-        if let Some((member, machine)) = removed_before(&group, &self.member).zip(self.machine.stated()) {
-            let text = format!("the machine of the removed member {member} counts as {machine}");
+        let is_open = |member| {
+            group.absent_machines.iter().any(|machine| machine.member == member && !machine.lacks.is_empty())
+        };
+        let stated = self.machine.stated();
+        if let Some(member) =
+            removed_before(&group, &self.member).filter(|id| stated.is_some() || is_open(*id))
+        {
+            let text = match stated {
+                Some(machine) => format!("the machine of the removed member {member} counts as {machine}"),
+                None => format!("{member} was removed before"),
+            };
             let verdict = self.machine.repeat(client, &group, member).await?;
             return with_problem(CommandOutput::done(text), verdict, global.json);
         }

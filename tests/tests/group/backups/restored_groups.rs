@@ -89,6 +89,7 @@ async fn forced_restore_suspends_clients_and_forced_quorum_does_not() {
     run_json(&group, FORCE_RESTORE).await;
     group.start(0).await;
     assert_eq!(run_json(&group, "status").await["suspended_clients"], json!(["client:web"]));
+    assert!(run(&group, 0, "client list", Exit::Done).await.contains("client resume': client:web"));
 }
 
 /// The folder's own list of members is all that would keep it from connecting.
@@ -112,8 +113,8 @@ async fn old_key_of_an_operator_is_refused_also_with_a_new_list_of_members() {
 #[tokio::test]
 async fn both_sides_name_the_conflict_while_former_members_run() {
     let (mut old, mut new) = (Group::form_recoverable(&[Embedded]).await, Group::prepare(&[Embedded]));
-    run_json(&old, "backup create keys.backup").await;
     run_json(&old, "key create aes:256 --label kept").await;
+    run_json(&old, "backup create keys.backup").await;
     let [file, key] = ["keys.backup", "recovery.key"].map(|name| old.path(name).display().to_string());
     // It is down during the restore, and returns later.
     old.stop(0).await;
@@ -130,8 +131,8 @@ async fn both_sides_name_the_conflict_while_former_members_run() {
         })
         .await;
     }
-}
     assert!(run(&new, 0, "key delete kept", Exit::NotFinal).await.contains("from before the restore"));
+}
 
 #[tokio::test]
 async fn revisions_grow_through_restores_of_one_backup() {

@@ -47,7 +47,9 @@ async fn removal_ends_the_machines_client_and_needs_a_statement_about_a_silent_m
     group.pause(2);
     group.wait_members_report(&[0, 1], 2).await;
 
-    assert!(run(&group, 0, "member remove c", Exit::NotFinal).await.contains("--machine off"));
+    for _ in 0..2 {
+        assert!(run(&group, 0, "member remove c", Exit::NotFinal).await.contains("--machine off"));
+    }
     assert!(!run(&group, 0, "client list", Exit::Done).await.contains("c-m3"));
     assert!(
         run(&group, 0, "status", Exit::Degraded)
