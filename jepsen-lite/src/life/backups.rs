@@ -252,6 +252,7 @@ impl Life<'_> {
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
         self.model.begin_epoch(versions);
         self.deleted_keys.clear();
+        self.is_application_revoked = false;
         self.unlocked_versions.clear();
         (self.approvals.is_later_approved, self.approvals.may_have_leftovers) = (Some(false), false);
         self.has_newer_values = None;

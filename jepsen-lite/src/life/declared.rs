@@ -22,10 +22,30 @@ impl Life<'_> {
             Some(Err(error)) if error.message.contains("lacks this key") => self.count("keys not generated"),
             _ => {}
         }
+        self.apply_deleted_key(at, &state)?;
         let is_new = !state.partitions.contains_key(partition);
         let mut changes = Vec::from_iter(is_new.then(|| Change::CreatePartition(partition.into())));
         changes.push(Change::Create(Key { place, value, protected, permits: Permissions::USUAL }));
         self.apply_file(at, &text, "", &changes)
+    }
+
+    /// A file that names the last deleted key generates no other one, whether the key is kept or not.
+    fn apply_deleted_key(&mut self, at: usize, state: &State) -> Checked {
+        let is_free = |place: &&Place| state.keys_at(place).next().is_none() && !place.label.contains('/');
+        let last = self.deleted_keys.last().map(|(place, _)| place).filter(is_free);
+        let Some(Place { partition, label }) = last.filter(|_| self.is_ok).cloned() else { return Ok(()) };
+        let file = self.new_file();
+        self.write(&file, format!("[partitions.{partition}.keys.{label}]\ntype = 'aes:256'").as_bytes());
+        match self.command(at, &format!("apply {file}")) {
+            Ok(_) => {
+                return Check::Effects.fails(format!("'apply' replaces the deleted key {partition}/{label}"));
+            }
+            Err(error) if error.message.contains("had this name") => {
+                self.count("labels that have left refused")
+            }
+            Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Prunes all that can be pruned. The checks after the step find every key that this would lose.

@@ -5,10 +5,11 @@ use super::site::{Action, block_on};
 use super::state::{Change, Place};
 use super::view::encrypt;
 use futures::future::join_all;
-use keyraft_client::objects::ObjectClient;
+use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{Feature, MemberId, ObjectId};
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::Requests;
+use keyraft_protocol::{ClientRequest, SlotCall, SlotRequest};
 use serde_json::Value;
 
 /// How many of the last deleted keys are tried after every step.
@@ -51,6 +52,7 @@ impl Life<'_> {
         }
         self.count("final revocations");
         self.model.note_applied_by(&self.members());
+        self.is_application_revoked |= matches!(change, Change::RemoveApplication);
         if let Change::Delete { place, .. } = change {
             self.deleted_keys.extend(self.handle_of(place));
             self.deleted_keys.drain(..self.deleted_keys.len().saturating_sub(TRIED_KEYS));
@@ -76,6 +78,32 @@ impl Life<'_> {
             if self.uses_any(at, &[(place.partition.clone(), *handle)]) {
                 return Check::Finality
                     .fails(format!("m{at} uses {place}, whose deletion was reported as final"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The application tries every running member, whether it was removed or not.
+    pub fn check_removed_application(&mut self) -> Checked {
+        // It may have been added again.
+        self.is_application_revoked &=
+            !self.model.may_have_forked && self.model.possible().iter().all(|one| !one.state.has_application);
+        let name = "web".parse().expect("is a name");
+        // Before it is first added, a member without a quorum would only keep it waiting.
+        let is_known = self.is_application_revoked || self.model.state().is_some_and(|it| it.has_application);
+        for at in self.running().into_iter().filter(|_| is_known) {
+            let Some(connection) = self.site.application_connection(at, &name) else { continue };
+            let info = ClientRequest::Slot(SlotCall::new(SlotRequest::Info).into());
+            let member = Requests::new(&connection, self.patience(1));
+            let is_served = block_on(self.site, member.send(info)).is_ok();
+            match (is_served, self.is_application_revoked) {
+                (true, true) => {
+                    return Check::Finality
+                        .fails(format!("m{at} serves the client, whose removal was reported as final"));
+                }
+                (true, false) => self.count("calls of the client"),
+                (false, true) => self.count("calls of the removed client refused"),
+                (false, false) => {}
             }
         }
         Ok(())

@@ -128,6 +128,8 @@ pub struct Life<'a> {
     pub has_newer_values: Option<bool>,
     /// The last keys whose deletion was reported as final.
     pub deleted_keys: Vec<(Place, keyraft_core::domain::ObjectId)>,
+    /// True from a removal of the application that was reported as final until it may have been added again.
+    pub is_application_revoked: bool,
     pub ring: Ring,
     pub mac: Option<OpenMac>,
     pub approvals: Approvals,
@@ -168,6 +170,7 @@ pub fn live(
         earlier_revisions: BTreeMap::new(),
         has_newer_values: None,
         deleted_keys: Vec::new(),
+        is_application_revoked: false,
         ring: Ring::default(),
         mac: None,
         approvals: Approvals::default(),
@@ -223,7 +226,8 @@ impl Life<'_> {
         self.approvals.violation.take().map_or(Ok(()), |text| Check::Effects.fails(text))?;
         victims.into_iter().for_each(|machine| self.act(machine, Action::Kill));
         self.check()?;
-        self.check_deleted_keys()
+        self.check_deleted_keys()?;
+        self.check_removed_application()
     }
 
     pub fn count(&mut self, what: &str) {

@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use keyraft_core::domain::{ContentKey, FeatureLevel};
+use keyraft_core::domain::{ContentKey, FeatureLevel, Name};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::MemberClient;
 use serde_json::Value;
@@ -69,6 +69,10 @@ pub trait Site {
     fn now(&self) -> Duration;
     /// The socket of a machine's member.
     fn socket(&self, machine: usize) -> MemberClient;
+    /// A connection that an application has kept open to a machine's member. Only simulated.
+    fn application_connection(&self, _machine: usize, _name: &Name) -> Option<MemberClient> {
+        None
+    }
     /// The files of all sockets, for the library. The simulation has none.
     fn socket_paths(&self) -> Vec<PathBuf> {
         Vec::new()

@@ -6,7 +6,7 @@ use super::host::Host;
 use super::leaks::PlaintextSearch;
 use super::machine::{MemberCommand, SavedMachine, subject};
 use super::peers::{Links, SimJoinConnector, machine_at};
-use super::simulation::{Simulation, send_operator_request};
+use super::simulation::{Simulation, send_as, send_operator_request};
 use crate::life::coverage::{self, Coverage};
 use crate::life::{Action, MACHINES, Site, block_on};
 use crate::limits::COMMAND_TIMEOUT;
@@ -15,9 +15,9 @@ use crate::workload::mark;
 use clap::Parser;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture, join_all};
-use keyraft_core::domain::{Fingerprint, Release};
+use keyraft_core::domain::{Fingerprint, Name, Release};
 use keyraft_engine::member::{InitGroup, RecoveryPlan, Restore, VerifiedBackup, data_dir};
-use keyraft_engine::transport::{JoinConnector, JoinTarget};
+use keyraft_engine::transport::{Caller, JoinConnector, JoinTarget};
 use keyraft_node::cli::Cli;
 use keyraft_node::command::Command;
 use keyraft_node::command::backup::{BackupCommand, compare_backups};
@@ -199,6 +199,13 @@ impl Site for SimulatedSite {
             assert!(!matches!(coverage::of_request(&request), Coverage::Missing(_)), "{request:?} is drawn");
             send_operator_request(network.clone(), machine, request, limit)
         })
+    }
+
+    fn application_connection(&self, machine: usize, name: &Name) -> Option<MemberClient> {
+        let (network, caller) = (self.simulation.network.clone(), Caller::Application(name.clone()));
+        Some(MemberClient::new(move |request, limit| {
+            send_as(caller.clone(), network.clone(), machine, request, limit)
+        }))
     }
 
     fn run(&mut self, mut task: LocalBoxFuture<'_, ()>) {

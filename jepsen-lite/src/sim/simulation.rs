@@ -236,8 +236,21 @@ pub async fn send_operator_request(
     request: ClientRequest,
     limit: Duration,
 ) -> Result<Answer, ApiError> {
+    send_as(Caller::Local { uid: 0, pid: None, is_operator: true }, network, index, request, limit).await
+}
+
+/// The same for any caller.
+///
+/// # Errors
+/// The member returned an error, or did not answer.
+pub async fn send_as(
+    caller: Caller,
+    network: Network,
+    index: usize,
+    request: ClientRequest,
+    limit: Duration,
+) -> Result<Answer, ApiError> {
     let no_answer = |why: &dyn std::fmt::Display| ApiError::new(FailureKind::Deadline, why);
-    let caller = Caller::Local { uid: 0, pid: None, is_operator: true };
     let route = Route {
         from: OUTSIDE,
         to: index,

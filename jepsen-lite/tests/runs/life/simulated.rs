@@ -57,6 +57,9 @@ fn scripts_pass_and_have_every_operation() {
         "checks of erased versions",
         "files without a difference",
         "keys not generated",
+        "labels that have left refused",
+        "calls of the client",
+        "calls of the removed client refused",
         "values written",
         "values read",
         "earlier revisions refused",
@@ -97,22 +100,31 @@ fn histories_that_are_not_compared_are_found_and_shrunk() {
 
 #[test]
 fn restore_that_compares_only_ids_is_found() {
-    assert_script_finds("two-restores-of-one-backup.life", "trust-object-ids");
+    assert_script_finds("two-restores-of-one-backup.life", "trust-object-ids", EFFECTS);
 }
 
 #[test]
 fn generation_that_still_needs_a_replaced_recovery_key_is_found() {
-    assert_script_finds("recovery-keys-beside-other-features.life", "keep-old-recovery-copies");
+    assert_script_finds("recovery-keys-beside-other-features.life", "keep-old-recovery-copies", EFFECTS);
 }
 
 #[test]
 fn approval_that_is_not_used_up_is_found() {
-    assert_script_finds("approvals-beside-other-features.life", "reuse-approval");
+    assert_script_finds("approvals-beside-other-features.life", "reuse-approval", EFFECTS);
 }
 
-fn assert_script_finds(script: &str, mutant: &str) {
+#[test]
+fn revocation_that_is_wrongly_reported_as_final_is_found() {
+    for script in ["client-removed-behind-a-cut-link.life", "key-deleted-behind-a-cut-link.life"] {
+        assert_script_finds(script, "confirm-for-silent-member", "was reported as final");
+    }
+}
+
+const EFFECTS: &str = "effects of commands";
+
+fn assert_script_finds(script: &str, mutant: &str, finding: &str) {
     let dir = tempfile::tempdir().expect("creates a directory");
     let script = format!("{}/tests/runs/life/scripts/{script}", env!("CARGO_MANIFEST_DIR"));
     let (code, output) = life(dir.path(), &["--script", &script, "--mutant", mutant]);
-    assert!(code == Some(1) && output.contains("effects of commands"), "{output}");
+    assert!(code == Some(1) && output.contains(finding), "{output}");
 }
