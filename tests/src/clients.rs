@@ -6,6 +6,7 @@ use crate::machine::memory_directory;
 use crate::{Group, STEP_LIMIT, TokenKind};
 use keyraft_core::clock::Clock;
 use keyraft_launcher::configure_softhsm;
+use std::borrow::BorrowMut;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -266,7 +267,8 @@ pub fn wait_for_socket(path: &str) {
 
 /// Starts a program whose output is written to these files. Panics if it does not exist, because a missing
 /// program must not be skipped.
-pub fn start(mut command: Command, out: &Path, err: &Path) -> Child {
+pub fn start(mut command: impl BorrowMut<Command>, out: &Path, err: &Path) -> Child {
+    let command = command.borrow_mut();
     let file = |path: &Path| File::create(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let program = command.get_program().to_string_lossy().into_owned();
     command.stdout(file(out)).stderr(file(err));

@@ -111,6 +111,12 @@ fn group_that_has_lost_the_machine_with_the_private_key_is_not_ok_until_it_has_a
     b.json("force-quorum --discard-other-members");
     b.serve();
     assert!(wait_for_exit(&b, "status", 11).contains("('a') has the private recovery key"));
+    // A namesake states that the machine is off, but not that the key is gone.
+    let mut namesake = Member::new();
+    namesake.run_ok("join - --create-token --so-pin-file so-pin --deadline 120", &b.run_ok("invite", b""));
+    namesake.serve();
+    b.wait_for_status(|status| status["members"][1]["in_sync"] == true);
+    assert!(wait_for_exit(&b, "status", 11).contains("('a') has the private recovery key"));
     b.json("recovery-key create --out new");
     b.json(&format!("recovery-key replace {old} new/recovery.pem"));
     wait_for_exit(&b, "status", 0);

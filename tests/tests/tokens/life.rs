@@ -4,7 +4,7 @@ use crate::keys::{Key, check_all, generate_files, keyraft, read, write};
 use crate::makes::{COMMON_TYPES, FURTHER_TYPES, Make, prepare, tool};
 use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
-use keyraft_tests::commands::{make_primary, remove_member};
+use keyraft_tests::commands::{make_primary, remove_member, run};
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::DATA;
 use keyraft_tests::locked::{self, DELIVER, ROTATE};
@@ -337,7 +337,7 @@ async fn catch_up(group: &mut Group) -> Vec<Key> {
         Key::create(group, 1, "aes:256", "missed").await,
         Key::create(group, 1, "ec:p256", "missed").await,
     ];
-    keyraft(group, 1, &format!("key delete {}", deleted.label)).await;
+    run(group, 1, &format!("key delete {} --deadline 55", deleted.label), Exit::NotFinal).await;
     start(group, FOUNDER).await;
     check_all(group, &[1, FOUNDER], &keys).await;
     group.run(FOUNDER, &["key", "show", &deleted.label]).await.assert_error(Exit::NotFound, &deleted.label);

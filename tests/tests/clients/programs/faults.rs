@@ -30,6 +30,8 @@ pub enum Fault {
     PrimaryStopped,
     /// Two of three members are killed, including the primary.
     OneSurvivor,
+    /// The same two are killed at once, and the web servers are restarted meanwhile.
+    RestartWithOneSurvivor,
     /// All members are killed. One web server has just replaced its workers, which are not logged in yet. The
     /// other programs are.
     AllDown,
@@ -56,6 +58,7 @@ impl Fault {
             Self::PrimaryKilled => "the primary killed".into(),
             Self::PrimaryStopped => format!("the primary stopped for {STOPPED:?}"),
             Self::OneSurvivor => "one survivor".into(),
+            Self::RestartWithOneSurvivor => "a restart with one survivor".into(),
             Self::AllDown => format!("all members down for {ALL_DOWN:?}"),
             Self::Silence { hours } => format!("{hours} hours of silence"),
         }
@@ -75,6 +78,19 @@ impl Fault {
                 MemberFault::PrimaryStopped.cause(group, async || sleep(STOPPED).await).await
             }
             Self::OneSurvivor => MemberFault::OneSurvivor.cause(group, async || sleep(ALONE).await).await,
+            Self::RestartWithOneSurvivor => {
+                let primary = group.primary(0).await;
+                let lost = [primary, (primary + 1) % group.members.len()];
+                {
+                    let _no_requests = setup.requests.hold();
+                    lost.into_iter().for_each(|index| group.kill(index));
+                    setup.sites.iter().filter(|site| site.has_workers()).for_each(Site::restart);
+                }
+                sleep(ALONE).await;
+                for index in lost {
+                    group.start(index).await;
+                }
+            }
             Self::AllDown => {
                 let stopped = {
                     let _no_requests = setup.requests.hold();

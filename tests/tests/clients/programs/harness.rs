@@ -51,7 +51,7 @@ pub struct Site<'a> {
     /// A free port of 127.0.0.1 for the program.
     pub port: u16,
     runner: StepRunner<'a>,
-    server: Mutex<Option<Child>>,
+    server: Mutex<Option<(Child, Command)>>,
 }
 
 impl<'a> Deref for Site<'a> {
@@ -68,11 +68,21 @@ impl<'a> Site<'a> {
         let site =
             Self { program, port: free_port(), runner: StepRunner::new(target), server: Mutex::default() };
         (program.start)(&site).unwrap_or_else(|error| panic!("{}: {error}: {}", program.name, site.log()));
+        site.wait_for_answer();
+        site
+    }
+
+    fn wait_for_answer(&self) {
         let end = Clock.now() + ANSWERS_LIMIT;
-        while (program.job)(&site).is_err() && Clock.now() < end {
+        while (self.program.job)(self).is_err() && Clock.now() < end {
             std::thread::sleep(POLL_INTERVAL);
         }
-        site
+    }
+
+    /// Ends the program, and starts it again. Its keys exist already.
+    pub fn restart(&self) {
+        self.serve(self.end().expect("the program runs"));
+        self.wait_for_answer();
     }
 
     /// The command that runs the program in the foreground. It ends with the test in any case.
@@ -83,9 +93,9 @@ impl<'a> Site<'a> {
     }
 
     /// Starts the program. Its output is written to its log.
-    pub fn serve(&self, command: Command) {
-        let child = start(command, Path::new(&self.path("out")), Path::new(&self.path("log")));
-        *self.server.lock().expect("no thread panics while it has the lock") = Some(child);
+    pub fn serve(&self, mut command: Command) {
+        let child = start(&mut command, Path::new(&self.path("out")), Path::new(&self.path("log")));
+        *self.server.lock().expect("no thread panics while it has the lock") = Some((child, command));
     }
 
     /// Creates an EC P-256 key pair for signatures in the group.
@@ -129,7 +139,7 @@ impl<'a> Site<'a> {
     }
 
     fn process(&self) -> Option<u32> {
-        self.server.lock().ok()?.as_ref().map(Child::id)
+        self.server.lock().ok()?.as_ref().map(|(child, _)| child.id())
     }
 
     fn signal(&self, signal: Signal) {
@@ -137,13 +147,12 @@ impl<'a> Site<'a> {
         // If the program has already ended, its answers show that.
         let _ = process.map(|process| kill_process(process, signal));
     }
-}
 
-impl Drop for Site<'_> {
-    fn drop(&mut self) {
+    /// Returns the command that has started it.
+    fn end(&self) -> Option<Command> {
         let workers = self.process().map(children).unwrap_or_default();
         self.signal(Signal::TERM);
-        let Some(mut server) = self.server.lock().ok().and_then(|mut server| server.take()) else { return };
+        let (mut server, command) = self.server.lock().ok()?.take()?;
         let end = Clock.now() + SIGNAL_LIMIT;
         while matches!(server.try_wait(), Ok(None)) && Clock.now() < end {
             std::thread::sleep(POLL_INTERVAL);
@@ -155,6 +164,13 @@ impl Drop for Site<'_> {
             let worker = i32::try_from(worker).ok().and_then(Pid::from_raw);
             let _ = worker.map(|worker| kill_process(worker, Signal::KILL));
         }
+        Some(command)
+    }
+}
+
+impl Drop for Site<'_> {
+    fn drop(&mut self) {
+        self.end();
     }
 }
 

@@ -25,6 +25,7 @@ fn programs_survive_member_faults() {
             Fault::PrimaryKilled,
             Fault::PrimaryStopped,
             Fault::OneSurvivor,
+            Fault::RestartWithOneSurvivor,
             Fault::AllDown,
             Fault::Silence { hours: 25 },
             Fault::Silence { hours: 40 * 24 },
