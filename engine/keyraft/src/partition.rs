@@ -69,6 +69,7 @@ impl PartitionClient {
             let chosen = run_blocking(objects.find_partition(self.name.as_ref()))?;
             objects = objects.in_partition(chosen.ok_or_else(|| self.not_granted())?);
         }
+        let objects = run_blocking(objects.remembering_with_process())?;
         Ok(self.objects.get_or_init(|| objects))
     }
 

@@ -475,3 +475,23 @@ async fn member_with_a_host_name_listens_on_ipv4_and_ipv6() {
         assert_eq!(std::net::TcpStream::connect((host, port)).is_ok(), machine_has_it, "{host}");
     }
 }
+
+#[tokio::test]
+async fn no_handle_of_a_process_uses_a_deleted_key_at_a_member_that_is_behind() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let mut members = three_members(dir.path()).await;
+    let connect = || Group::connect(sockets(dir.path())).expect("has members");
+    let (deleting, using) = (connect(), connect());
+    let deleted = using.generate(KeySpec::aes(256).label("deleted")).await.expect("generates");
+    let other = using.generate(KeySpec::aes(256).label("other")).await.expect("generates");
+    members.pop().expect("has three").stop().await;
+    let result = deleting.find("deleted").await.expect("exists").delete().await;
+    assert!(matches!(result, Err(Error::NotFinal { .. })), "{result:?}");
+    for member in members {
+        member.stop().await;
+    }
+    let _behind = options(dir.path(), "c").start().await.expect("starts alone");
+    other.encrypt(b"2 apples".to_vec()).await.expect("the last member serves");
+    let result = deleted.encrypt(b"2 apples".to_vec()).await;
+    assert!(matches!(result, Err(Error::NotFound(_))), "{result:?}");
+}

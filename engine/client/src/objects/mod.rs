@@ -28,17 +28,19 @@ pub use values::ValueError;
 
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;
-use crate::session::{CallResult, Reply, Session};
+use crate::session::{CallResult, Reply, Session, SharedMemory};
 use keyraft_core::domain::input_lengths::{can_stream, data_max_bytes};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, ClientId, Mechanism, MemberId, ObjectClass, ObjectId,
-    PartitionId, UseKind,
+    AttributeRecord, AttributeType, Attributes, ClientId, GroupId, Mechanism, MemberId, ObjectClass,
+    ObjectId, PartitionId, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, CallTarget, Change, ClientRequest, Condition, CreatedObject, FailureKind, InDoubt,
     KeyRef, OperatorCall, Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
 };
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +98,7 @@ pub struct ObjectClient<R> {
     /// Operators need no PIN.
     is_operator: bool,
     /// Whether a member generates IVs, once that was asked. It decides only what is tried first.
-    generates_ivs: parking_lot::Mutex<Option<bool>>,
+    generates_ivs: Mutex<Option<bool>>,
 }
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -119,6 +121,18 @@ impl<R: SendRequest> ObjectClient<R> {
     #[must_use]
     pub fn with_pin(self, pin: SecretBytes) -> Self {
         Self { session: Session::with_pin(pin), is_operator: false, ..self }
+    }
+
+    /// Shares what it learns of deletions with the other clients of this process that do so for the same group and partition.
+    ///
+    /// # Errors
+    /// The group refuses the client, or does not answer in time.
+    pub async fn remembering_with_process(self) -> Result<Self, ApiError> {
+        static MEMORIES: Mutex<BTreeMap<(GroupId, PartitionId), SharedMemory>> = Mutex::new(BTreeMap::new());
+        let info = self.session.send(&self, None, SlotRequest::Info, CallClass::Search).await;
+        let group = info.map_err(failure_of)?.info()?.group;
+        let memory = MEMORIES.lock().entry((group, self.partition)).or_default().clone();
+        Ok(Self { session: self.session.sharing(memory), ..self })
     }
 
     /// What sends its requests.

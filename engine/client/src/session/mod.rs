@@ -64,8 +64,11 @@ pub struct Session {
     ids: Mutex<RequestIds>,
     login: Mutex<Login>,
     kept_pin: Option<KeptPin>,
-    memory: Mutex<Memory>,
+    memory: SharedMemory,
 }
+
+/// The memory of several sessions.
+pub type SharedMemory = Arc<Mutex<Memory>>;
 
 /// What a process has learned about a partition. It outlasts a login, a fork and C_Finalize.
 #[derive(Clone, Default)]
@@ -191,6 +194,12 @@ impl Session {
     /// Continues with what an earlier session of this process or of its parent has learned.
     pub fn inherit(&self, memory: Memory) {
         *self.memory.lock() = memory;
+    }
+
+    /// Learns together with other sessions of the same partition.
+    #[must_use]
+    pub fn sharing(self, memory: SharedMemory) -> Self {
+        Self { memory, ..self }
     }
 
     /// The call for a request, for callers that send it themselves.
