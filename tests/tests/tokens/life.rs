@@ -262,7 +262,10 @@ async fn create_further(group: &Group, make: Make, at: usize) -> Vec<Key> {
         }
         if let Err(reason) = key.wait_held(&group.members[FOUNDER]).await {
             println!("{label}: {reason}");
-            keyraft(group, at, &format!("key delete {label}")).await;
+            // A kept key would stop the rotation of a group whose tokens lack its type.
+            for verb in ["delete", "purge"] {
+                keyraft(group, at, &format!("key {verb} {label}")).await;
+            }
         } else {
             key.check(group, FOUNDER).await;
             held.push(kind);
