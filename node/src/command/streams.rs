@@ -7,6 +7,7 @@ use crate::output_file::{self, Secrecy};
 use keyraft_core::limits;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
+use std::os::fd::AsFd;
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -68,14 +69,25 @@ fn read_limited(from: impl Read, name: &str, max: usize, help: &str) -> Result<Z
     Ok(data)
 }
 
-/// The file that `--out` names. None for standard output.
+/// The file that an argument names. None for `-`.
 pub(crate) fn file(path: Option<&Path>) -> Option<&Path> {
     path.filter(|path| *path != Path::new("-"))
 }
 
+/// The file that `--out` names. None for standard output under any name: opening it again would truncate what the shell
+/// appends to, and the command's own message would follow the result, or overwrite it.
+pub(crate) fn out_file(path: Option<&Path>) -> Option<&Path> {
+    file(path).filter(|path| !is_same_file(path, io::stdout()))
+}
+
+pub(crate) fn is_same_file(path: &Path, open: impl AsFd) -> bool {
+    let both = rustix::fs::stat(path).and_then(|named| Ok((named, rustix::fs::fstat(open)?)));
+    both.is_ok_and(|(named, open)| (named.st_dev, named.st_ino) == (open.st_dev, open.st_ino))
+}
+
 /// Raw bytes, as openssl reads them, unless they would be shown on a terminal.
 pub(crate) fn default_encoding(path: Option<&Path>) -> Encoding {
-    if file(path).is_none() && io::stdout().is_terminal() { Encoding::Base64 } else { Encoding::Raw }
+    if out_file(path).is_none() && io::stdout().is_terminal() { Encoding::Base64 } else { Encoding::Raw }
 }
 
 /// Writes the result of an operation to a file or to standard output. With `--json`, the JSON takes the place of
@@ -87,7 +99,7 @@ pub(crate) fn write_result(
     secrecy: Secrecy,
     json: bool,
 ) -> Result<Option<String>> {
-    if json && file(path).is_none() {
+    if json && out_file(path).is_none() {
         let encoding = if encoding == Encoding::Raw { Encoding::Base64 } else { encoding };
         return Ok(Some(String::from_utf8_lossy(&encoding.encode(bytes)).into_owned()));
     }
@@ -98,7 +110,7 @@ pub(crate) fn write_result(
 
 /// Comes before the use of a key, which cannot be taken back, and may use an approval up.
 pub(crate) fn check_writable(path: Option<&Path>, secrecy: Secrecy) -> Result<()> {
-    let Some(path) = file(path) else { return Ok(()) };
+    let Some(path) = out_file(path) else { return Ok(()) };
     output_file::check(path, secrecy).map_err(|error| unwritable(path, &error))
 }
 
@@ -112,7 +124,7 @@ fn unwritable(path: &Path, error: &io::Error) -> CommandError {
 /// Writes to a file or to standard output. Text ends with a line break.
 pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool, secrecy: Secrecy) -> Result<()> {
     let mut bytes = Zeroizing::new(bytes.to_vec());
-    match file(path) {
+    match out_file(path) {
         Some(path) => {
             if text {
                 bytes.push(b'\n');

@@ -2,6 +2,7 @@
 
 use super::arguments::Setup;
 use super::files::{self, Installation};
+use crate::command::streams::is_same_file;
 use crate::encoding::to_pem;
 use crate::exit::{CommandError, Result};
 use crate::recovery_key::files::generate;
@@ -93,7 +94,8 @@ fn destination(out: &Path, options: &Setup, installation: &Installation) -> Resu
         };
     }
     let dir = fs::canonicalize(directory_of(out)).map_err(|error| refuse(error.to_string()))?;
-    for own in [directory_of(&installation.config), &installation.data] {
+    // In the image, the default is the volume that has both of the others.
+    for own in [directory_of(&installation.config), &installation.data, Path::new(files::DEFAULT_DATA)] {
         if fs::canonicalize(own).is_ok_and(|own| dir.starts_with(own)) {
             return Err(refuse(format!(
                 "the private key must not stay with the member's files in {}",
@@ -106,9 +108,7 @@ fn destination(out: &Path, options: &Setup, installation: &Installation) -> Resu
 }
 
 fn is_own_output(path: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    let identity = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    ["/dev/stdout", "/dev/stderr"].iter().any(|own| identity(Path::new(own)) == identity(path))
+    is_same_file(path, std::io::stdout()) || is_same_file(path, std::io::stderr())
 }
 
 impl RecoveryKey {

@@ -51,3 +51,15 @@ fn earlier_file_survives_a_failed_write_and_keeps_its_readers() {
     assert!(mounted.status.success(), "{mounted:?}");
     assert_eq!(fs::read(&out).expect("reads"), [7; 6000]);
 }
+
+#[test]
+fn standard_output_gets_only_the_result_under_any_name() {
+    let mut member = Member::new();
+    member.run_ok("init --label g --create-token --token-so-pin-file so-pin", b"");
+    member.serve();
+    member.run_ok("value put password", b"secret");
+    let get = "keyraft value get password --out /dev/stdout";
+    let done = shell(&member, Command::new("sh"), &format!("{get} > out; {get} >> out; {get} | cat >> out"));
+    assert!(done.status.success(), "{done:?}");
+    assert_eq!(member.text_of("out"), "secret".repeat(3));
+}

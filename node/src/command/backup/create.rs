@@ -25,7 +25,7 @@ pub(crate) async fn create_backup(
     is_remote: bool,
     json: bool,
 ) -> Result<Written> {
-    let file = streams::file(Some(path));
+    let file = streams::out_file(Some(path));
     let (mut backup, doubt, place) = match file {
         Some(path) => {
             let mut file = BackupFile::create(path)?;

@@ -60,7 +60,7 @@ impl Action for KeyCsr {
         let pem = to_pem("CERTIFICATE REQUEST", &request(info, algorithm, &signed).map_err(failed)?);
 
         let json = Request { csr: pem.clone(), mechanism: named.name() };
-        match streams::file(self.out.as_deref()) {
+        match streams::out_file(self.out.as_deref()) {
             Some(path) => {
                 streams::write(Some(path), pem.as_bytes(), false, Secrecy::Public)?;
                 Ok(CommandOutput::new(format!("wrote the request to {}", path.display()), json))

@@ -40,9 +40,9 @@ impl Action for KeyEncapsulate {
     const EXAMPLES: &[&str] = &["key encapsulate partner --out ciphertext --secret sent"];
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let (with, out) = (&self.with, streams::file(self.out.as_deref()));
+        let (with, out) = (&self.with, streams::out_file(self.out.as_deref()));
         // In JSON, each has a field of its own.
-        if out == streams::file(with.secret.as_deref()) && (out.is_some() || !global.json) {
+        if out == streams::out_file(with.secret.as_deref()) && (out.is_some() || !global.json) {
             let what = "the ciphertext and the secret would be written to the same place";
             let help = "use --out FILE for the ciphertext, and another file or standard output for --secret";
             return Err(CommandError::usage(what, help));
@@ -92,7 +92,7 @@ impl Action for KeyDecapsulate {
 
 /// Writes the secret to `--secret` or to standard output. Returns the fields for `--json`.
 fn write_secret(with: &KeyKem, shared: &SharedSecret, json: bool) -> Result<Shared> {
-    let file = streams::file(with.secret.as_deref());
+    let file = streams::out_file(with.secret.as_deref());
     let encoding = with.encoding.unwrap_or_else(|| streams::default_encoding(file));
     let secret = streams::write_result(file, &shared.secret.0, encoding, Secrecy::Secret, json)?;
     Ok(Shared { by: shared.by.map(|by| by.to_string()), secret, ciphertext: None })

@@ -41,7 +41,7 @@ impl Action for ValueGet {
     const EXAMPLES: &[&str] = &["value get db/password", "value get db/password --local --out password"];
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let (name, file) = (self.name.clone(), streams::file(self.out.as_deref()));
+        let (name, file) = (self.name.clone(), streams::out_file(self.out.as_deref()));
         let value = client.objects()?.get_value(&name, self.read.consistency()).await?;
         let value = value.ok_or_else(|| not_found(&name))?;
         let (revision, bytes) = (value.revision.0, value.data.0.len());
