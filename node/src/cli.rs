@@ -85,7 +85,11 @@ impl Cli {
             cli.global.deadline = cli.global.deadline_to_generate(key.algorithm).as_secs();
         }
         let words = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
-        cli.global.is_query = words.last().is_some_and(|(verb, _)| QUERIES.contains(&verb));
+        let verb = words.last().map_or("", |(verb, _)| verb);
+        cli.global.is_query = QUERIES.contains(&verb);
+        // Reads of values are confirmed, unless the caller accepts an old answer.
+        cli.global.shows_state =
+            matches!(verb, "list" | "show" | "get") && !matches!(cli.command, Command::Value(_));
         cli
     }
 }

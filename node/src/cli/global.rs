@@ -54,6 +54,9 @@ pub struct Global {
     /// True if the command only reads.
     #[arg(skip)]
     pub is_query: bool,
+    /// True if the command shows a part of the state of the member that answers.
+    #[arg(skip)]
+    pub shows_state: bool,
     /// True if `--timeout` is on the command line.
     #[arg(skip)]
     pub has_explicit_deadline: bool,

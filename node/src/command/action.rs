@@ -54,6 +54,9 @@ pub(crate) trait Action {
                 Err(problem) if problem.exit == Exit::NeedsApproval => {
                     Err(show_request(client, problem, global.json).await)
                 }
+                Ok(view) if global.shows_state => {
+                    Ok(super::own_lists::warn_if_unconfirmed(client, view).await)
+                }
                 Ok(view) => {
                     super::report::with_problem(view, client.confirm_final().await.err(), global.json)
                 }

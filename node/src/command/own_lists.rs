@@ -1,8 +1,9 @@
-//! `key list` and `client list` without a quorum: the member's own state, with a warning.
+//! Lists and other reports without a quorum: the member's own state, with a warning.
 
 use super::key::lookup::with_label;
 use super::prelude::*;
-use keyraft_protocol::{OwnList, OwnListRequest};
+use crate::output::printable;
+use keyraft_protocol::{OwnList, OwnListRequest, Standing};
 
 /// Who vouches for a list.
 #[derive(Clone, Copy)]
@@ -24,6 +25,18 @@ impl Source {
             "{member} has no quorum, so this is its own state, which may lack the latest changes: see 'keyraft status'"
         )])
     }
+}
+
+/// For the commands that name no [`Source`] themselves. Scripts may read their text, so the warning stands apart from it.
+pub(crate) async fn warn_if_unconfirmed(client: Requests<'_>, view: CommandOutput) -> CommandOutput {
+    if view.json.get("quorum").is_some() {
+        return view;
+    }
+    let Ok(Standing { unconfirmed: Some(why), .. }) = client.request(typed::standing()).await else {
+        return view;
+    };
+    eprintln!("warning: no quorum confirms this, so it may lack the latest changes: {}", printable(&why));
+    view.with(Vouched { quorum: Some(false) })
 }
 
 /// The member's own list if it has no quorum. Otherwise the usual requests answer.

@@ -80,6 +80,8 @@ fn lists_without_a_quorum_are_the_members_own_and_say_so() {
         "client list",
     ];
     let confirmed = lines.map(|line| a.json(line));
+    let others = ["member list", "partition list", "option get weak_keys"];
+    assert_eq!(others.map(|line| a.json(line).get("quorum").is_some()), [false; 3]);
 
     stop_quorum(&a, &mut b);
     for (line, mut expected) in lines.into_iter().zip(confirmed) {
@@ -88,6 +90,11 @@ fn lists_without_a_quorum_are_the_members_own_and_say_so() {
         (expected["quorum"], expected["warnings"]) = (json!(false), own["warnings"].clone());
         assert_eq!(own, expected, "{line}");
         a.expect_text(line, "m1 has no quorum");
+    }
+    for line in others {
+        let json = a.json(line);
+        assert!(json.is_array() || json["quorum"] == false, "{line}: {json}");
+        assert!(String::from_utf8_lossy(&a.run(line, b"").stderr).contains("no quorum confirms"), "{line}");
     }
     // The member cannot know whether this operator was removed.
     let refused = a.run("--operator ann --timeout 2 client list", b"");
