@@ -291,9 +291,9 @@ impl RunningMember {
         again: bool,
     ) -> Result<Self> {
         let member = member_config(config)?;
-        let key_file = Some(crate::recovery_key::files::beside(&config.path));
+        let files = Some(crate::setup::secret_files(&config.path));
         let started =
-            Engine::start_after_check(member, formation, token, key_file, storage.log, storage.store).await;
+            Engine::start_after_check(member, formation, token, files, storage.log, storage.store).await;
         started.map(Self).map_err(|error| match error {
             // The library has worked before.
             StartError::Token(TokenError::Module { .. }) if again => wait_for_token(&error.to_string()),

@@ -158,7 +158,7 @@ impl ApiError {
         let first = lacking.first().map(|(member, _)| member.to_string()).unwrap_or_default();
         let text = format!(
             "{what} is not final: {} may still serve without it. It becomes final when the member has caught up. If \
-             the member will not return, switch its machine off, and run 'keyraft member remove {first} --machine off'",
+             the member is removed or will not return, switch its machine off, and run 'keyraft member remove {first} --machine off'",
             named.join(" and ")
         );
         let lacking = lacking.into_iter().map(|(member, name)| (Some(member), name)).collect();

@@ -60,6 +60,14 @@ pub struct GroupStatus {
     pub other_epochs: Vec<OtherEpoch>,
 }
 
+impl GroupStatus {
+    /// True if the member that answers knows of its own removal.
+    pub fn is_from_removed_member(&self) -> bool {
+        self.members.iter().all(|row| row.member != self.answered_by)
+            && self.removed.iter().any(|row| row.member == self.answered_by)
+    }
+}
+
 /// A member on the other side of a restore. The order of the variants is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OtherEpoch {

@@ -1,21 +1,20 @@
 //! Keeps the members' entries in the member list up to date.
 
-use super::{Admission, private_key};
+use super::Admission;
+use super::machine_secrets::{SecretFiles, wait_for_change};
 use crate::context::{calls, rejection_failure};
 use keyraft_core::domain::{MemberId, MemberInfo};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Command, Rejection};
-use std::path::PathBuf;
 use std::sync::Arc;
 use tracing::warn;
 
 impl Admission {
     /// Reports this member's current data to the primary: its address or its token's capabilities may have changed
-    /// since its last start, and its cloning domains and the group's level can change at any time. So can the file `key_file`
-    /// with a private recovery key.
-    pub async fn announce_loop(self: Arc<Self>, mut info: MemberInfo, key_file: Option<PathBuf>) {
+    /// since its last start, and its cloning domains and the group's level can change at any time. So can its `files`.
+    pub async fn announce_loop(self: Arc<Self>, mut info: MemberInfo, files: Option<SecretFiles>) {
         let mut domains = self.domains.subscribe();
         let (advertised, mut reached) = (info.address.clone(), self.discovery.reached.subscribe());
         let mut warned_of = None;
@@ -42,11 +41,8 @@ impl Admission {
             // The identity may say that the PIN is sealed, which the token does not know.
             let identity = std::mem::take(&mut info.profile.identity);
             info.profile = self.token.profile().clone();
-            let has_key_file = key_file.as_ref().is_some_and(|file| file.exists());
-            if has_key_file {
-                info.profile.private_recovery_keys =
-                    self.cx.state.read(|state| private_key::keys_to_report(state, self.cx.me));
-            }
+            let found = files.as_ref().map(SecretFiles::existing).unwrap_or_default();
+            info.profile.machine_secrets = self.cx.machine_secrets(&found);
             info.profile = info.profile.at_level(level);
             info.profile.identity = identity;
             // A state that no quorum has confirmed may lack the entry of a `recover`, which has replaced the data.
@@ -57,7 +53,7 @@ impl Admission {
                 () = tokio::time::sleep(limits::MEMBER_HEARTBEAT), if !is_announced => {}
                 Ok(()) = domains.changed() => {}
                 Ok(()) = reached.changed() => {}
-                () = private_key::wait_for_change(key_file.as_deref(), has_key_file) => {}
+                () = wait_for_change(files.as_ref(), &found) => {}
                 _ = self.cx.level_above(level) => {}
             }
         }

@@ -1,13 +1,13 @@
-//! A private recovery key on a member's machine. It would open the group's backups also after that member's removal,
-//! so the member reports it while it still can.
+//! The group's secrets on a member's machine. They stay there after that member's removal, where a private recovery key
+//! would even open later backups. So the member reports them while it still can.
 
 use crate::context::Context;
-use keyraft_core::domain::{Fingerprint, MemberId};
+use keyraft_core::domain::{Fingerprint, MachineSecrets, MemberId, Role};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::State;
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// What is wrong if this file with a private recovery key exists, and what helps.
 pub fn private_key_finding(file: &Path) -> Option<String> {
@@ -20,23 +20,54 @@ pub fn private_key_finding(file: &Path) -> Option<String> {
     })
 }
 
-/// What a member reports while the file exists. Only root can read the file, so it counts as each key that the group
-/// had when it was found. Keys that are added later are not in it.
-pub(super) fn keys_to_report(state: &State, me: MemberId) -> BTreeSet<Fingerprint> {
-    let reported = state.member(me).map(|row| row.info.profile.private_recovery_keys.clone());
-    let present = || state.recovery_keys().iter().map(|key| Fingerprint::of(key)).collect();
-    reported.filter(|keys| !keys.is_empty()).unwrap_or_else(present)
+/// The places where setup leaves secrets of the group on a member's machine, or where earlier releases did.
+#[derive(Clone, Debug)]
+pub struct SecretFiles {
+    /// The private recovery key.
+    pub recovery_key: PathBuf,
+    /// The PINs of the partition `default`.
+    pub pins: [(Role, PathBuf); 2],
 }
 
-/// Resolves when the file has appeared or is gone.
-pub(super) async fn wait_for_change(file: Option<&Path>, existed: bool) {
-    let Some(file) = file else { return std::future::pending().await };
-    while file.exists() == existed {
+impl SecretFiles {
+    pub(super) fn existing(&self) -> ExistingFiles {
+        let pins = self.pins.iter().filter(|(_, file)| file.exists()).map(|(role, _)| *role);
+        ExistingFiles { has_recovery_key: self.recovery_key.exists(), pins: pins.collect() }
+    }
+}
+
+/// Which of the [`SecretFiles`] exist.
+#[derive(Default, PartialEq)]
+pub(super) struct ExistingFiles {
+    has_recovery_key: bool,
+    pins: BTreeSet<Role>,
+}
+
+/// Resolves when the files differ from those that were found.
+pub(super) async fn wait_for_change(files: Option<&SecretFiles>, found: &ExistingFiles) {
+    let Some(files) = files else { return std::future::pending().await };
+    while files.existing() == *found {
         tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
     }
 }
 
 impl Context {
+    /// Only root can read a private recovery key, so it counts as each key that the group had when it was found. Keys that
+    /// are added later are not in it.
+    pub(super) fn machine_secrets(&self, found: &ExistingFiles) -> MachineSecrets {
+        let keys = |state: &State| {
+            let reported =
+                state.member(self.me).map(|row| row.info.profile.machine_secrets.recovery_keys.clone());
+            let present = || state.recovery_keys().iter().map(|key| Fingerprint::of(key)).collect();
+            reported.filter(|keys| !keys.is_empty()).unwrap_or_else(present)
+        };
+        MachineSecrets {
+            recovery_keys: if found.has_recovery_key { self.state.read(keys) } else { BTreeSet::new() },
+            pins: found.pins.clone(),
+            join_secret: self.formation.as_ref().map(|formation| formation.secret.check_value()),
+        }
+    }
+
     /// Refuses an operator's removal of a member that would take a present recovery key with it. A locked group replaces
     /// the key only afterwards, because the ceremony for that would give this member a new locked SMK.
     pub fn check_takes_no_recovery_key(&self, member: MemberId) -> ApiResult<()> {

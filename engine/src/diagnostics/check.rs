@@ -1,7 +1,7 @@
 //! `check` and `recover`: what a running member finds wrong.
 
 use super::Diagnostics;
-use crate::admission::private_key::private_key_finding;
+use crate::admission::machine_secrets::private_key_finding;
 use crate::blocking::spawn_blocking;
 use crate::context::internal;
 use crate::keyring::check_rewrappable;

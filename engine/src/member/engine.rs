@@ -9,6 +9,7 @@ use super::{
 };
 use crate::addresses::NoAddressHost;
 use crate::admission::DomainStore;
+use crate::admission::machine_secrets::SecretFiles;
 use crate::context::{Context, Tasks, unexpected_answer};
 use crate::data_dir::{DataDirError, Identity};
 use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
@@ -37,7 +38,6 @@ use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_token::Token;
 use openraft::storage::RaftLogStorage;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixListener;
@@ -156,12 +156,12 @@ impl Engine {
     }
 
     /// Like [`Engine::start`], with peers, and with the token that [`examine`](super::examine) has left open. The
-    /// member tells its group while `key_file`, the place of a private recovery key, exists.
+    /// member tells its group which of the `files` exist.
     pub async fn start_after_check<L: RaftLogStorage<TypeConfig>>(
         config: MemberConfig,
         formation: Option<Formation>,
         token: Option<Token>,
-        key_file: Option<PathBuf>,
+        files: Option<SecretFiles>,
         log: L,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
@@ -171,7 +171,7 @@ impl Engine {
             None => open_token(&config).await?,
         };
         let started =
-            Self::start_with_token(config, formation, identity, token.clone(), key_file, (log, store), None)
+            Self::start_with_token(config, formation, identity, token.clone(), files, (log, store), None)
                 .await;
         if started.is_err() {
             token.close().await;
@@ -203,7 +203,7 @@ impl Engine {
         formation: Option<Formation>,
         identity: Identity,
         token: Token,
-        key_file: Option<PathBuf>,
+        files: Option<SecretFiles>,
         (log, store): (L, Arc<dyn Store>),
         environment: Option<Environment>,
     ) -> Result<Self, StartError> {
@@ -255,7 +255,7 @@ impl Engine {
                 .and_then(|all| all.listener.kmip.as_ref())
                 .map(KmipListener::certificate),
             state_at_start,
-            key_file: key_file.clone(),
+            key_file: files.as_ref().map(|files| files.recovery_key.clone()),
         };
         let service = assemble(parts, &config, &identity, &mut tasks);
         if listeners.is_some() {
@@ -272,7 +272,7 @@ impl Engine {
         let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn_graceful(|stop| service.0.addresses.clone().hold_addresses(host, listeners, stop));
         tasks.spawn(conflict_file::record_conflicts(service.0.cx.clone(), config.dir.clone(), conflict));
-        tasks.spawn(service.0.admission.clone().announce_loop(own_info, key_file));
+        tasks.spawn(service.0.admission.clone().announce_loop(own_info, files));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
         Ok(Self { service, progress, tasks, config })
     }

@@ -25,7 +25,7 @@ mod unlock; // decrypts the envelope keys
 
 use crate::addresses::AddressHost;
 use crate::admission::DomainStoreError;
-pub use crate::admission::private_key::private_key_finding;
+pub use crate::admission::machine_secrets::{SecretFiles, private_key_finding};
 pub use crate::data_dir::{self, old_data_dir};
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};

@@ -132,7 +132,7 @@ impl VerifiedBackup {
         let state = &self.reader.checkpoint().state;
         let unsupported_kept = unsupported.keys().copied().filter(|id| state.kept(*id).is_some()).collect();
         unsupported.retain(|id, _| state.kept(*id).is_none());
-        let mut surviving_log = SurvivingLog::of_checkpoint(self.reader.checkpoint().clone());
+        let mut surviving_log = SurvivingLog::of_backup(self.reader.checkpoint().clone());
         prepare_restored(&mut surviving_log, &self.recovery).await;
         surviving_log.state.count_as_backed_up(backup.created);
         surviving_log.state.reset_exclusions(member, &unsupported);

@@ -24,6 +24,8 @@ pub struct SurvivingLog {
     pub uncertain: u64,
     last: Option<LogId>,
     is_restored: bool,
+    /// True if the member may be on another machine than before.
+    is_from_backup: bool,
     vote: Option<Vote>,
     /// The envelopes in the log, which the store may lack.
     pub(crate) contents: Vec<(ContentKey, Envelope)>,
@@ -86,15 +88,38 @@ pub async fn read_surviving_log<L: RaftLogStorage<TypeConfig>>(
         }
     }
     let voters = membership.membership().voter_ids().map(MemberId).collect();
-    Ok(SurvivingLog { state, voters, uncertain, last, is_restored: false, vote, contents })
+    Ok(SurvivingLog {
+        state,
+        voters,
+        uncertain,
+        last,
+        is_restored: false,
+        is_from_backup: false,
+        vote,
+        contents,
+    })
 }
 
 impl SurvivingLog {
-    /// A checkpoint without a log, as in a backup. Its envelopes must already be in the store.
+    /// A checkpoint without a log. Its envelopes must already be in the store.
     pub fn of_checkpoint(checkpoint: Checkpoint) -> Self {
         let Checkpoint { last, membership, state } = checkpoint;
         let voters = membership.membership().voter_ids().map(MemberId).collect();
-        Self { state, voters, uncertain: 0, last, is_restored: false, vote: None, contents: Vec::new() }
+        Self {
+            state,
+            voters,
+            uncertain: 0,
+            last,
+            is_restored: false,
+            is_from_backup: false,
+            vote: None,
+            contents: Vec::new(),
+        }
+    }
+
+    /// The same for the checkpoint of a backup, whose writer's machine counts as lost.
+    pub fn of_backup(checkpoint: Checkpoint) -> Self {
+        Self { is_from_backup: true, ..Self::of_checkpoint(checkpoint) }
     }
 
     /// Makes the new epoch that of a restored group, which suspends its clients.
@@ -122,6 +147,7 @@ impl SurvivingLog {
         if self.is_restored {
             state.begin_as_restored(&self.state, now);
         }
+        state.retire_lost_machines(&self.state, self.is_from_backup);
         let no_random = |error| ConsensusError::stopped(format!("the system has no random bytes: {error}"));
         state.skip_random_ids(
             now,

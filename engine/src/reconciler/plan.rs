@@ -71,8 +71,7 @@ pub fn held_before_restart<'a>(
     let was_in_sync = token.residency == Residency::Session
         && before.member(me).is_some_and(|row| {
             // That report is about the machine, and not about the token.
-            let known =
-                TokenCapabilities { private_recovery_keys: Default::default(), ..row.info.profile.clone() };
+            let known = TokenCapabilities { machine_secrets: Default::default(), ..row.info.profile.clone() };
             row.sync_state == SyncState::InSync && known == before.decodable_capabilities(token)
         });
     move |name| {

@@ -44,6 +44,12 @@ pub(super) fn make(global: &Global) -> Result<CommandOutput> {
     if has_member(&config.data)? {
         return Err(CommandError::refused("this machine has a group already", "see 'keyraft status'"));
     }
+    if config.formation.as_ref().is_some_and(|formation| formation.only_join) {
+        return Err(CommandError::refused(
+            "this machine only joins a group",
+            "set it up without --only-join",
+        ));
+    }
     match config.formation.as_ref().and_then(|formation| formation.peers.first()) {
         Some(first) if *first == config.advertise => replace_file(&path(&file), "", Access::PUBLIC)?,
         Some(first) => {

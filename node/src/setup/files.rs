@@ -12,8 +12,8 @@ use crate::passwd;
 use crate::recovery_key;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
-use keyraft_core::domain::Fingerprint;
-use keyraft_engine::member::data_dir;
+use keyraft_core::domain::{Fingerprint, Role};
+use keyraft_engine::member::{SecretFiles, data_dir};
 use keyraft_engine::transport::pki;
 use keyraft_protocol::Topology;
 use rustix::fs::OFlags;
@@ -51,6 +51,15 @@ const UNFINISHED: &str = "setup-unfinished";
 const MODE: &str = "setup-unfinished/mode";
 /// The next attempt uses the same secret of the domain, because the record of refused PINs depends on it.
 pub(super) const GENERATED_SECRET: &str = "setup-unfinished/domain-secret";
+
+/// The secrets of the group that may be beside this configuration.
+pub(crate) fn secret_files(config: &Path) -> SecretFiles {
+    let pins = [(Role::User, USER_PIN), (Role::SecurityOfficer, SO_PIN)];
+    SecretFiles {
+        recovery_key: recovery_key::files::beside(config),
+        pins: pins.map(|(role, name)| (role, config.with_file_name(name))),
+    }
+}
 
 /// How far earlier runs of setup have come.
 pub(super) enum Progress {

@@ -11,6 +11,7 @@ use crate::command::prelude::*;
 use crate::engine::SocketClient;
 use crate::recovery_key::PrivateKeySource;
 use keyraft_core::domain::machine_client::client_name;
+use keyraft_core::staged_file::directory_of;
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
 
@@ -24,6 +25,16 @@ pub(super) async fn describe(config: &Config) -> Result<(GroupStatus, Option<Loc
     let client = SocketClient::for_person(config.socket.clone());
     let client = Requests::new(&client, limits::ATTEMPT);
     let status = client.status().await?;
+    if status.is_from_removed_member() && !config.rejoins() {
+        return Err(CommandError::refused(
+            format!("{}, whose files are on this machine, was removed from its group", status.answered_by),
+            format!(
+                "stop it, and move {} and {} away. Then set up a new member",
+                directory_of(&config.path).display(),
+                config.data.display()
+            ),
+        ));
+    }
     // After a start, the state may still be from before the member's admission.
     if status.members.iter().all(|row| row.member != status.answered_by) {
         return Err(not_ready("its group does not list it"));
@@ -73,14 +84,16 @@ impl Steps<'_> {
         let (status, lock) = self.wait(member, async || self.check_in_sync(client).await).await?;
         match self.mode {
             Some(Mode::Peers | Mode::Rejoin) => {
-                self.wait(member, async || self.add_client(client, &status).await).await?;
-                self.check_user_pin().await?;
+                self.wait(member, async || self.add_client(client, &status).await).await?
             }
             Some(_) => self.add_client(client, &status).await.map_err(|problem| CommandError {
                 help: "check 'keyraft status', then run 'keyraft setup' again".into(),
                 ..problem
             })?,
             None => {}
+        }
+        if self.mode.is_some_and(|mode| mode != Mode::NewGroup) {
+            self.check_user_pin().await?;
         }
         Ok((status, lock))
     }

@@ -109,6 +109,10 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     old.sign_as("web", &pin).expect_err("the old folder is suspended");
     new.json("client resume web");
     old.sign_as("web", &pin).expect("the old folder works again");
+    new.json("client resume --all");
+    old.sign_as("client", &pin)
+        .expect_err("the lost machine's client has ended, although the new one has its name");
+    new.expect_text("status", "('a') knows the user PIN and the security officer's PIN");
     new.json("client set web --revoke-old-keys");
     old.sign_as("web", &pin).expect_err("the old key has ended");
 
@@ -231,4 +235,25 @@ fn check_released_backup(archive: &Path) {
     machine.json("client set web --login certificate");
     machine.sign_as("restored/client-web", "").expect("the new folder works");
     assert_eq!(machine.json("partition show default")["keep_deleted_seconds"], WEEK);
+}
+
+#[test]
+fn join_names_an_outdated_pin_and_refuses_the_files_of_a_removed_member() {
+    let (mut a, mut b) = (Member::bare(), Member::bare());
+    a.set_up_new_group(ports::free_port(), "", "is set up");
+    private(&a.path("in/pin"), "another-user-pin");
+    a.json("pin set --role user --pin-file in/pin");
+    fs::write(b.path("in/invitation"), a.run_ok("invite --with-secrets", b"")).expect("writes");
+    let address = format!("127.0.0.1:{}", ports::free_port());
+    let join = format!("--name b --join in/invitation --listen {address} --advertise {address}");
+    let joined = b.setup_command(&join).output().expect("runs");
+    assert!(String::from_utf8_lossy(&joined.stderr).contains("another user PIN"), "{joined:?}");
+
+    b.serve();
+    a.wait_for_status(|status| status["verdict"] == "ok");
+    a.json("member remove b");
+    b.wait_for_status(|status| status["summary"].to_string().contains("this member was removed"));
+    let again = b.setup_command(&join).output().expect("runs");
+    let text = String::from_utf8_lossy(&again.stderr);
+    assert!(again.status.code() == Some(4) && text.contains("was removed from its group"), "{again:?}");
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 crate::numbered_fields!(stored TokenCapabilities {} optional {
     1 => identity, 2 => wrap_formats, 3 => supported_key_types, 4 => supported_in_memory, 5 => exact_lengths,
     6 => unwrap_template, 7 => residency, 8 => fips, 9 => mechanisms, 10 => refused_oaep,
-    11 => upcoming_key_types, 12 => upcoming_in_memory, 13 => private_recovery_keys,
+    11 => upcoming_key_types, 12 => upcoming_in_memory, 13 => machine_secrets,
 });
 
 /// Has a bit for each of [`key_type_bits`]: in `min_key` if the token unwraps the type, and in `max_key` if it imports
@@ -131,7 +131,7 @@ impl TokenCapabilities {
     /// What members need to decode these capabilities.
     pub fn feature(&self) -> Feature {
         let form = (!self.fits_released_form()).then_some(Feature::NumberedFields);
-        let report = (!self.private_recovery_keys.is_empty()).then_some(Feature::PrivateKeyReports);
+        let report = (self.machine_secrets != Default::default()).then_some(Feature::SecretReports);
         self.key_type_features()
             .chain(form)
             .chain(report)
@@ -157,8 +157,8 @@ impl TokenCapabilities {
             }
             supported.retain(|key| level.supports(key.feature()));
         }
-        if !level.supports(Feature::PrivateKeyReports) {
-            token.private_recovery_keys.clear();
+        if !level.supports(Feature::SecretReports) {
+            token.machine_secrets = Default::default();
         }
         token
     }
@@ -240,13 +240,19 @@ mod tests {
     }
 
     #[test]
-    fn private_recovery_keys_are_reported_from_level_9_on() {
-        let private_recovery_keys = [crate::domain::Fingerprint([7; 32])].into();
-        let token = TokenCapabilities { private_recovery_keys, ..Default::default() };
-        let bytes = [&[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 13, 1][..], &[7; 32]].concat();
+    fn secrets_of_a_machine_are_reported_from_level_9_on() {
+        use crate::domain::{Fingerprint, MachineSecrets, Role};
+        let machine_secrets = MachineSecrets {
+            recovery_keys: [Fingerprint([7; 32])].into(),
+            pins: [Role::User].into(),
+            join_secret: Some([8; 4]),
+        };
+        let token = TokenCapabilities { machine_secrets, ..Default::default() };
+        let bytes =
+            [&[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 13, 1][..], &[7; 32], &[1, 0, 1, 8, 8, 8, 8]].concat();
         assert_eq!(encode(&token).expect("encodes"), bytes);
         assert_eq!(token.at_level(FeatureLevel(8)), TokenCapabilities::default());
-        assert_eq!((token.feature(), read(&bytes)), (Feature::PrivateKeyReports, token));
+        assert_eq!((token.feature(), read(&bytes)), (Feature::SecretReports, token));
     }
 
     #[test]

@@ -83,8 +83,8 @@ pub enum Feature {
     Leases,
     /// The group remembers revoked TLS keys, and the labels of keys that have left a partition.
     Retirements,
-    /// Members report a private recovery key on their machines.
-    PrivateKeyReports,
+    /// Members report the group's secrets that are on their machines.
+    SecretReports,
     /// A restored group suspends its clients, and remembers the addresses of its former members.
     SuspendedClients,
     /// Each group has a range of revisions of its own, and knows since when a caller has access.
@@ -120,7 +120,7 @@ impl Feature {
             | Self::Values
             | Self::Formation => 8,
             Self::Finality | Self::Leases => 9,
-            Self::Retirements | Self::PrivateKeyReports => 9,
+            Self::Retirements | Self::SecretReports => 9,
             Self::SuspendedClients | Self::OwnRevisions => 9,
             Self::KeyUses => 9,
         })

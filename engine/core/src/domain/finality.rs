@@ -3,6 +3,7 @@
 use super::{ApplicationName, MemberId, Name, ObjectId, Principal, Role};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A change that takes access away. A member that lacks it and is cut off still allows that access. The order of the
 /// variants is the stored format.
@@ -62,6 +63,17 @@ pub enum MachineState {
 
 /// What the holders of a join secret compare, to see whether they have the same one.
 pub type JoinSecretCheck = [u8; 4];
+
+/// The group's secrets that a member has found on its machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MachineSecrets {
+    /// The recovery keys that the group had when the member found a private one. Empty once it is gone.
+    pub recovery_keys: BTreeSet<super::Fingerprint>,
+    /// The roles of the partition `default` for which setup has left a PIN.
+    pub pins: BTreeSet<Role>,
+    /// The join secret in its configuration.
+    pub join_secret: Option<JoinSecretCheck>,
+}
 
 /// The machine of a member that is away and lacks revocations, or of a removed one that knew secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

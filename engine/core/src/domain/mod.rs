@@ -44,7 +44,7 @@ pub use conflict::{
 };
 pub use digest_info::digest_info;
 pub use domain_overlap::DomainTable;
-pub use finality::{AbsentMachine, JoinSecretCheck, MachineState, Revocation};
+pub use finality::{AbsentMachine, JoinSecretCheck, MachineSecrets, MachineState, Revocation};
 pub use group::{CeremonyRecovery, InviteId, LeaveReason, RecoveryCopies, RecoveryCopy, list_recovery_keys};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};
 pub use host_config_check::{HostConfigError, HostConfigWarning};

@@ -47,7 +47,7 @@ impl State {
     /// The initial state of a new cluster epoch at its entry `applied`. It contains all objects, options,
     /// PINs and applications. `survivor` is the only member, with this record, active and in sync whatever it
     /// was before. The next ids, which the lost members have probably assigned, are skipped, and
-    /// [`State::skip_random_ids`] has to follow. None if the survivor is not in the member list.
+    /// [`State::retire_lost_machines`] and [`State::skip_random_ids`] have to follow. None if the survivor is not in the member list.
     pub fn survived_by(&self, survivor: MemberId, info: MemberInfo, applied: LogIndex) -> Option<Self> {
         let mut next = self.clone();
         let group = next.group.as_mut()?;
@@ -77,7 +77,6 @@ impl State {
             next.update_fips_exclusions(survivor);
         }
         next.vacate_places_of_lost(self, survivor, &info);
-        next.retire_lost_machines(self);
         next.access.changed = applied;
         next.next_member += FORCED_MEMBER_GAP;
         next.next_object += FORCED_GAP;

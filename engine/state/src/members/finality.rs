@@ -14,8 +14,8 @@ use crate::apply::Applied;
 use crate::{Authorship, Command, Effects, ObjectChange, PinChange, Rejection, State, SyncState};
 use keyraft_core::domain::{
     AbsentMachine, Certification, ClientChange, Feature, Fingerprint, JoinSecretCheck, LogIndex, LoginMethod,
-    MachineState, ManagementChange, MemberId, PartitionChange, PartitionId, Principal, Revocation, Role,
-    machine_client,
+    MachineState, ManagementChange, MemberId, MemberInfo, PartitionChange, PartitionId, Principal,
+    Revocation, Role, machine_client,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -210,10 +210,13 @@ impl State {
         join_secret: Option<JoinSecretCheck>,
     ) -> Applied {
         let (row, is_fenced) = (self.member(member).cloned(), self.is_fenced(member));
-        let recovery_keys = self.exposed_recovery_keys(member);
         let effects = self.remove_member(member)?;
         let Some(row) = row.filter(|_| self.supports(Feature::Finality)) else { return Ok(effects) };
-        self.retire_machine(member, &row.info.name, is_fenced, join_secret, recovery_keys);
+        let mut info = row.info;
+        // A member that has never run has reported nothing.
+        let secrets = &mut info.profile.machine_secrets;
+        secrets.join_secret = secrets.join_secret.or(join_secret);
+        self.retire_machine(member, &info, is_fenced, true);
         let lacking = &mut Arc::make_mut(&mut self.finality).lacking;
         match row.sync_state {
             SyncState::OutOfSync(reason) if has_stopped || reason.is_none() => drop(lacking.remove(&member)),
@@ -222,30 +225,30 @@ impl State {
         Ok(effects)
     }
 
-    /// Ends the clients of a machine whose member has left the list, and records which secrets it knew.
-    fn retire_machine(
-        &mut self,
-        member: MemberId,
-        name: &str,
-        is_fenced: bool,
-        join_secret: Option<JoinSecretCheck>,
-        recovery_keys: Vec<Fingerprint>,
-    ) {
-        let staying = || self.members().map(|(id, row)| (id, row.info.name.as_str()));
+    /// Ends the clients of a machine whose member has left the list, and records which secrets it knew. Without
+    /// `others_stay`, no listed member is on a machine from before.
+    fn retire_machine(&mut self, member: MemberId, info: &MemberInfo, is_fenced: bool, others_stay: bool) {
+        let (name, reported) = (&info.name, &info.profile.machine_secrets);
+        let staying = || self.members().filter(|_| others_stay).map(|(id, row)| (id, row.info.name.as_str()));
         let clients = self.applications.all().map(|(client, _)| client.clone());
         let clients = Vec::from_iter(
             clients.filter(|client| machine_client::ends_with_member(client, name, staying())),
         );
-        // With its client, setup has given it the user's PIN. The first machine has the security officer's too.
+        // Even if it has not reported that, setup has given it the user's PIN with its client, and the first machine the
+        // security officer's too.
         let is_first =
             clients.iter().any(|client| machine_client::owner(client, name) == Some(super::FIRST_MEMBER));
         let pins = [(Role::User, !clients.is_empty()), (Role::SecurityOfficer, is_first)];
-        let pins = pins.into_iter().filter(|(role, knew)| *knew && self.pins().pin(*role).hash.is_some());
+        let pins = pins.into_iter().filter(|(role, knew)| {
+            (*knew || reported.pins.contains(role)) && self.pins().pin(*role).hash.is_some()
+        });
         let pins = pins.map(|(role, _)| (role, self.pins().pin(role).version)).collect();
         clients.into_iter().for_each(|client| drop(self.remove_client(client)));
         if !self.supports(Feature::Finality) {
             return;
         }
+        let (join_secret, recovery_keys) =
+            (reported.join_secret, self.present_recovery_keys(reported.recovery_keys.iter()));
         let Finality { lacking, removed, .. } = Arc::make_mut(&mut self.finality);
         let oldest = removed.keys().copied().find(|member| !lacking.contains_key(member));
         if let Some(oldest) = oldest.filter(|_| removed.len() >= limits::REMOVED_MACHINES_MAX) {
@@ -253,7 +256,7 @@ impl State {
         }
         removed.insert(
             member,
-            RemovedMachine { name: name.into(), is_fenced, pins, join_secret, recovery_keys },
+            RemovedMachine { name: name.clone(), is_fenced, pins, join_secret, recovery_keys },
         );
     }
 
@@ -282,19 +285,20 @@ impl State {
         self.confirm_revocations(&namesakes, self.applied);
     }
 
-    /// Whoever begins a new epoch states that the machines of all other members are off. A restored member has the id
-    /// of the backup's writer, but may be another machine.
-    pub(crate) fn retire_lost_machines(&mut self, before: &Self) {
+    /// Completes the first state of an epoch that follows `before`. Whoever begins one states that the machines of all
+    /// other members are off. A member from a backup has the id and perhaps the name of its writer, but any machine.
+    pub fn retire_lost_machines(&mut self, before: &Self, is_from_backup: bool) {
         let finality = Arc::make_mut(&mut self.finality);
         *finality = Finality { removed: std::mem::take(&mut finality.removed), ..Finality::default() };
         self.begin_keeping(None);
         for (member, row) in before.members() {
-            let (name, recovery_keys) = (&row.info.name, before.exposed_recovery_keys(member));
             match self.member(member) {
-                Some(survivor) if survivor.info.name == *name => {}
+                None => self.retire_machine(member, &row.info, false, !is_from_backup),
                 // The new epoch skips this id.
-                Some(_) => self.retire_machine(before.next_member_id(), name, false, None, recovery_keys),
-                None => self.retire_machine(member, name, false, None, recovery_keys),
+                Some(_) if is_from_backup => {
+                    self.retire_machine(before.next_member_id(), &row.info, false, false)
+                }
+                Some(_) => {}
             }
         }
     }

@@ -298,7 +298,7 @@ fn check_member_info(info: &MemberInfo) -> Result<(), Rejection> {
     if info.transport_key.len() > PUBLIC_KEY_MAX_BYTES
         || info.profile.supported_key_types.len() > MEMBER_KEY_TYPES_MAX
         || info.profile.supported_in_memory.len() > MEMBER_KEY_TYPES_MAX
-        || info.profile.private_recovery_keys.len() > keyraft_core::limits::RECOVERY_KEYS_MAX
+        || info.profile.machine_secrets.recovery_keys.len() > keyraft_core::limits::RECOVERY_KEYS_MAX
         || info.profile.released_mechanisms().count() > TOKEN_MECHANISMS_MAX
     {
         return Err(malformed("the member's transport key or its list of key types is too long"));

@@ -78,7 +78,7 @@ impl State {
 
     /// The present recovery keys whose private half may be on this member's machine.
     pub fn exposed_recovery_keys(&self, member: MemberId) -> Vec<Fingerprint> {
-        let reported = self.member(member).map(|row| &row.info.profile.private_recovery_keys);
+        let reported = self.member(member).map(|row| &row.info.profile.machine_secrets.recovery_keys);
         self.present_recovery_keys(reported.into_iter().flatten())
     }
 

@@ -73,8 +73,8 @@ pub struct TokenCapabilities {
     pub upcoming_key_types: BTreeSet<KeyAlgorithm>,
     /// The same for `supported_in_memory`.
     pub upcoming_in_memory: BTreeSet<KeyAlgorithm>,
-    /// The recovery keys that the group had when the member found a private one on its machine. Empty once it is gone.
-    pub private_recovery_keys: BTreeSet<Fingerprint>,
+    /// What the member reports about its machine.
+    pub machine_secrets: crate::domain::MachineSecrets,
 }
 
 /// Why a token does not support a key type.

@@ -29,7 +29,7 @@ pub struct Assessment<'a> {
     /// Remarks that do not need immediate attention.
     pub notes: Vec<String>,
     pub can_change: bool,
-    /// False at a copy and in a conflict, where the member's state is not the group's.
+    /// False at a copy, at a removed member and in a conflict, where the member's state is not the group's.
     pub describes_group: bool,
     pub rows: Vec<MemberRow<'a>>,
     pub addresses: Vec<AddressRow<'a>>,
@@ -73,9 +73,14 @@ pub fn assess<'a>(
     let unconfirmed = risks.standing.as_ref().and_then(|standing| standing.unconfirmed.as_ref());
     let is_in_conflict =
         risks.standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&status.answered_by));
-    // At a copy and in a conflict, all other findings follow from that.
+    // At a copy, at a removed member and in a conflict, all other findings follow from that.
     let (verdict, summary) = if *is_copy {
         (Verdict::Down, "DOWN: this process is a copy of a member, and serves nothing".into())
+    } else if status.is_from_removed_member() {
+        (
+            Verdict::Down,
+            "DOWN: this member was removed from its group, and serves nothing. Ask another member".into(),
+        )
     } else if is_in_conflict {
         problems.extend(unconfirmed.map(|why| Cause::Conflict.finding(status.answered_by, printable(why))));
         (Verdict::Down, "DOWN: this member's history conflicts with the group's, so it serves nothing".into())
@@ -104,7 +109,7 @@ pub fn assess<'a>(
         problems,
         notes,
         can_change: Quorum::of(&rows).missing_reason(status).is_none() && !is_copy && unconfirmed.is_none(),
-        describes_group: !is_copy && !is_in_conflict,
+        describes_group: !is_copy && !is_in_conflict && !status.is_from_removed_member(),
         rows,
         addresses,
         singles,

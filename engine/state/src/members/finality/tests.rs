@@ -118,12 +118,41 @@ fn removed_member_counts_until_it_is_known_to_be_off() {
     }
 }
 
+fn next_epoch(before: &State, is_from_backup: bool) -> State {
+    let mut state = before.survived_by(M1, info("one"), LogIndex(1000)).expect("is a member");
+    state.retire_lost_machines(before, is_from_backup);
+    state
+}
+
+#[test]
+fn writer_of_a_backup_loses_its_client_although_the_restored_member_has_its_name() {
+    let state = next_epoch(&group(), true);
+    assert_eq!(clients(&state), ["web"]);
+    assert_eq!(Vec::from_iter(state.absent_machines().into_iter().map(|it| it.name)), ["n1", "one"]);
+}
+
+#[test]
+fn machine_without_a_client_is_named_for_what_its_member_has_reported() {
+    let mut state = group();
+    let mut info =
+        MemberInfo { release: Release::BUILT, ..state.member(M3).expect("is a member").info.clone() };
+    info.profile.machine_secrets =
+        MachineSecrets { pins: [Role::User].into(), join_secret: Some([8; 4]), ..Default::default() };
+    run(&mut state, Command::Announce { member: M3, info: info.into() });
+    run(&mut state, Command::RemoveClient { name: name("n1-m3") });
+    let forced = next_epoch(&state, false);
+    run(&mut state, Command::EndMembership { member: M3, has_stopped: true, join_secret: Some([9; 4]) });
+    for state in [state, forced] {
+        let known = state.absent_machines().into_iter().map(|it| (it.member, it.pins, it.join_secret));
+        assert_eq!(Vec::from_iter(known), [(M3, vec![Role::User], Some([8; 4]))]);
+    }
+}
+
 #[test]
 fn machine_loses_its_client_and_is_named_until_its_pin_is_replaced_or_it_is_wiped() {
     let mut removed = group();
     run(&mut removed, Command::EndMembership { member: M3, has_stopped: true, join_secret: None });
-    let forced = group().survived_by(M1, info("one"), LogIndex(1000)).expect("is a member");
-    for state in [removed, forced] {
+    for state in [removed, next_epoch(&group(), false)] {
         assert_eq!(clients(&state), ["one-m1", "web"]);
         let known = Vec::from_iter(state.absent_machines().into_iter().map(|it| (it.member, it.pins)));
         assert_eq!(known, [(M3, vec![Role::User])]);
