@@ -249,10 +249,11 @@ fn join_names_an_outdated_pin_and_refuses_the_files_of_a_removed_member() {
     let joined = b.setup_command(&join).output().expect("runs");
     assert!(String::from_utf8_lossy(&joined.stderr).contains("another user PIN"), "{joined:?}");
 
-    b.serve();
+    b.child = Some(b.setup_command("--serve").spawn().expect("starts"));
     a.wait_for_status(|status| status["verdict"] == "ok");
     a.json("member remove b");
     b.wait_for_status(|status| status["summary"].to_string().contains("this member was removed"));
+    b.stop();
     let again = b.setup_command(&join).output().expect("runs");
     let text = String::from_utf8_lossy(&again.stderr);
     assert!(again.status.code() == Some(4) && text.contains("was removed from its group"), "{again:?}");

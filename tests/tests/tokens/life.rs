@@ -246,6 +246,8 @@ async fn create_as_primary(group: &Group, at: usize, kinds: &[&str]) -> Vec<Key>
 
 /// Tries the types that not all tokens have. Returns the keys that the founder holds, and deletes the others.
 async fn create_further(group: &Group, make: Make, at: usize) -> Vec<Key> {
+    // A kept key would stop the rotation of a group whose tokens lack its type.
+    keyraft(group, at, "partition set default --keep-deleted off").await;
     let (mut keys, mut held) = (Vec::new(), Vec::new());
     for kind in FURTHER_TYPES {
         let label = format!("{}-{kind}", group.members[at].name);
@@ -262,10 +264,7 @@ async fn create_further(group: &Group, make: Make, at: usize) -> Vec<Key> {
         }
         if let Err(reason) = key.wait_held(&group.members[FOUNDER]).await {
             println!("{label}: {reason}");
-            // A kept key would stop the rotation of a group whose tokens lack its type.
-            for verb in ["delete", "purge"] {
-                keyraft(group, at, &format!("key {verb} {label}")).await;
-            }
+            keyraft(group, at, &format!("key delete {label}")).await;
         } else {
             key.check(group, FOUNDER).await;
             held.push(kind);
