@@ -58,14 +58,8 @@ pub struct GroupStatus {
     pub suspended_clients: Vec<Principal>,
     /// The members of another epoch of this group that were found running.
     pub other_epochs: Vec<OtherEpoch>,
-}
-
-impl GroupStatus {
     /// True if the member that answers knows of its own removal.
-    pub fn is_from_removed_member(&self) -> bool {
-        self.members.iter().all(|row| row.member != self.answered_by)
-            && self.removed.iter().any(|row| row.member == self.answered_by)
-    }
+    pub is_from_removed_member: bool,
 }
 
 /// A member on the other side of a restore. The order of the variants is the wire format.

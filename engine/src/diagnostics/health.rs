@@ -11,7 +11,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, FailureKind, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
 };
-use keyraft_state::{Member, State, SyncState};
+use keyraft_state::{Member, SyncState};
 use std::collections::BTreeMap;
 
 impl Diagnostics {
@@ -170,10 +170,7 @@ impl Diagnostics {
 
     /// When a member was removed, for the operator. None if it was not.
     pub fn removed(&self, member: MemberId) -> Option<String> {
-        let is_removed = |state: &State| {
-            state.group().is_some() && state.member(member).is_none() && !state.is_future_member(member)
-        };
-        if !self.cx.state.read(is_removed) {
+        if !self.cx.state.read(|state| state.has_removed(member)) {
             return None;
         }
         let removals = self.removed.last(1, |removed| removed.member == member);

@@ -104,6 +104,7 @@ impl Diagnostics {
                 absent_machines: state.absent_machines(),
                 suspended_clients: self.suspended_clients(state),
                 other_epochs: self.other_epochs(),
+                is_from_removed_member: state.has_removed(self.cx.me),
             }
         })))
     }

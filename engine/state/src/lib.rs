@@ -335,6 +335,11 @@ impl State {
         id.0 >= self.next_member
     }
 
+    /// True if this id was given out, and is no longer listed.
+    pub fn has_removed(&self, id: MemberId) -> bool {
+        self.group().is_some() && self.member(id).is_none() && !self.is_future_member(id)
+    }
+
     /// True if an invitation is open now.
     pub fn has_open_invite(&self, now: UnixMillis) -> bool {
         self.invites.values().any(|invite| invite.expires > now)

@@ -320,6 +320,7 @@ mod tests {
             absent_machines: Vec::new(),
             suspended_clients: Vec::new(),
             other_epochs: Vec::new(),
+            is_from_removed_member: false,
             removed: Vec::new(),
         }
     }

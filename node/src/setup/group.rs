@@ -25,7 +25,7 @@ pub(super) async fn describe(config: &Config) -> Result<(GroupStatus, Option<Loc
     let client = SocketClient::for_person(config.socket.clone());
     let client = Requests::new(&client, limits::ATTEMPT);
     let status = client.status().await?;
-    if status.is_from_removed_member() && !config.rejoins() {
+    if status.is_from_removed_member && !config.rejoins() {
         return Err(CommandError::refused(
             format!("{}, whose files are on this machine, was removed from its group", status.answered_by),
             format!(

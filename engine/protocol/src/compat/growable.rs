@@ -85,7 +85,8 @@ growable! {
         9 => pending, 10 => options, 11 => members, 12 => user_pin, 13 => so_pin, 14 => recovery, 15 => smk,
         16 => leader_changes, 17 => removed, 18 => feature_level
     }
-    optional { 19 => has_newer_values, 20 => absent_machines, 21 => suspended_clients, 22 => other_epochs }
+    optional { 19 => has_newer_values, 20 => absent_machines, 21 => suspended_clients, 22 => other_epochs,
+        23 => is_from_removed_member }
     tag NO_MEMBER
 }
 

@@ -85,6 +85,7 @@ fn status() -> GroupStatus {
         absent_machines: Vec::new(),
         suspended_clients: Vec::new(),
         other_epochs: Vec::new(),
+        is_from_removed_member: false,
     }
 }
 

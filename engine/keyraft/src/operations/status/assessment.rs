@@ -76,7 +76,7 @@ pub fn assess<'a>(
     // At a copy, at a removed member and in a conflict, all other findings follow from that.
     let (verdict, summary) = if *is_copy {
         (Verdict::Down, "DOWN: this process is a copy of a member, and serves nothing".into())
-    } else if status.is_from_removed_member() {
+    } else if status.is_from_removed_member {
         (
             Verdict::Down,
             "DOWN: this member was removed from its group, and serves nothing. Ask another member".into(),
@@ -109,7 +109,7 @@ pub fn assess<'a>(
         problems,
         notes,
         can_change: Quorum::of(&rows).missing_reason(status).is_none() && !is_copy && unconfirmed.is_none(),
-        describes_group: !is_copy && !is_in_conflict && !status.is_from_removed_member(),
+        describes_group: !is_copy && !is_in_conflict && !status.is_from_removed_member,
         rows,
         addresses,
         singles,
