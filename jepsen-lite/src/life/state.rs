@@ -224,7 +224,11 @@ impl State {
                 let key = self.take(place).filter(|key| *force || !key.protected)?;
                 self.deleted.extend(self.partitions.get(&place.partition)?.keeps_deleted.then_some(key));
             }
-            Change::Undelete(place) => self.take_deleted(place).and_then(|key| self.add_unique(key))?,
+            Change::Undelete(place) => {
+                // A backup may have brought it back, and it may have been moved since.
+                let key = self.take_deleted(place).filter(|key| !self.values().contains(&key.value))?;
+                self.add_unique(key)?;
+            }
             Change::Purge(place) => drop(self.take_deleted(place)?),
             Change::Protect(place, protected) => {
                 self.take(place).and_then(|key| self.add(Key { protected: *protected, ..key }))?;
