@@ -16,7 +16,7 @@ replacement() {
 
 join_c_again() {
     on c "$(block how-to/replace-member.md '## Use the old machine again' 1)"
-    on a "$(replacement 4)"
+    on a "$(replacement 3)"
     eventually has_members_in_sync c "$1"
     sign c
     on c "$(block how-to/replace-member.md "## Delete the old member's files" 1)"
@@ -26,7 +26,7 @@ manual_replaces_a_dead_member() {
     on c systemctl stop keyraft
     eventually on a keyraft key create aes:256 --label without-c
     # The member c has joined twice.
-    on a "$({ replacement 1; replacement 2; } | sed s/m3/m4/)"
+    on a "$(replacement 1 | sed s/m3/m4/)"
     join_c_again 3
 }
 
@@ -39,7 +39,6 @@ manual_restores_a_backup() {
     eventually sign a
     on a test ! -e /etc/keyraft/restored/client-b-m2
     on a keyraft client resume --all
-    on a "$(replacement 2)"
     join_c_again 2
 
     # The same on a terminal, by another user.

@@ -291,7 +291,7 @@ ReadWritePaths="-/home/hsm/my tokens"
 ProtectHome=read-only
 END
     on c keyraft key create ec:p256 --label web
-    prints '^$' on c 'systemctl list-units --all --no-legend "keyraft-*"; find /run/systemd/system -name "keyraft*"'
+    prints '^$' on c 'systemctl list-units --all --no-legend "keyraft-*" | sed /keyraft-backup/d; find /run/systemd/system -name "keyraft*"'
     # The next member does not inherit the permissions.
     on c "$reset && keyraft setup --new-group --no-recovery-key"
     prints '^yes$' on c systemctl show --property ProtectHome --value keyraft

@@ -61,10 +61,19 @@ class Release:
             return False
         return True
 
+    def delete_pods(self, *names):
+        """kubectl itself may take a pod's successor for that pod, and wait for ever."""
+        def uids():
+            return {pod["metadata"]["uid"] for pod in self.api.get("pods")["items"] if pod["metadata"]["name"] in names}
+
+        deleted = uids()
+        run("kubectl", "delete", "pod", "--wait=false", *names)
+        eventually("the pods are deleted", lambda: not deleted & uids())
+
     def lose_volumes(self, *names):
         with self.holding(*names):
             run("kubectl", "delete", "pvc", "--wait=false", *(f"data-{name}" for name in names))
-            run("kubectl", "delete", "pod", *names)
+            self.delete_pods(*names)
 
     def expect_no_new_group(self):
         """All pods are empty and have found each other."""

@@ -172,7 +172,7 @@ def test_nothing_stops_a_second_member_while_one_is_down(release):
 def test_group_does_not_shrink_while_a_remaining_member_is_down(release):
     follow("Scale")
     with release.holding("keyraft-0"):
-        run("kubectl", "delete", "pod", "keyraft-0")
+        release.delete_pods("keyraft-0")
         assert "could lose its quorum" in refusal(*UPGRADE, "--set=replicas=3")
     release.expect_group(5)
     run(*UPGRADE, "--set=replicas=3")
@@ -191,7 +191,7 @@ def test_upgrade_that_stalls_at_its_first_pod_is_rolled_back(release):
 
 def test_member_without_a_quorum_is_not_ready_and_not_restarted(release):
     with release.holding("keyraft-1", "keyraft-2"):
-        run("kubectl", "delete", "pod", "keyraft-1", "keyraft-2")
+        release.delete_pods("keyraft-1", "keyraft-2")
         eventually("no pod is ready", lambda: not release.ready())
         results = release.pod("keyraft-0").liveness.results
         before = len(results)
