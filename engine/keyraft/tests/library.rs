@@ -484,14 +484,20 @@ async fn no_handle_of_a_process_uses_a_deleted_key_at_a_member_that_is_behind() 
     let (deleting, using) = (connect(), connect());
     let deleted = using.generate(KeySpec::aes(256).label("deleted")).await.expect("generates");
     let other = using.generate(KeySpec::aes(256).label("other")).await.expect("generates");
+    // The answer to a creation may come before this member has applied its last entry.
+    members[2].group().find("other").await.expect("has applied it");
     members.pop().expect("has three").stop().await;
+    let same = deleting.find("other").await.expect("exists");
     let result = deleting.find("deleted").await.expect("exists").delete().await;
     assert!(matches!(result, Err(Error::NotFinal { .. })), "{result:?}");
     for member in members {
         member.stop().await;
     }
     let _behind = options(dir.path(), "c").start().await.expect("starts alone");
-    other.encrypt(b"2 apples".to_vec()).await.expect("the last member serves");
+    for key in [other, same] {
+        key.encrypt(b"2 apples".to_vec()).await.expect("the last member serves");
+    }
+    deleting.find("other").await.expect("is found there");
     let result = deleted.encrypt(b"2 apples".to_vec()).await;
     assert!(matches!(result, Err(Error::NotFound(_))), "{result:?}");
 }

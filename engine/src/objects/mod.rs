@@ -59,7 +59,7 @@ use keyraft_core::limits;
 use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, InDoubt, KeyManagement, KeyRef, Sealed, SlotAnswer, SlotCall,
-    SlotReply, SlotRequest, StreamAction, StreamStep, ValueCall,
+    SlotReply, SlotRequest, StreamAction, StreamStep,
 };
 use keyraft_state::DeletionKind;
 use keyraft_token::{Token, TokenStream, TokenTimeouts};
@@ -289,11 +289,9 @@ impl Objects {
             .cx
             .state
             .read(|state| (state.applied(), state.options().isolated_service == IsolatedService::Serve));
-        // An isolated member will not receive further entries. It answers applications from its own state if
-        // the group allows that.
-        let accepts_stale =
-            || !Caller::is_operator_of(call) || call.request.values().is_some_and(ValueCall::is_local);
-        let serves_isolated = || serves && accepts_stale() && !self.cx.has_primary_contact();
+        // An isolated member will not receive further entries. It answers from its own state if the group allows that, and
+        // also to operators: a program that uses the library without a PIN is one.
+        let serves_isolated = || serves && !self.cx.has_primary_contact();
         if applied >= call.seen || serves_isolated() {
             return Ok(());
         }
