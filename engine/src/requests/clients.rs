@@ -114,7 +114,7 @@ impl Dispatcher {
         if matches!(call.request, SlotRequest::Partitions) {
             return self.objects.slot_here(&call).await;
         }
-        if call.is_to_member_slot() {
+        if call.is_to_member_slot() && !matches!(call.request, SlotRequest::AwaitMembers) {
             return self.own_slot.execute_on_member_slot(call).await;
         }
         if let Some(id) = call.request.stream() {
