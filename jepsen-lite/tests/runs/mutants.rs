@@ -64,12 +64,16 @@ const MUTANT_TESTS: &[MutantTest] = &[
         6,
         "in-sync guarantee",
     ),
-    mutant_test(
-        Mutant::DestroyOnUnconfirmedState,
-        ("serve", "power,hung-disk", "10"),
-        12,
-        "no premature destruction",
-    ),
+    // Every deletion makes the members sync their state, which hides this defect.
+    MutantTest {
+        workload: "set",
+        ..mutant_test(
+            Mutant::DestroyOnUnconfirmedState,
+            ("serve", "power,hung-disk", "10"),
+            12,
+            "no premature destruction",
+        )
+    },
     mutant_test(Mutant::KeepStaleCopy, ("serve", "kill", "6"), 3, "no leftover objects"),
     mutant_test(Mutant::ServeWithoutALease, ("fence", "partition", "12"), 8, "no use after delete"),
     mutant_test(Mutant::ResumeNothing, ("serve", "kill", "10"), 6, "recovered in time"),
