@@ -10,11 +10,12 @@ use crate::text_file::{Access, replace_file};
 pub(crate) use keyraft::operations::client_folder::{CONFIG, kmip_authorities};
 use keyraft_client::config::{ClientFile, with_members};
 use keyraft_client::operator_folder::AUTHORITY;
+use keyraft_core::bounded_read;
 use keyraft_core::events::Event;
+use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
 use keyraft_core::{codec, limits};
 use keyraft_protocol::{Topology, typed};
 use std::convert::Infallible;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -91,20 +92,22 @@ async fn update(folder: &Path, client: Requests<'_>) -> Result<()> {
 /// The files that differ from a topology, with their new content. The keys of members come before their addresses.
 fn outdated_files(folder: &Path, topology: &Topology, kmip: &[Vec<u8>]) -> Result<Vec<(PathBuf, String)>> {
     let (config_path, authority_path) = (folder.join(CONFIG), folder.join(AUTHORITY));
-    let config = match fs::read_to_string(&config_path) {
+    let config = match bounded_read::text(&config_path, CREDENTIALS_FILE_MAX_BYTES) {
         // Setup adds the client after the member has started.
         Err(error) if error.kind() == io::ErrorKind::NotFound && folder.is_dir() => return Ok(Vec::new()),
         read => read.map_err(|e| CommandError::io(format_args!("reading {}", config_path.display()), &e))?,
     };
     let mut files = Vec::new();
     let authority = authority_pem_with(topology, kmip);
-    if !fs::read_to_string(&authority_path).is_ok_and(|present| present == authority) {
+    if !bounded_read::text(&authority_path, CREDENTIALS_FILE_MAX_BYTES)
+        .is_ok_and(|present| *present == authority)
+    {
         files.push((authority_path, authority));
     }
     // A file with clusters has no such list: its owner chooses the members.
     files.extend(
         with_members(&config, &addresses(topology))
-            .filter(|new| *new != config)
+            .filter(|new| *new != *config)
             .map(|new| (config_path, new)),
     );
     Ok(files)

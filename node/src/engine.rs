@@ -4,6 +4,7 @@
 mod new_member; // creates a member
 pub mod seal_pin; // `token seal-pin`
 
+use keyraft_core::bounded_read;
 use new_member::check_address_free;
 pub use new_member::{NewMember, already_created, clear_attempt, confirm_join, existing_member, must_rejoin};
 
@@ -32,7 +33,6 @@ use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_storage::{RaftLog, Storage, StorageError};
 use keyraft_token as token;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
-use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -76,9 +76,9 @@ pub fn create_first_token(config: &Config) -> Result<()> {
     if Storage::exists(&config.data) && earlier.is_none_or(|attempt| attempt.recovered_member) {
         return Err(new_member::setup_error(setup::SetupError::IdentityMissing(config.data.clone())));
     }
-    let input = std::io::Read::take(std::io::stdin(), limits::TEXT_MAX_BYTES as u64);
-    let so_pin = std::io::read_to_string(input).map_err(|e| CommandError::io("reading the PIN", &e))?;
-    create_token(config, &Zeroizing::new(so_pin), false)
+    let input = bounded_read::all(std::io::stdin(), limits::TEXT_MAX_BYTES);
+    let so_pin = input.map_err(|e| CommandError::io("reading the PIN", &e))?;
+    create_token(config, str::from_utf8(&so_pin).map_err(CommandError::unexpected)?, false)
 }
 
 fn create_token(config: &Config, so_pin: &str, recovered_member: bool) -> Result<()> {
@@ -121,16 +121,13 @@ pub fn read_invitation(path: &Path) -> Result<Invitation> {
 
 /// The same without parsing it.
 pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>> {
-    let mut bytes = Zeroizing::new(Vec::new());
-    let mut read =
-        |from: &mut dyn Read| from.take(keyraft_key_file::FILE_MAX_BYTES as u64).read_to_end(&mut bytes);
     let result = if path.as_os_str() == "-" {
-        read(&mut std::io::stdin())
+        bounded_read::all(std::io::stdin(), limits::CREDENTIALS_FILE_MAX_BYTES)
     } else {
-        std::fs::File::open(path).and_then(|mut file| read(&mut file))
+        bounded_read::file(path, limits::CREDENTIALS_FILE_MAX_BYTES)
     };
     // Mail programs break the long line.
-    result.map(|_| text::without_blanks(&text::decode(&bytes))).map_err(|e| {
+    result.map(|bytes| text::without_blanks(&text::decode(&bytes))).map_err(|e| {
         let what = format!("cannot read the invitation {}: {e}", path.display());
         CommandError::usage(what, "create one with 'keyraft invite'")
     })

@@ -1,5 +1,9 @@
 //! The entries of /etc/passwd and /etc/group, whose first three fields are the same.
 
+use keyraft_core::{bounded_read, limits};
+use std::io;
+use zeroize::Zeroizing;
+
 /// The file with the users.
 pub(crate) const USERS: &str = "/etc/passwd";
 /// The file with the groups.
@@ -11,6 +15,11 @@ pub(crate) struct Entry<'a> {
     pub id: u32,
     /// For a user: the id of the primary group.
     pub group: Option<u32>,
+}
+
+/// The content of one of the files.
+pub(crate) fn read(file: &str) -> io::Result<Zeroizing<String>> {
+    bounded_read::text(file, limits::SYSTEM_FILE_MAX_BYTES)
 }
 
 /// The valid lines of one of the files.

@@ -3,9 +3,11 @@
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::passwd;
+use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_core::limits::SYSTEM_FILE_MAX_BYTES;
 use keyraft_engine::member::data_dir;
 use rustix::mm::MlockAllFlags;
 use rustix::process::{DumpableBehavior, Resource, Rlimit};
@@ -58,7 +60,7 @@ pub fn check_data_owner(config: &Config) -> Result<()> {
     if !arguments.iter().any(|argument| argument.starts_with("--config")) {
         arguments.insert(0, format!("--config {}", config.path.display()));
     }
-    let owner = user_name(owner, &fs::read_to_string(passwd::USERS).unwrap_or_default());
+    let owner = user_name(owner, &passwd::read(passwd::USERS).unwrap_or_default());
     let what = format!(
         "the data directory {} belongs to the user {owner}. The member could not read files that root \
          creates there. Nothing was changed",
@@ -206,7 +208,8 @@ pub fn kill_member(mut supervisor: Child) {
 
 /// The running child processes of a process with a single thread.
 pub fn children(process: u32) -> Vec<u32> {
-    let list = fs::read_to_string(format!("/proc/{process}/task/{process}/children")).unwrap_or_default();
+    let list = bounded_read::text(format!("/proc/{process}/task/{process}/children"), SYSTEM_FILE_MAX_BYTES)
+        .unwrap_or_default();
     list.split_whitespace().filter_map(|id| id.parse().ok()).filter(|id| is_alive(*id)).collect()
 }
 
@@ -214,7 +217,7 @@ pub fn children(process: u32) -> Vec<u32> {
 pub fn is_alive(process: u32) -> bool {
     let Ok(threads) = fs::read_dir(format!("/proc/{process}/task")) else { return false };
     threads.flatten().any(|thread| {
-        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        let stat = bounded_read::text(thread.path().join("stat"), SYSTEM_FILE_MAX_BYTES).unwrap_or_default();
         // The state follows the name, which is in parentheses.
         stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim_start().starts_with(['Z', 'X']))
     })

@@ -1,10 +1,11 @@
 //! A file beside the socket that says why the supervisor restarts the member, for commands that get no answer. It
 //! counts only while the supervisor locks it, so a file that a killed one has left misleads nobody.
 
+use keyraft_core::bounded_read;
 use keyraft_core::limits;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// The note of a running supervisor. Dropping it removes the file.
@@ -34,8 +35,7 @@ impl RestartNote {
     pub fn read(socket: &Path) -> Option<String> {
         let file = File::open(path_of(socket)).ok()?;
         flock(&file, FlockOperation::NonBlockingLockShared).err()?;
-        let mut reason = Vec::new();
-        file.take(limits::RESTART_REASON_MAX_BYTES as u64).read_to_end(&mut reason).ok()?;
+        let reason = bounded_read::part(file, limits::RESTART_REASON_MAX_BYTES).ok()?;
         Some(String::from_utf8_lossy(&reason).into_owned())
     }
 }

@@ -5,6 +5,8 @@ mod purpose; // what a secret is for
 
 use crate::exit::{CommandError, Exit};
 use crate::pin_key::PinKey;
+use keyraft_core::bounded_read;
+use keyraft_core::limits::SECRET_FILE_MAX_BYTES;
 use keyraft_core::text;
 use keyraft_custody::admission::JoinSecret;
 use keyraft_token::Pin;
@@ -18,8 +20,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// Maximum length of a file with a secret, bytes. A longer one is probably the wrong file.
-const SECRET_FILE_MAX_BYTES: usize = 4096;
 /// Has the password of an encrypted key file.
 pub const KEY_PASSWORD_VARIABLE: &str = "KEYRAFT_KEY_PASSWORD";
 
@@ -223,19 +223,13 @@ pub(crate) fn read_limited(
     max_bytes: usize,
     file_error: impl Fn(io::Error) -> CommandError,
 ) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    // The buffer is allocated with its final size, because growing it would leave copies of the secret in
-    // memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(max_bytes + 1));
-    File::open(path)
-        .and_then(|file| file.take(max_bytes as u64 + 1).read_to_end(&mut bytes))
-        .map_err(file_error)?;
-    if bytes.len() > max_bytes {
-        return Err(secret_error(
+    bounded_read::file(path, max_bytes).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => secret_error(
             format!("{option}: file {} is longer than {max_bytes} bytes", path.display()),
             "use a file that contains only the secret",
-        ));
-    }
-    Ok(bytes)
+        ),
+        _ => file_error(error),
+    })
 }
 
 /// The password of an encrypted key file: from `file`, the environment, or the terminal. It still has its line break

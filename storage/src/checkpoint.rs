@@ -1,8 +1,9 @@
 //! The replicated state in one file, which is replaced atomically.
 
 use crate::error::StorageError;
+use keyraft_state::bounded_read;
 use keyraft_state::codec;
-use keyraft_state::limits::SNAPSHOT_STATE_MAX_BYTES;
+use keyraft_state::limits::{SNAPSHOT_STATE_MAX_BYTES, STORED_FILE_MAX_BYTES};
 use keyraft_state::staged_file::StagedFile;
 use keyraft_state::store::Checkpoint;
 use std::fs::File;
@@ -59,8 +60,9 @@ pub fn write(data: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// The last checkpoint, if there is one.
 pub fn load(data: &Path) -> Result<Option<Checkpoint>, StorageError> {
-    let bytes = match std::fs::read(snapshots_dir(data).join("checkpoint")) {
-        Ok(bytes) => bytes,
+    let bytes = match bounded_read::file(snapshots_dir(data).join("checkpoint"), STORED_FILE_MAX_BYTES) {
+        // It has no secret, and wiping it would slow the start down.
+        Ok(mut bytes) => std::mem::take(&mut *bytes),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(StorageError::io(data, "read snapshots/checkpoint")(e)),
     };

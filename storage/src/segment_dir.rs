@@ -1,5 +1,7 @@
 //! A directory of numbered files, each a sequence of records.
 
+use keyraft_state::bounded_read;
+use keyraft_state::limits::STORED_FILE_MAX_BYTES;
 use keyraft_state::staged_file::StagedFile;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -56,7 +58,9 @@ impl SegmentDir {
     }
 
     pub fn read(&self, number: u64) -> io::Result<Vec<u8>> {
-        std::fs::read(self.path(number))
+        // It has no secret, and wiping it would slow the start down.
+        bounded_read::file(self.path(number), STORED_FILE_MAX_BYTES)
+            .map(|mut bytes| std::mem::take(&mut *bytes))
     }
 
     /// Cuts a file to this length, and makes it durable.

@@ -3,13 +3,13 @@
 use crate::Credentials;
 use crate::trust::{KnownMembers, parse_fingerprint};
 use keyraft_core::atomic_file::is_open_to_others;
+use keyraft_core::bounded_read;
 use keyraft_core::domain::Fingerprint;
-use keyraft_core::limits::MEMBERS_MAX;
+use keyraft_core::limits::{CREDENTIALS_FILE_MAX_BYTES, MEMBERS_MAX};
 use keyraft_protocol::{GroupSettings, Topology};
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
-use zeroize::Zeroizing;
 
 /// The file with the private key.
 pub const KEY: &str = "key.pem";
@@ -67,7 +67,9 @@ impl OperatorFolder {
         let unreadable = |name: &str, error: io::Error| {
             format!("{shown}/{name} cannot be read ({error}): use a folder that 'keyraft operator add' wrote")
         };
-        let read = |name: &str| fs::read(folder.join(name)).map_err(|e| unreadable(name, e));
+        let read = |name: &str| {
+            bounded_read::file(folder.join(name), CREDENTIALS_FILE_MAX_BYTES).map_err(|e| unreadable(name, e))
+        };
         let lines = parse_members(&keyraft_core::text::normalize(&read(MEMBERS)?)).ok_or_else(|| {
             format!(
                 "{shown}/{MEMBERS} must contain 1 to {MEMBERS_MAX} lines of the form HOST:PORT FINGERPRINT"
@@ -77,7 +79,7 @@ impl OperatorFolder {
         if is_open_to_others(&fs::metadata(folder.join(KEY)).map_err(|e| unreadable(KEY, e))?) {
             return Err(format!("{shown}/{KEY} can be read by others: run chmod 600 on it"));
         }
-        let key = Zeroizing::new(read(KEY)?);
+        let key = read(KEY)?;
         let credentials = Credentials::from_pem(&read(CERTIFICATE)?, &key, &read(AUTHORITY)?)
             .map_err(|why| format!("{shown}: {why}"))?;
         let stored = StoredMembers { lines, authority: credentials.trust().known() };

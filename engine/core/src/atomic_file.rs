@@ -1,5 +1,6 @@
 //! Small files with one encoded value and its checksum. They are replaced atomically, and are for their owner only.
 
+use crate::bounded_read;
 use crate::codec;
 use crate::codec::CodecError;
 use crate::staged_file::StagedFile;
@@ -8,7 +9,6 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use zeroize::Zeroizing;
 
 /// Why such a file cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ pub fn read<T: DeserializeOwned>(path: &Path, limit: usize) -> Result<Option<T>,
     if len > limit {
         return Err(damage_error(CodecError::TooLong { len, limit }));
     }
-    let bytes = Zeroizing::new(fs::read(path).map_err(io_error)?);
+    let bytes = bounded_read::file(path, limit).map_err(io_error)?;
     let (sum, body) = bytes.split_at_checked(4).unwrap_or((&[], &[]));
     if crc32fast::hash(body).to_be_bytes() != sum {
         return Err(damage_error(CodecError::Decode("its checksum is wrong".into())));

@@ -4,6 +4,8 @@
 use super::record::bounded;
 use super::{AuditLog, Record};
 use crate::transport::ConnectionId;
+use keyraft_core::bounded_read;
+use keyraft_core::limits::TEXT_MAX_BYTES;
 use keyraft_policy::Caller;
 use keyraft_protocol::{AuditRequest, ClientRequest, Request};
 
@@ -20,7 +22,7 @@ impl AuditLog {
     pub(super) fn add_person(&self, caller: &Caller, record: &mut Record) {
         // All processes outside of the member's PID namespace have the id 0.
         let Caller::Local { pid: Some(pid @ 1..), .. } = caller else { return };
-        record.login_uid = std::fs::read_to_string(format!("/proc/{pid}/loginuid"))
+        record.login_uid = bounded_read::text(format!("/proc/{pid}/loginuid"), TEXT_MAX_BYTES)
             .ok()
             .and_then(|text| parse_login_uid(&text));
         record.sudo_user =

@@ -5,6 +5,7 @@ use super::Primary;
 use crate::blocking;
 use crate::blocking::BlockingTask;
 use crate::context::ticks;
+use keyraft_core::bounded_read;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Fitness, TokenHealth};
@@ -155,7 +156,8 @@ impl Primary {
 /// Checks the machine. Blocks if the disk hangs.
 fn check_machine(dir: &Path, interfaces: &[String]) -> MachineStatus {
     let up = |name: &&String| {
-        let state = std::fs::read_to_string(Path::new("/sys/class/net").join(name).join("operstate"));
+        let path = Path::new("/sys/class/net").join(name).join("operstate");
+        let state = bounded_read::text(path, limits::SYSTEM_FILE_MAX_BYTES);
         // A loopback or tunnel interface does not know its state and always works.
         state.is_ok_and(|state| matches!(state.trim(), "up" | "unknown"))
     };

@@ -55,7 +55,8 @@ pub use smk::rotation::Rotation;
 pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
 
 pub use keyraft_core::{
-    clock, codec, domain, events, free_space, group_size, limits, mutant, simulation, staged_file,
+    bounded_read, clock, codec, domain, events, free_space, group_size, limits, mutant, simulation,
+    staged_file,
 };
 
 use imbl::{OrdMap, OrdSet};

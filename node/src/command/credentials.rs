@@ -8,11 +8,12 @@ use crate::exit::{CommandError, Exit, Result};
 use keyraft::operations::client_folder::certificate_files;
 use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_core::bounded_read;
+use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
 use keyraft_core::staged_file::{StagedFile, sync_directory_of};
 use keyraft_engine::transport::pki::{self, PkiError};
 use keyraft_protocol::{ApiError, RetryAdvice, typed};
 use std::fs::{self, File};
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -115,10 +116,8 @@ pub(crate) fn pending_key(folder: &Path, owner: &str) -> PathBuf {
 
 /// A key that another user has placed there, or can read, must not get a certificate.
 fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
-    let mut pem = Zeroizing::new(Vec::new());
-    let metadata =
-        File::open(path).and_then(|mut file| file.read_to_end(&mut pem).and_then(|_| file.metadata()));
-    let metadata = metadata.map_err(|e| io_error("reading", path, &e))?;
+    let read = |file: File| Ok((bounded_read::opened(&file, CREDENTIALS_FILE_MAX_BYTES)?, file.metadata()?));
+    let (pem, metadata) = File::open(path).and_then(read).map_err(|e| io_error("reading", path, &e))?;
     let is_private = metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o077 == 0;
     let help = "delete it, or use another directory for --out";
     if !is_private {

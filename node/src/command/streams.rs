@@ -4,7 +4,7 @@ use super::report::write_out;
 use crate::encoding::Encoding;
 use crate::exit::{CommandError, Result};
 use crate::output_file::{self, Secrecy};
-use keyraft_core::limits;
+use keyraft_core::{bounded_read, limits};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
@@ -35,38 +35,31 @@ pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing
 /// `help` is for input that is too long.
 pub(crate) fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
     let (from, name) = open(path)?;
-    read_limited(from, &name, max, help)
+    bounded_read::opened(&from, max).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => CommandError::usage(
+            format!("{name} is longer than {max} bytes, the maximum for one operation"),
+            help,
+        ),
+        _ => unreadable(&name, &error),
+    })
 }
 
 /// Opens a file, or standard input for `-` and None. Also returns its name for messages.
-pub(crate) fn open(path: Option<&Path>) -> Result<(Box<dyn Read + Send>, String)> {
-    let Some(path) = file(path) else { return Ok((Box::new(io::stdin()), "standard input".into())) };
-    let name = path.display().to_string();
-    let file = File::open(path).map_err(|error| unreadable(&name, &error))?;
-    Ok((Box::new(file), name))
+pub(crate) fn open(path: Option<&Path>) -> Result<(File, String)> {
+    let (opened, name) = match file(path) {
+        Some(path) => (File::open(path), path.display().to_string()),
+        None => (io::stdin().as_fd().try_clone_to_owned().map(File::from), "standard input".into()),
+    };
+    Ok((opened.map_err(|error| unreadable(&name, &error))?, name))
 }
 
 /// Reads this many bytes, or fewer at the end.
 pub(crate) fn read_piece(from: impl Read, name: &str, bytes: usize) -> Result<Zeroizing<Vec<u8>>> {
-    // A vector that grows would leave copies of a key behind.
-    let mut data = Zeroizing::new(Vec::with_capacity(bytes.min(limits::ATTRIBUTE_MAX_BYTES)));
-    from.take(bytes as u64).read_to_end(&mut data).map_err(|error| unreadable(name, &error))?;
-    Ok(data)
+    bounded_read::part(from, bytes).map_err(|error| unreadable(name, &error))
 }
 
 fn unreadable(name: &str, error: &io::Error) -> CommandError {
     CommandError::usage(format!("cannot read {name}: {error}"), "use a file that you can read")
-}
-
-fn read_limited(from: impl Read, name: &str, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
-    let data = read_piece(from, name, max + 1)?;
-    if data.len() > max {
-        return Err(CommandError::usage(
-            format!("{name} is longer than {max} bytes, the maximum for one operation"),
-            help,
-        ));
-    }
-    Ok(data)
 }
 
 /// The file that an argument names. None for `-`.
@@ -137,19 +130,5 @@ pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool, secrecy: Secr
             }
             write_out(&bytes)
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn too_long_input_is_refused() {
-        let long = [0; 11];
-        assert!(
-            read_limited(&long[..], "x", 10, "").expect_err("is refused").message.contains("x is longer")
-        );
-        assert_eq!(read_limited(&long[1..], "x", 10, "").map(|d| d.len()), Ok(10));
     }
 }

@@ -10,7 +10,9 @@ use crate::member_client::Requests;
 use crate::process::kill_member;
 use crate::secret::fill_random;
 use crate::text_file::{Access, create_file, replace_file};
+use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
+use keyraft_core::limits::SYSTEM_FILE_MAX_BYTES;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -70,9 +72,11 @@ impl Member {
 
     /// The process that a demo has started for it, if that still runs.
     pub fn supervisor(&self) -> Option<u32> {
-        let process: u32 = fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
+        let process: u32 =
+            bounded_read::text(self.pid_file(), SYSTEM_FILE_MAX_BYTES).ok()?.trim().parse().ok()?;
         // After a kill or a reboot, the number may belong to any other process.
-        let command_line = fs::read(format!("/proc/{process}/cmdline")).ok()?;
+        let command_line =
+            bounded_read::file(format!("/proc/{process}/cmdline"), SYSTEM_FILE_MAX_BYTES).ok()?;
         let arguments = format!("\0--config\0{}\0serve\0", self.config().display());
         command_line.ends_with(arguments.as_bytes()).then_some(process)
     }
@@ -274,7 +278,7 @@ impl Group {
     pub fn last_log_lines(&self) -> String {
         let mut out = String::new();
         for member in &self.members {
-            let Ok(text) = fs::read_to_string(member.log()) else { continue };
+            let Ok(text) = bounded_read::text(member.log(), SYSTEM_FILE_MAX_BYTES) else { continue };
             let lines: Vec<&str> = text
                 .lines()
                 .filter(|l| !l.contains(" openraft::") && (l.contains(" WARN ") || l.contains("rror")))

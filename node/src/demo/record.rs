@@ -5,6 +5,8 @@ use super::group::Group;
 use crate::command::prelude::*;
 use crate::secret::shell_quote;
 use crate::text_file::{Access, replace_file};
+use keyraft_core::bounded_read;
+use keyraft_core::limits::SYSTEM_FILE_MAX_BYTES;
 use serde::{Deserialize, Serialize};
 use std::fs;
 
@@ -22,7 +24,7 @@ struct Record {
 impl Record {
     fn read(dir: &Path) -> Result<Self> {
         let path = dir.join(RECORD);
-        let bytes = fs::read(&path).map_err(|e| match e.kind() {
+        let bytes = bounded_read::file(&path, SYSTEM_FILE_MAX_BYTES).map_err(|e| match e.kind() {
             std::io::ErrorKind::NotFound => CommandError::new(
                 Exit::NotFound,
                 format!("{} has no group of 'keyraft demo'", dir.display()),

@@ -7,6 +7,8 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::output::CommandOutput;
 use crate::pin_key::MemberSecrets;
 use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
+use keyraft_core::bounded_read;
+use keyraft_core::limits::STORED_FILE_MAX_BYTES;
 use keyraft_core::staged_file::{StagedFile, sync_directory_of};
 use keyraft_custody::admission::Domain;
 use keyraft_engine::member::data_dir;
@@ -125,7 +127,12 @@ fn random_pin() -> Result<Pin> {
 
 /// The database of a new token with this PIN or, with `so_pin`, of a copy of the token in `dir`. The security
 /// officer's PIN decrypts it too, so it gets one that nobody knows.
-fn prepare_database(config: &Config, dir: &Path, so_pin: Option<&Pin>, pin: &Pin) -> Result<Vec<u8>> {
+fn prepare_database(
+    config: &Config,
+    dir: &Path,
+    so_pin: Option<&Pin>,
+    pin: &Pin,
+) -> Result<zeroize::Zeroizing<Vec<u8>>> {
     let io_error = |e| CommandError::io(format_args!("preparing the token in {MEMORY_DIR}"), &e);
     let token_error = |error| match error {
         TokenError::WrongPin | TokenError::PinLocked => CommandError::new(
@@ -148,7 +155,7 @@ fn prepare_database(config: &Config, dir: &Path, so_pin: Option<&Pin>, pin: &Pin
     } else {
         keyraft_token::initialize(&source, &token_label(config), &random_pin()?, pin).map_err(token_error)?;
     }
-    fs::read(copy.join(DATABASE)).map_err(io_error)
+    bounded_read::file(copy.join(DATABASE), STORED_FILE_MAX_BYTES).map_err(io_error)
 }
 
 fn report(is_member: bool, token_existed: bool, had_clear_pin: bool) -> String {

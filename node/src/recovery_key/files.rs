@@ -6,7 +6,9 @@ use crate::encoding::to_pem;
 use crate::process;
 use crate::secret::shell_quote;
 use crate::text_file::{check_creatable, create_file};
+use keyraft_core::bounded_read;
 use keyraft_core::domain::Fingerprint;
+use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
 use keyraft_custody::{recovery_key, shares};
 use keyraft_engine::member::private_key_finding;
 use std::fs;
@@ -98,7 +100,9 @@ fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput> 
         };
     // It is written last, so that no group can be created with a key whose shares are incomplete.
     let public = to_pem("PUBLIC KEY", key.public());
-    if !fs::read_to_string(dir.join(PUBLIC)).is_ok_and(|existing| existing == public) {
+    if !bounded_read::text(dir.join(PUBLIC), CREDENTIALS_FILE_MAX_BYTES)
+        .is_ok_and(|existing| *existing == public)
+    {
         files.push((dir.join(PUBLIC), public.into()));
     }
     create_all(dir, &files)?;

@@ -12,7 +12,9 @@ use crate::passwd;
 use crate::recovery_key;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
+use keyraft_core::bounded_read;
 use keyraft_core::domain::{Fingerprint, Role};
+use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
 use keyraft_engine::member::{SecretFiles, data_dir};
 use keyraft_engine::transport::pki;
 use keyraft_protocol::Topology;
@@ -130,10 +132,10 @@ impl Installation {
 
     /// What earlier runs have left. An error if there are files that a new member would replace or take over.
     pub fn progress(&self, options: &Setup) -> Result<Progress> {
-        let mode = match fs::read_to_string(self.path(MODE)) {
+        let mode = match bounded_read::text(self.path(MODE), CREDENTIALS_FILE_MAX_BYTES) {
             Ok(flag) => [Mode::NewGroup, Mode::Join, Mode::Restore, Mode::Peers, Mode::Rejoin]
                 .into_iter()
-                .find(|mode| mode.flag() == flag),
+                .find(|mode| mode.flag() == *flag),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(file_error("reading", &self.path(MODE), &error)),
         };
@@ -287,7 +289,7 @@ impl Installation {
     /// Reads a secret that [`Installation::write`] has written.
     pub fn read(&self, name: &str) -> Result<Zeroizing<String>> {
         let path = self.path(name);
-        fs::read_to_string(&path).map(Zeroizing::new).map_err(|e| file_error("reading", &path, &e))
+        bounded_read::text(&path, CREDENTIALS_FILE_MAX_BYTES).map_err(|e| file_error("reading", &path, &e))
     }
 
     /// The folder for `client add`, which only this user can enter.
@@ -330,7 +332,8 @@ impl Installation {
 
     /// The key of the applications' client, if they have one.
     pub fn client_key(&self) -> Option<Fingerprint> {
-        let pem = fs::read(self.path(CLIENT_FOLDER).join(CERTIFICATE)).ok()?;
+        let pem = bounded_read::file(self.path(CLIENT_FOLDER).join(CERTIFICATE), CREDENTIALS_FILE_MAX_BYTES)
+            .ok()?;
         pki::fingerprint(&keyraft_core::text::pem_content(&pem, "CERTIFICATE").ok()?).ok()
     }
 
@@ -396,7 +399,7 @@ pub(super) fn file_error(doing: &str, path: &Path, error: &io::Error) -> Command
 
 /// The accounts that systemd-sysusers has created for the package.
 fn accounts() -> Result<Accounts> {
-    let read = |file: &str| fs::read_to_string(file).map_err(|e| file_error("reading", Path::new(file), &e));
+    let read = |file: &str| passwd::read(file).map_err(|e| file_error("reading", Path::new(file), &e));
     let missing = |file: &str, name: &str| {
         let help = "install the package keyraft, or see 'Without packages' in docs/how-to/install-by-hand.md";
         CommandError::new(Exit::Config, format!("{file} does not contain '{name}'"), help)

@@ -9,6 +9,8 @@ use crate::exit::{CommandError, Result};
 use crate::member_client::Requests;
 use crate::secret::SecretPurpose;
 use data_encoding::BASE64URL_NOPAD;
+use keyraft_core::bounded_read;
+use keyraft_core::limits::SECRET_FILE_MAX_BYTES;
 use keyraft_protocol::typed;
 use std::io::{ErrorKind, IsTerminal};
 use zeroize::Zeroizing;
@@ -74,8 +76,8 @@ pub(crate) async fn invite(
 ) -> Result<Zeroizing<String>> {
     let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
     let path = config.path.with_file_name(USER_PIN);
-    let pin = match std::fs::read(&path) {
-        Ok(pin) => keyraft_core::text::decode(&Zeroizing::new(pin)),
+    let pin = match bounded_read::file(&path, SECRET_FILE_MAX_BYTES) {
+        Ok(pin) => keyraft_core::text::decode(&pin),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             eprintln!("note: there is no {}, so the invitation contains no user PIN", path.display());
             Zeroizing::default()

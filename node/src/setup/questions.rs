@@ -3,6 +3,7 @@
 use super::arguments::Setup;
 use super::invitation::{SetupInvitation, peers, read_invitation};
 use super::{address, plan, recovery_key};
+use crate::confirmation::typed_line;
 use crate::exit::{CommandError, Exit, Result};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -89,9 +90,8 @@ fn ask(question: &str, suggestion: &str) -> Result<Zeroizing<String>> {
         } else {
             eprint!("{question} [{suggestion}]: ");
         }
-        let mut line = Zeroizing::new(String::new());
-        if std::io::stdin().read_line(&mut line).map_err(|e| CommandError::io("reading the answer", &e))? == 0
-        {
+        let line = typed_line().map_err(|e| CommandError::io("reading the answer", &e))?;
+        if line.is_empty() {
             return Err(CommandError::new(Exit::Interrupted, "there was no answer. Nothing was changed", ""));
         }
         if let Some(answer) = [line.trim(), suggestion].into_iter().find(|text| !text.is_empty()) {

@@ -7,9 +7,10 @@ use super::processes::{UNIT, start_error};
 use crate::exit::{CommandError, Exit, Result};
 use crate::passwd;
 use crate::text_file::{Access, replace_file};
+use keyraft_core::bounded_read;
 use keyraft_engine::member::REFUSED_PINS_FILE;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,7 +22,7 @@ const TRIAL_UNIT: &str = "keyraft-trial.service";
 const RUN_ONCE: &str = "[Unit]\nStartLimitIntervalSec=0\n\
     [Service]\nType=oneshot\nRestart=no\nTimeoutStartSec=30min\nStandardError=inherit\n\
     ExecStart=\nExecStartPost=\nExecStop=\nExecStopPost=\n";
-const OUTPUT_MAX_BYTES: u64 = 64 * 1024;
+const OUTPUT_MAX_BYTES: usize = 64 * 1024;
 
 /// The groups that give access to SoftHSM on Debian and on RHEL, openCryptoki, nShield and Luna.
 const VENDOR_GROUPS: [&str; 5] = ["softhsm", "ods", "pkcs11", "nfast", "hsmusers"];
@@ -119,8 +120,7 @@ struct TrialUnit {
 impl TrialUnit {
     /// Everything that a token on this machine could need.
     fn candidates(&self) -> Result<Vec<Permission>> {
-        let groups =
-            fs::read_to_string(passwd::GROUPS).map_err(|e| CommandError::io("reading the groups", &e))?;
+        let groups = passwd::read(passwd::GROUPS).map_err(|e| CommandError::io("reading the groups", &e))?;
         let exists = |name: &&str| passwd::entries(&groups).any(|group| group.name == *name);
         let mut all: Vec<_> = VENDOR_GROUPS.into_iter().filter(exists).map(Permission::Group).collect();
         // It fails for the directories that it may not read, and lists the others.
@@ -145,10 +145,8 @@ impl TrialUnit {
         // The trial of an interrupted setup may still run.
         run("systemctl", &["stop", TRIAL_UNIT])?;
         let started = run("systemctl", &["start", TRIAL_UNIT]);
-        let mut bytes = Vec::new();
-        let read =
-            File::open(&self.output).and_then(|file| file.take(OUTPUT_MAX_BYTES).read_to_end(&mut bytes));
-        read.map_err(|e| files::file_error("reading", &self.output, &e))?;
+        let read = File::open(&self.output).and_then(|file| bounded_read::part(file, OUTPUT_MAX_BYTES));
+        let bytes = read.map_err(|e| files::file_error("reading", &self.output, &e))?;
         let printed = String::from_utf8_lossy(&bytes).into_owned();
         let Err(problem) = started else { return Ok((None, printed)) };
         let status = run("systemctl", &["show", "--value", "--property=ExecMainStatus", TRIAL_UNIT])?;

@@ -4,9 +4,8 @@ use super::address;
 use super::arguments::Setup;
 use super::files;
 use crate::exit::{CommandError, Result};
+use keyraft_core::bounded_read;
 use keyraft_token::TokenSettings;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use toml::{Table, Value};
 use toml_edit::DocumentMut;
@@ -106,9 +105,8 @@ fn environment(variables: &[String]) -> Result<Option<Value>> {
 }
 
 fn initialize_args(path: &Path) -> Result<String> {
-    // The configuration refuses a text that is too long, so it is enough to read more than that.
-    let (mut text, limit) = (String::new(), 2 * TokenSettings::INITIALIZE_ARGS_MAX_BYTES as u64);
-    File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text)).map_err(|e| {
+    // The configuration checks the exact length, without the byte order mark and the line ends.
+    let text = bounded_read::text(path, 2 * TokenSettings::INITIALIZE_ARGS_MAX_BYTES).map_err(|e| {
         let help = "give --token-initialize-args-file a file with text in UTF-8";
         CommandError::usage(format!("cannot read {}: {e}", path.display()), help)
     })?;

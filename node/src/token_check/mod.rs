@@ -119,7 +119,7 @@ fn token_error(error: impl std::fmt::Display) -> CommandError {
 
 /// The user, and the names of the variables that a library may read. Their values may be secret.
 fn describe_process(config: &Config) -> Finding {
-    let users = std::fs::read_to_string(passwd::USERS).unwrap_or_default();
+    let users = passwd::read(passwd::USERS).unwrap_or_default();
     let user = process::user_name(rustix::process::geteuid().as_raw(), &users);
     let mut names: BTreeSet<&str> = config.token.environment.keys().map(String::as_str).collect();
     names.extend(section::VENDOR_VARIABLES.iter().filter(|name| std::env::var_os(name).is_some()));

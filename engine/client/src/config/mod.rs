@@ -12,8 +12,10 @@ use crate::topology::{ClientFiles, Overrides, Subscription};
 use crate::trust::KnownMembers;
 use crate::{Credentials, MemberAddress};
 use file::GroupTable;
+use keyraft_core::bounded_read;
 use keyraft_core::domain::Fingerprint;
 use keyraft_core::limits;
+use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
 use rustix::process::geteuid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
@@ -147,9 +149,6 @@ const MEMBERS_MAX: usize = limits::MEMBERS_MAX;
 const SLOTS_PER_GROUP: u64 = 64;
 /// Minimum and maximum of timeout_ms.
 const TIMEOUT_MS: std::ops::RangeInclusive<u64> = 100..=600_000;
-/// Maximum length of the file, bytes.
-const FILE_MAX_BYTES: u64 = 1024 * 1024;
-
 /// Reads a file. An error contains the file, the key, and what to do.
 pub fn load(path: &Path) -> Result<Config, String> {
     let file_error = |what: &dyn std::fmt::Display| format!("{}: {what}", path.display());
@@ -197,11 +196,7 @@ fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
         std::io::ErrorKind::PermissionDenied => permission_advice(path),
         _ => format!("{}: {error}", path.display()),
     };
-    let size = std::fs::metadata(path).map_err(|e| file_error(&e))?.len();
-    if size > FILE_MAX_BYTES {
-        return Err(format!("{}: {size} bytes are too many", path.display()));
-    }
-    std::fs::read(path).map(Zeroizing::new).map_err(|e| file_error(&e))
+    bounded_read::file(path, CREDENTIALS_FILE_MAX_BYTES).map_err(|e| file_error(&e))
 }
 
 /// Checks the text of a file in `dir`, and reads the credentials that it names.

@@ -3,7 +3,9 @@
 use super::apply::Envelopes;
 use super::types::{Command, Group, OwnSlot, State};
 use crate::error::MigrateError;
+use keyraft_core::bounded_read;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
+use keyraft_core::limits::STORED_FILE_MAX_BYTES;
 use keyraft_core::{atomic_file, codec};
 use keyraft_engine::member::old_data_dir::OldIdentity;
 use keyraft_state::raft::{LogId, Membership, Vote};
@@ -141,7 +143,7 @@ fn checked_body<'a>(key: &[u8], bytes: &'a [u8]) -> Option<&'a [u8]> {
 
 /// The newest of the file's slots.
 fn read_marks(path: &Path) -> Result<Marks, MigrateError> {
-    let bytes = std::fs::read(path).map_err(MigrateError::io(path))?;
+    let bytes = bounded_read::file(path, STORED_FILE_MAX_BYTES).map_err(MigrateError::io(path))?;
     let bodies = bytes.chunks(MARKS_SLOT_BYTES).filter_map(|slot| checked_body(&[], slot));
     let slots = bodies.filter_map(|body| codec::decode::<(u64, Marks)>(body, MARKS_SLOT_BYTES).ok());
     let newest = slots.max_by_key(|(sequence, _)| *sequence);
@@ -149,7 +151,7 @@ fn read_marks(path: &Path) -> Result<Marks, MigrateError> {
 }
 
 fn read_checkpoint(path: &Path) -> Result<(Option<LogId>, State), MigrateError> {
-    let bytes = match std::fs::read(path) {
+    let bytes = match bounded_read::file(path, STORED_FILE_MAX_BYTES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((None, State::default())),
         other => other.map_err(MigrateError::io(path))?,
     };

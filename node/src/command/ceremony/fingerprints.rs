@@ -1,5 +1,6 @@
 //! The operator's confirmation of the public keys that receive a secret.
 
+use crate::confirmation::typed_line;
 use crate::exit::{CommandError, Result};
 use crate::output::receiver_name;
 use keyraft_core::domain::{Fingerprint, Receiver};
@@ -90,8 +91,8 @@ pub(crate) fn confirm<'a>(
 fn ask(named: &NamedKey<'_>) -> Result<()> {
     for _ in 0..TRIES_MAX {
         eprint!("Type the fingerprint {}: ", named.question);
-        let line = io::stdin().lines().next().and_then(Result::ok).ok_or_else(|| unconfirmed(&[named]))?;
-        match line.parse::<FingerprintPrefix>() {
+        let line = typed_line().ok().filter(|line| !line.is_empty()).ok_or_else(|| unconfirmed(&[named]))?;
+        match line.trim_end_matches(['\r', '\n']).parse::<FingerprintPrefix>() {
             Ok(digits) if digits.is_of(named.key) => return Ok(()),
             Ok(_) => eprintln!("the request has another one"),
             Err(problem) => eprintln!("{problem}"),

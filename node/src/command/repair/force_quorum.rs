@@ -3,6 +3,7 @@
 
 use crate::command::prelude::*;
 use crate::engine::{self, RecoveryCheck};
+use keyraft_core::bounded_read;
 use std::io::BufRead;
 
 /// Continue with this member alone, after a majority of the members is permanently lost. The
@@ -55,10 +56,10 @@ async fn force(config: &Config, is_confirmed: bool) -> Result<CommandOutput> {
 }
 
 /// Asks the operator to type the group's id.
-pub(crate) fn confirm_group(group: &str, mut input: impl BufRead) -> Result<()> {
+pub(crate) fn confirm_group(group: &str, input: impl BufRead) -> Result<()> {
     eprint!("Nothing has been changed yet. To continue, type the group's id: ");
-    let mut typed = String::new();
-    input.read_line(&mut typed).map_err(|e| CommandError::io("reading standard input", &e))?;
+    let typed = bounded_read::line(input, limits::TYPED_LINE_MAX_BYTES)
+        .map_err(|e| CommandError::io("reading standard input", &e))?;
     if typed.trim() == group {
         return Ok(());
     }

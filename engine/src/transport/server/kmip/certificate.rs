@@ -5,7 +5,9 @@ mod reload; // notices changed files
 
 use super::KmipConfig;
 use crate::transport::pki::{self, PkiError};
+use keyraft_core::bounded_read;
 use keyraft_core::events::Event;
+use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
 use keyraft_core::text;
 use parking_lot::Mutex;
 use rcgen::KeyPair;
@@ -20,9 +22,6 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
-
-/// The maximum size of the file with the certificates, and of that with the key.
-const FILE_MAX_BYTES: usize = 1024 * 1024;
 
 /// The certificates of a KMIP port.
 pub struct KmipCertificate {
@@ -104,7 +103,9 @@ impl fmt::Debug for KmipCertificate {
 
 fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedKey> {
     let problem = |path: &Path, why: &dyn Display| io::Error::other(format!("{}: {why}", path.display()));
-    let read = |path: &Path| read_limited(path).map_err(|error| problem(path, &error));
+    let read = |path: &Path| {
+        bounded_read::file(path, CREDENTIALS_FILE_MAX_BYTES).map_err(|error| problem(path, &error))
+    };
     let (chain_pem, key_pem) = (read(chain_file)?, read(key_file)?);
     let chain = text::pem_contents(&chain_pem, "CERTIFICATE", usize::MAX)
         .map_err(|error| problem(chain_file, &error))?;
@@ -126,14 +127,4 @@ fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedK
         warn!(code = Event::KmipBlocksUnused.code(), %blocks, "the KMIP port does not use all blocks of its files");
     }
     Ok(certified)
-}
-
-fn read_limited(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    // A buffer that grows would leave copies of the key in memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_MAX_BYTES + 1));
-    let mut file = io::Read::take(std::fs::File::open(path)?, FILE_MAX_BYTES as u64 + 1);
-    if io::Read::read_to_end(&mut file, &mut bytes)? > FILE_MAX_BYTES {
-        return Err(io::Error::other(format!("it is larger than {FILE_MAX_BYTES} bytes")));
-    }
-    Ok(bytes)
 }
