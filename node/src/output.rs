@@ -159,6 +159,7 @@ pub(crate) mod tests {
             has_newer_values: false,
             absent_machines: Vec::new(),
             suspended_clients: Vec::new(),
+            suspended_operators: Vec::new(),
             other_epochs: Vec::new(),
             is_from_removed_member: false,
             removed: vec![],

@@ -21,6 +21,7 @@ mod host_config; // host configurations
 mod key; // a key of the group
 mod key_ring; // a named key with versions
 mod members; // the status and the members
+mod operators; // suspends and resumes operators
 mod partitions; // partitions and PINs
 #[cfg(feature = "hsm-member")]
 mod restore; // opens backups

@@ -56,6 +56,21 @@ impl Key {
         self.0.algorithm()
     }
 
+    /// Makes the key sensitive and not extractable for good. See [`blocking::Key::restrict`].
+    ///
+    /// ```
+    /// # doc_group::run(async |group| {
+    /// let key = group.generate(keyraft::KeySpec::aes(256).extractable()).await?;
+    /// key.restrict().await?;
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Like the blocking function.
+    pub async fn restrict(&self) -> Result<(), Error> {
+        call(&self.0, |key| key.restrict()).await
+    }
+
     /// Deletes the key in all tokens. See [`blocking::Key::delete`].
     ///
     /// ```

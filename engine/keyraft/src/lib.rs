@@ -249,6 +249,7 @@ mod members; // the async interface to the status and the members
 mod new_client; // the credentials of a new client
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
+mod operators; // the async interface to the suspension of operators
 mod partition; // chooses the partition
 mod partitions; // the async interface to partitions and PINs
 #[cfg(feature = "hsm-member")]

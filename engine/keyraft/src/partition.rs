@@ -102,8 +102,8 @@ impl PartitionClient {
         Ok(self.operator.get_or_init(|| objects))
     }
 
-    /// Tells an operator if a deletion is not final. Applications must not notice a member that is away.
-    pub fn confirm_deletion(&self) -> Result<(), Error> {
+    /// Tells an operator if a deletion or a restriction is not final. Applications must not notice a member that is away.
+    pub fn confirm_revocation(&self) -> Result<(), Error> {
         if self.is_operator() {
             run_blocking(finality::confirm(self.requests(), LogIndex(0)))?;
         }

@@ -72,7 +72,7 @@ impl Admitted<'_> {
     /// Only full operators see the cloning domains, and the keys that the offline recovery key can decrypt.
     fn restrict_status(&self, state: &State, status: &mut GroupStatus) {
         match self.caller {
-            Caller::Operator(..) if self.limit.is_some() => status.suspended_clients.clear(),
+            Caller::Operator(..) if self.limit.is_some() => hide_suspensions(status),
             Caller::Operator(..) if self.is_read_only => {}
             Caller::Operator(..)
             | Caller::Local { is_operator: true, .. }
@@ -85,7 +85,7 @@ impl Admitted<'_> {
             | Caller::Member(_)
             | Caller::Recovering(_)
             | Caller::Unproven => {
-                status.suspended_clients.clear();
+                hide_suspensions(status);
                 restrict_to_grants(state, &self.who, status);
             }
         }
@@ -130,6 +130,11 @@ impl Admitted<'_> {
             | SlotAnswer::Resealed(_) => *answer = SlotAnswer::Done,
         }
     }
+}
+
+fn hide_suspensions(status: &mut GroupStatus) {
+    status.suspended_clients.clear();
+    status.suspended_operators.clear();
 }
 
 /// Public data objects are included, because applications store secrets in them too.

@@ -37,4 +37,4 @@ pub use key_values::ValueRequest;
 pub use object_flags::ObjectFlags;
 pub use partition_rules::partition_failure_kind;
 pub use permit::{Action, Facts, Permit, Refusal, authorize, login_role, logs_in_by_certificate};
-pub use senders::{Admitted, admit, ends_own_access, may_send, suspension_error};
+pub use senders::{Admitted, admit, ends_own_access, may_send, suspended_operator_error, suspension_error};

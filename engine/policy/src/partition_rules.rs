@@ -14,6 +14,7 @@ use cryptoki_sys::{
 use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal, Revision};
 use keyraft_protocol::{
     ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotRequest, ValueAnswer, ValueCall,
+    unextractable,
 };
 use keyraft_state::{PartitionRejection, Rejection, State};
 
@@ -34,6 +35,8 @@ pub(crate) struct PartitionAccess {
     objects: [Option<ObjectId>; 2],
     /// The one among them that it changes or deletes.
     changed: Option<ObjectId>,
+    /// True if it only makes that object unextractable, which its protection does not keep an operator from.
+    only_restricts: bool,
     has_foreign_session_object: bool,
     /// The revision after which it asks for changes.
     watches_after: Option<Revision>,
@@ -47,6 +50,7 @@ impl PartitionAccess {
             needs: Needs::Operator,
             objects: [None; 2],
             changed: None,
+            only_restricts: false,
             has_foreign_session_object: false,
             watches_after: None,
         }
@@ -82,7 +86,9 @@ impl PartitionAccess {
             }
             SlotRequest::SetAttributes { key: KeyRef::Object(object), .. }
             | SlotRequest::Destroy { object, .. } => {
-                Self { needs: officer, changed: Some(*object), ..user }.with(&KeyRef::Object(*object))
+                let only_restricts = matches!(request, SlotRequest::SetAttributes { attributes, .. } if *attributes == unextractable());
+                Self { needs: officer, changed: Some(*object), only_restricts, ..user }
+                    .with(&KeyRef::Object(*object))
             }
             SlotRequest::SetPin { .. } | SlotRequest::InitPin { .. } | SlotRequest::InitToken { .. } => {
                 Self { needs: officer, ..user }
@@ -146,7 +152,8 @@ impl PartitionAccess {
             Needs::Operator => ClientRole::Officer,
         };
         let checked = state.check_role(who, self.partition, role).and_then(|()| {
-            self.changed.map_or(Ok(()), |object| state.check_unprotected(self.partition, object))
+            let changed = self.changed.filter(|_| !(self.only_restricts && who.is_operator()));
+            changed.map_or(Ok(()), |object| state.check_unprotected(self.partition, object))
         });
         checked.map_err(|rejection| {
             let kind = if let Rejection::Partition(why) = &rejection {

@@ -7,7 +7,7 @@
 
 use crate::partition_rules::PartitionAccess;
 use crate::{Caller, operator_limits};
-use keyraft_core::domain::{Certification, ManagementChange, Principal};
+use keyraft_core::domain::{Certification, ManagementChange as C, Name, Principal};
 use keyraft_protocol::{
     ApiError, ApiResult, ApprovalCall, Change, ClientRequest, ConflictRequest, FailureKind,
     ManagementRequest, MemberRequest, Request, Senders,
@@ -82,12 +82,16 @@ pub fn may_send(caller: &Caller, request: &Request) -> bool {
 /// [`FailureKind::Forbidden`].
 pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest) -> ApiResult<Admitted<'a>> {
     let id = request.take_id().filter(|_| request.needs_id());
-    let senders =
-        if replaces_own_key(caller, request) { Senders::AllOperators } else { request.info().senders };
+    let is_by_approver = is_suspension_by_approver(state, caller, request);
+    let is_open = is_by_approver || replaces_own_key(caller, request);
+    let senders = if is_open { Senders::AllOperators } else { request.info().senders };
     let is_read_only = check_sender(state, caller, senders)?;
     check_resumed(state, caller, request)?;
     let who = caller.principal();
-    let limit = check_limit(state, caller, request)?;
+    let limit = check_limit(state, caller, request, is_by_approver)?;
+    if !is_by_approver {
+        check_suspension_without_approver(state, caller, request)?;
+    }
     let is_guarded = check_guarded(state, caller, request)?;
     let operator_call = match (caller, &*request) {
         (Caller::Operator(..), ClientRequest::Operator(call)) => {
@@ -113,16 +117,47 @@ pub fn admit<'a>(state: &State, caller: &'a Caller, request: &mut ClientRequest)
 
 /// True if the caller's certificate is no longer listed after this request.
 pub fn ends_own_access(caller: &Caller, request: &Request) -> bool {
-    let (Caller::Operator(own, _), Request::Client(request @ ClientRequest::Management(management))) =
-        (caller, request)
-    else {
-        return false;
-    };
+    let (Caller::Operator(own, _), Request::Client(request)) = (caller, request) else { return false };
     replaces_own_key(caller, request)
-        || matches!(&**management, ManagementRequest::Change { change: ManagementChange::RemoveOperator(name), .. } if name == own)
+        || matches!(change_of(request), Some(C::RemoveOperator(name) | C::SuspendOperator(name)) if name == own)
 }
 
-/// Whoever has added a read-only approver knows its first key.
+fn change_of(request: &ClientRequest) -> Option<&C> {
+    let ClientRequest::Management(request) = request else { return None };
+    if let ManagementRequest::Change { change, .. } = &**request { Some(change) } else { None }
+}
+
+/// An approver may suspend an operator, and ask to resume it, even if it is read-only or limited to partitions.
+fn is_suspension_by_approver(state: &State, caller: &Caller, request: &ClientRequest) -> bool {
+    matches!(
+        (caller, change_of(request)),
+        (Caller::Operator(own, _), Some(C::SuspendOperator(name) | C::ResumeOperator(name)))
+            if state.oversees(own, name)
+    )
+}
+
+/// Under a rule, the stolen folder of an operator that is no approver must not lock the approvers out. Root on a member
+/// may always suspend: it remains when a thief has suspended all approvers.
+fn check_suspension_without_approver(
+    state: &State,
+    caller: &Caller,
+    request: &ClientRequest,
+) -> ApiResult<()> {
+    match (caller, change_of(request)) {
+        (Caller::Operator(own, _), Some(C::SuspendOperator(name)))
+            if own != name && !state.approval_rules().active.is_empty() =>
+        {
+            let text = format!(
+                "the group has an approval rule, and the operator '{own}' is no approver: let an approver or root on a \
+                 member run 'keyraft operator suspend {name}'"
+            );
+            Err(ApiError::new(FailureKind::Forbidden, text))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whoever has added a read-only approver without a certificate request knows its first key.
 fn replaces_own_key(caller: &Caller, request: &ClientRequest) -> bool {
     let (Caller::Operator(own, _), ClientRequest::Management(request)) = (caller, request) else {
         return false;
@@ -152,11 +187,24 @@ pub fn suspension_error(client: &Principal) -> ApiError {
     ApiError::new(FailureKind::Forbidden, text)
 }
 
-/// Refuses what lies beyond an operator's limit, and returns that limit.
-fn check_limit(state: &State, caller: &Caller, request: &ClientRequest) -> ApiResult<Option<OperatorLimit>> {
+/// The error for an operator that was suspended.
+pub fn suspended_operator_error(name: &Name) -> ApiError {
+    let text = format!(
+        "the operator '{name}' is suspended: let another operator or root on a member run 'keyraft operator resume {name}'"
+    );
+    ApiError::new(FailureKind::Forbidden, text)
+}
+
+/// Refuses what lies beyond an operator's limit, unless it acts as an approver. Returns that limit.
+fn check_limit(
+    state: &State,
+    caller: &Caller,
+    request: &ClientRequest,
+    is_by_approver: bool,
+) -> ApiResult<Option<OperatorLimit>> {
     let Caller::Operator(name, _) = caller else { return Ok(None) };
     let limit = state.operator_limit(name);
-    if limit.is_none_or(|limit| operator_limits::permits(state, name, limit, request)) {
+    if is_by_approver || limit.is_none_or(|limit| operator_limits::permits(state, name, limit, request)) {
         return Ok(limit.cloned());
     }
     let role = state.operator_role(name).map(|role| role.to_string()).unwrap_or_default();
@@ -192,6 +240,9 @@ pub(crate) fn check_sender(state: &State, caller: &Caller, senders: Senders) -> 
     let text = match caller {
         Caller::Operator(name, tls) if !state.access().has_operator(name, *tls) => {
             format!("the operator '{name}' was removed with 'keyraft operator remove'")
+        }
+        Caller::Operator(name, _) if state.is_suspended_operator(name) => {
+            return Err(suspended_operator_error(name));
         }
         _ if is_among(caller, is_read_only, senders) => return Ok(is_read_only),
         _ if senders == Senders::Members => "only members send this request".into(),

@@ -99,7 +99,9 @@ impl AuditDetails {
             C::BindClient { client, host_config } => {
                 new.with("client", client).with_some("host_config", host_config)
             }
-            C::RemoveOperator(name) => new.with("operator", name),
+            C::RemoveOperator(name) | C::SuspendOperator(name) | C::ResumeOperator(name) => {
+                new.with("operator", name)
+            }
             C::SetLogin { client, method } => new.with("client", client).with("login", method),
             C::SetQuotas { client, quotas } => new.with_some("principal", client).quotas(quotas),
             C::ResetQuotas(client) => new.with_some("principal", client),

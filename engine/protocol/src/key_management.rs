@@ -2,7 +2,9 @@
 
 use super::Change;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{AttributeRecord, KeyLock, ObjectId, Principal};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyLock, ObjectId, Principal,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -49,4 +51,9 @@ pub struct DeletedObject {
     pub deleted: UnixMillis,
     /// When it expires. Time during which the group does not run postpones that.
     pub until: UnixMillis,
+}
+
+/// The change of attributes that `key restrict` makes. An operator may also make it to a protected key.
+pub fn unextractable() -> Attributes {
+    [(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))].into()
 }

@@ -79,7 +79,7 @@ pub use key_copy::{
     CopiedObject, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary, CopyTarget,
     KeyCopyAnswer, KeyCopyRequest,
 };
-pub use key_management::{DeletedObject, KeyLocks, KeyManagement};
+pub use key_management::{DeletedObject, KeyLocks, KeyManagement, unextractable};
 pub use key_ref::{KeyRef, Sealed};
 pub use management::{
     CertificateSource, ClientRow, Enrollment, EnrollmentPurpose, GroupSettings, ManagementRequest,

@@ -2,7 +2,7 @@
 
 use crate::{
     Change, ClientRequest, EnrollmentPurpose, KeyManagement, KmipAuthorityRequest, LockRequest,
-    ManagementRequest, SlotRequest,
+    ManagementRequest, SlotRequest, unextractable,
 };
 use keyraft_core::domain::{
     Certification, ClientId, ClientRole, LogIndex, LoginMethod, ManagementChange, PartitionChange, RequestId,
@@ -60,6 +60,9 @@ impl ClientRequest {
             Self::Once(id, request) if matches!(**request, Self::SetPin { .. } | Self::RemoveClient(_)) => id,
             Self::Operator(call) => match &call.request {
                 SlotRequest::Manage(KeyManagement::Destroy(id, _) | KeyManagement::ForceDestroy(id, _)) => id,
+                SlotRequest::SetAttributes { change, attributes, .. } if *attributes == unextractable() => {
+                    change
+                }
                 _ => return None,
             },
             Self::Management(request) => match &**request {
@@ -77,6 +80,7 @@ impl ClientRequest {
                         | C::SetLogin { method: LoginMethod::Pin, .. }
                         | C::RevokeOldKeys(_)
                         | C::RemoveOperator(_)
+                        | C::SuspendOperator(_)
                         | C::SetOperatorScope(..),
                 }
                 | M::Certify {

@@ -60,6 +60,8 @@ pub struct GroupStatus {
     pub other_epochs: Vec<OtherEpoch>,
     /// True if the member that answers knows of its own removal.
     pub is_from_removed_member: bool,
+    /// The operators that wait for `operator resume`. Empty for callers that are not operators of the whole group.
+    pub suspended_operators: Vec<keyraft_core::domain::Name>,
 }
 
 /// A member on the other side of a restore. The order of the variants is the wire format.

@@ -67,6 +67,10 @@ pub(super) fn step_of(
 fn circumstances(state: &State, action: &A) -> Option<String> {
     match action {
         A::Partition(_, PartitionChange::Grant(client, _)) => describe_client(state, &client.application()?),
+        A::ResumeOperator(name) => {
+            let (_, key) = state.access().operators().find(|(listed, _)| *listed == name)?;
+            Some(format!("its TLS key is {key}"))
+        }
         A::RemoveMember(member) => {
             state.member(*member).map(|row| format!("its name is '{}'", row.info.name))
         }

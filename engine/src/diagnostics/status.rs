@@ -103,6 +103,7 @@ impl Diagnostics {
                 has_newer_values: state.has_values_newer_than_backup(),
                 absent_machines: state.absent_machines(),
                 suspended_clients: self.suspended_clients(state),
+                suspended_operators: state.suspended_operators().cloned().collect(),
                 other_epochs: self.other_epochs(),
                 is_from_removed_member: state.has_removed(self.cx.me),
             }

@@ -14,7 +14,7 @@ use keyraft_policy::key_uses::{may_change, may_touch};
 use keyraft_policy::{ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CompareAndSet, Condition, CreatedObject, FailureKind, KeyRef,
-    SlotAnswer,
+    SlotAnswer, unextractable,
 };
 use keyraft_state::{Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState};
 use std::collections::BTreeMap;
@@ -187,6 +187,14 @@ impl Objects {
             .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), except: [swap.object].into() })
     }
 
+    /// True for `key restrict` of a protected key. Unprotecting it first would expose it to deletion and to namesakes.
+    fn restricts_protected_key(&self, swap: &Swap<'_>, permit: &Permit<'_>) -> bool {
+        permit.is_operator()
+            && *swap.attributes == unextractable()
+            && self.cx.supports(Feature::ProtectedRestrictions)
+            && self.cx.state.read(|state| state.placement(swap.object).protected)
+    }
+
     /// Proposes one replacement, or the result that the comparison failed. None if another change came first.
     /// Both are only valid for the version that was read here.
     async fn swap_once(&self, swap: &Swap<'_>, permit: &Permit<'_>) -> ApiResult<Option<RequestState>> {
@@ -238,9 +246,12 @@ impl Objects {
                 Box::pin(self.keyring.retire_labels(permit.author(), &[swap.object])).await?;
             }
             let locks = !was_locked && content.locked_smk().is_some();
-            let change = match locks || usages::permits_less(&before, &content.record) {
-                true => ObjectChange::Restrict { object, locks },
-                false => ObjectChange::Replace(object),
+            let change = if self.restricts_protected_key(swap, permit) {
+                ObjectChange::RestrictProtected { object, locks }
+            } else if locks || usages::permits_less(&before, &content.record) {
+                ObjectChange::Restrict { object, locks }
+            } else {
+                ObjectChange::Replace(object)
             };
             Command::of_objects(request, permit.author(), change)
         };

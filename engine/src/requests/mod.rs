@@ -223,9 +223,17 @@ impl Handler for Service {
     }
 
     fn suspension(&self, subject: &CertSubject) -> Option<ApiError> {
-        let CertSubject::Application(ApplicationSubject { name, tls, .. }) = subject else { return None };
-        let is_suspended = self.0.cx.state.read(|state| state.is_suspended_key(name, *tls));
-        is_suspended.then(|| suspension_error(&Principal::of_application(name)))
+        self.0.cx.state.read(|state| match subject {
+            CertSubject::Application(ApplicationSubject { name, tls, .. }) => {
+                state.is_suspended_key(name, *tls).then(|| suspension_error(&Principal::of_application(name)))
+            }
+            CertSubject::Operator(named) => {
+                let is_listed = state.access().has_operator(&named.name, named.tls);
+                (is_listed && state.is_suspended_operator(&named.name))
+                    .then(|| keyraft_policy::suspended_operator_error(&named.name))
+            }
+            CertSubject::Member(_) => None,
+        })
     }
 
     fn note_later_epoch(&self, origin: String) {

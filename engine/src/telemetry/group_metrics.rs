@@ -49,6 +49,7 @@ pub fn group_metrics(
         ("backup_newer_keys", "Secret and private keys that the last backup lacks", backup.newer_keys),
         ("backup_newer_values", "1 if a value was written after the last backup", has_newer_values.into()),
         ("suspended_clients", "Clients that wait to be resumed after a restore", suspended_clients as u64),
+        ("suspended_operators", "Operators that are suspended", state.suspended_operators().count() as u64),
         ("other_epoch_members", "Running members on the other side of a restore", other_epochs as u64),
         ("locked", "1 if the group is locked", lock.smk.is_some().into()),
         ("ceremony_due", "1 if a member or a rotation waits for a ceremony", is_due.into()),

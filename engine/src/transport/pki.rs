@@ -12,14 +12,14 @@ use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{ApplicationName, Fingerprint, GroupId, MemberId, Name};
 use keyraft_core::limits::CERTIFICATE_LIFE;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
-    SanType, SerialNumber, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
+    SubjectPublicKeyInfo,
 };
-use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509CertificationRequest};
 use zeroize::Zeroizing;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -41,7 +41,7 @@ pub enum PkiError {
     #[error("certificate cannot be used: {0}")]
     Certificate(String),
     /// A certificate request is malformed, has a wrong signature, or its key is not P-256.
-    #[error("signing request is refused: {0}; create a new one with this version of keyraft")]
+    #[error("signing request is refused: {0}")]
     Request(String),
     /// Certificate, key and CA do not belong together.
     #[error("TLS identity cannot be used: {0}")]
@@ -140,7 +140,7 @@ pub fn sign(
     member: MemberId,
     group: GroupId,
 ) -> Result<Vec<u8>, PkiError> {
-    sign_as(authority, authority_key, &read_request(request)?.public_key, member_parameters(group, member)?)
+    sign_as(authority, authority_key, &read_request(request)?, member_parameters(group, member)?)
 }
 
 /// Signs a new certificate with the subject and the key of an old one. The caller has found both in the group's
@@ -174,7 +174,7 @@ pub fn sign_application(
     application: &ApplicationName,
     group: GroupId,
 ) -> Result<Vec<u8>, PkiError> {
-    let key = read_request(request)?.public_key;
+    let key = read_request(request)?;
     sign_as(authority, authority_key, &key, caller_parameters(group, "client", application)?)
 }
 
@@ -186,7 +186,7 @@ pub fn sign_operator(
     operator: &Name,
     group: GroupId,
 ) -> Result<Vec<u8>, PkiError> {
-    let key = read_request(request)?.public_key;
+    let key = read_request(request)?;
     sign_as(authority, authority_key, &key, caller_parameters(group, "operator", operator)?)
 }
 
@@ -233,7 +233,7 @@ pub fn key_fingerprint(key: &[u8]) -> Result<Fingerprint, PkiError> {
 /// The fingerprint of the key in a certificate request, after the request's signature was verified. Before a
 /// member signs, it compares this with the member record of the joining member.
 pub fn request_fingerprint(request: &[u8]) -> Result<Fingerprint, PkiError> {
-    Ok(fingerprint_of(&read_request(request)?.public_key.subject_public_key_info()))
+    Ok(fingerprint_of(&read_request(request)?.subject_public_key_info()))
 }
 
 /// The member named in a certificate. It is only a claim until its key is found in the list.
@@ -328,13 +328,21 @@ pub(super) fn read_key(key: &[u8]) -> Result<Zeroizing<KeyPair>, PkiError> {
         .map_err(|e| PkiError::Key(e.to_string()))
 }
 
-fn read_request(request: &[u8]) -> Result<CertificateSigningRequestParams, PkiError> {
-    let read = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
-        .map_err(|e| PkiError::Request(e.to_string()))?;
-    if read.public_key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
-        return Err(PkiError::Request("its key is not on the curve P-256".into()));
+/// The verified key of a request. Its subject and its extensions are ignored, whichever program has made it.
+fn read_request(request: &[u8]) -> Result<SubjectPublicKeyInfo, PkiError> {
+    const UNCOMPRESSED_POINT_BYTES: usize = 65;
+    let (_, parsed) =
+        X509CertificationRequest::from_der(request).map_err(|e| PkiError::Request(e.to_string()))?;
+    let key = SubjectPublicKeyInfo::from_der(parsed.certification_request_info.subject_pki.raw)
+        .ok()
+        .filter(|key| key.algorithm() == &PKCS_ECDSA_P256_SHA256)
+        .ok_or_else(|| PkiError::Request("its key is not on the curve P-256".into()))?;
+    if key.der_bytes().len() != UNCOMPRESSED_POINT_BYTES {
+        return Err(PkiError::Request("its key is a compressed point".into()));
     }
-    Ok(read)
+    let wrong = |_| PkiError::Request("it is not signed by its own key, with SHA-256 or SHA-384".into());
+    parsed.verify_signature().map_err(wrong)?;
+    Ok(key)
 }
 
 pub(super) fn read_certificate(certificate: &[u8]) -> Result<X509Certificate<'_>, PkiError> {

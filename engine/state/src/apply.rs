@@ -157,6 +157,9 @@ fn change_objects(
             .inspect(|created| state.record_uses_of_created(created)),
         ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
         ObjectChange::Restrict { object, locks } => state.restrict_object(&request, &author, object, locks),
+        ObjectChange::RestrictProtected { object, locks } => {
+            state.restrict_protected_object(&request, &author, object, locks)
+        }
         ObjectChange::Remove { objects, kind, at } => {
             state.delete_objects(index, &request, &author, objects, kind, at)
         }

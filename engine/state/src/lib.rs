@@ -227,6 +227,7 @@ pub struct State {
     applications: Applications,
     clients: access::clients::Clients,
     suspension: Arc<access::suspension::Suspension>,
+    suspended_operators: Arc<std::collections::BTreeSet<keyraft_core::domain::Name>>,
     admissions: access::admissions::Admissions,
     pins: access::partition_pins::PartitionPins,
     kmip_authorities: access::kmip_authority::KmipAuthorities,

@@ -75,6 +75,10 @@ impl State {
         }
     }
 
+    pub(crate) fn is_retired_tls_key(&self, tls: Fingerprint) -> bool {
+        self.retirements.tls_keys.contains_key(&tls)
+    }
+
     pub(crate) fn retire_tls_keys(&mut self, keys: impl IntoIterator<Item = Fingerprint>) {
         if self.supports(Feature::Retirements) {
             keys.into_iter().for_each(|tls| self.retirements.add_tls_key(tls, self.applied));

@@ -3,7 +3,7 @@
 use super::run::{Check, Checked, Life};
 use super::site::block_on;
 use super::state::{Change, Client, DEFAULT, State};
-use super::view::encrypt;
+use super::view::{View, encrypt};
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
@@ -19,16 +19,17 @@ use serde_json::Value;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
-/// Every rule demands both.
-const NAMES: [&str; 2] = ["ann", "bob"];
+/// Every rule demands two of them. The first two approve, and the third is the one that gets suspended.
+const NAMES: [&str; 3] = ["ann", "bob", "eve"];
+const THIRD: usize = 2;
 /// An invitation that no other step asks for.
 const LATER: &str = "invite --life 61s";
 
-/// The two approvers.
+/// The approvers.
 #[derive(Default)]
 pub struct Approvers {
     /// PKCS#8. They are created when they are needed, so that a life without rules draws no random numbers for them.
-    keys: OnceCell<[RefCell<Vec<u8>>; 2]>,
+    keys: OnceCell<[RefCell<Vec<u8>>; 3]>,
     /// What each key has made of the block, so that not every check needs approvals.
     ciphertexts: futures::lock::Mutex<BTreeMap<Fingerprint, Vec<u8>>>,
 }
@@ -140,12 +141,13 @@ impl State {
     pub fn demands_approval(&self, change: &Change) -> bool {
         let partition = match change {
             _ if self.after(change).as_ref() == Some(self) => return false,
-            Change::SetRule(..) => return !self.rules.is_empty(),
+            Change::SetRule(..) | Change::SuspendApprover(false) => return !self.rules.is_empty(),
             Change::Delete { place, .. }
             | Change::Purge(place)
             | Change::Protect(place, false)
             | Change::Move { from: place, .. }
             | Change::Lock(place)
+            | Change::Restrict(place)
             | Change::ProtectValue(place, false)
             | Change::MoveValue(place, _) => &place.partition,
             Change::DeletePartition(name) | Change::KeepDeleted(name, false) => name,
@@ -179,6 +181,15 @@ impl Life<'_> {
         if !self.confirmed.get(&at).is_some_and(|view| view.status.supports(Feature::Approvals)) {
             return Ok(());
         }
+        self.add_approvers(at);
+        let partition = (scope != "group").then(|| scope.to_string());
+        let option = partition.as_ref().map(|name| format!("--partition {name}")).unwrap_or_default();
+        let verb = if is_set { "set --required 2 --approvers ann,bob,eve" } else { "reset" };
+        self.change(at, &format!("approval {verb} {option}"), &Change::SetRule(partition, is_set))
+    }
+
+    /// True if the group then lists the third one.
+    fn add_approvers(&mut self, at: usize) -> bool {
         let socket = self.site.socket(at);
         let member = Requests::new(&socket, self.patience(3));
         for (approver, name) in NAMES.into_iter().enumerate() {
@@ -187,10 +198,35 @@ impl Life<'_> {
             let add = typed::add_operator(name.parse().expect("is a name"), request, true);
             let _ = block_on(self.site, member.request(add));
         }
-        let partition = (scope != "group").then(|| scope.to_string());
-        let option = partition.as_ref().map(|name| format!("--partition {name}")).unwrap_or_default();
-        let verb = if is_set { "set --required 2 --approvers ann,bob" } else { "reset" };
-        self.change(at, &format!("approval {verb} {option}"), &Change::SetRule(partition, is_set))
+        let listed = block_on(self.site, member.request(typed::operators())).unwrap_or_default();
+        listed.iter().any(|(name, _)| name.to_string() == NAMES[THIRD])
+    }
+
+    /// Suspends or resumes the third approver. While it is suspended, it must not be able to approve its own return.
+    pub fn suspend_approver(&mut self, at: usize, suspends: bool) -> Checked {
+        let is_supported = |view: &View| view.status.supports(Feature::SuspendedOperators);
+        if !self.confirmed.get(&at).is_some_and(is_supported) || !self.add_approvers(at) {
+            return Ok(());
+        }
+        let line = format!("operator {} {}", if suspends { "suspend" } else { "resume" }, NAMES[THIRD]);
+        let is_guarded = |state: &State| state.is_approver_suspended && !state.rules.is_empty();
+        if !suspends
+            && self.is_ok
+            && !self.approvals.may_have_leftovers
+            && self.model.possible().iter().all(|one| is_guarded(&one.state))
+            && let Some(id) = request_of(&self.command_once(at, &line))
+        {
+            let socket = self.site.socket(at);
+            let member = Requests::new(&socket, self.patience(3));
+            if let Ok(row) = block_on(self.site, member.approval(id)) {
+                let approval = self.values.approvers.sign(&row.status.request, THIRD);
+                if block_on(self.site, member.request(typed::approve(id, approval))).is_ok() {
+                    return Check::Effects.fails("a suspended operator has approved a request");
+                }
+                self.count("approvals of a suspended operator refused");
+            }
+        }
+        self.change(at, &line, &Change::SuspendApprover(suspends))
     }
 
     fn approve(&mut self, at: usize, id: ApprovalId, approver: usize) -> bool {

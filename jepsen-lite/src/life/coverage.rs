@@ -45,7 +45,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["client add", "client remove", "client grant", "client revoke", "pin set", "smk rotate"]),
     (Drawn, &["lock", "ceremony request", "ceremony answer", "ceremony apply", "ceremony cancel"]),
     (Drawn, &["backup create", "backup list", "backup restore", "force-quorum", "force-restore"]),
-    (Drawn, &["client resume"]),
+    (Drawn, &["client resume", "operator suspend", "operator resume", "key restrict"]),
     (Drawn, &["recovery-key add", "recovery-key replace", "recovery-key remove"]),
     (Drawn, &["check", "member can-stop", "value put", "value delete", "apply", "export"]),
     (
@@ -271,6 +271,7 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
         }
         C::SetOperatorScope(..) => CERTIFIES,
         C::SetApprovalRule(..) | C::DeclareMachine(..) | C::ResumeClients(_) => Drawn,
+        C::SuspendOperator(_) | C::ResumeOperator(_) => Drawn,
         C::SetQuotas { .. } | C::ResetQuotas(_) => LIMITS,
     }
 }

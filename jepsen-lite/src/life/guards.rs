@@ -8,7 +8,7 @@ use super::view::{BLOCK, encrypt};
 use cryptoki_sys::{CKK_AES, CKM_AES_ECB, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP, CKO_SECRET_KEY};
 use keyraft_client::objects::ObjectClient;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ContentKey, Mechanism, ObjectId, UseKind,
+    AttributeType as A, AttributeValue as V, ContentKey, Feature, Mechanism, ObjectId, UseKind,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{ApiError, CreateMethod, KeyRef, Persistence, SecretBytes, SlotRequest};
@@ -25,6 +25,15 @@ impl Life<'_> {
             self.unlocked_versions.extend(unlocked);
         }
         Ok(())
+    }
+
+    /// `key restrict`, for such a step. Below its feature level, the group refuses it for a protected key.
+    pub fn restrict_key(&mut self, step: &Step) -> Checked {
+        let view = self.confirmed.get(&step.machine(0));
+        if !view.is_some_and(|view| view.status.supports(Feature::ProtectedRestrictions)) {
+            return Ok(());
+        }
+        self.change_key(step, "restrict", Change::Restrict(step.place(1)))
     }
 
     /// The present version of an extractable key, if the simulated disk of an OK group shows it.

@@ -220,6 +220,9 @@ operations! {
     Approvals {
         8 "rule" [Running, OneOf(&["group", "default", "p1"]), OneOf(&["set", "set", "reset"])]
             |life, s| life.set_rule(s.machine(0), s.word(1), s.word(2) == "set");
+        4 "approver" [Running, OneOf(&["suspend", "resume"])]
+            |life, s| life.suspend_approver(s.machine(0), s.word(1) == "suspend");
+        4 "restrict" [Running, Key] |life, s| life.restrict_key(s);
         20 "run-later" [Running, OneOf(&["approve", "approve", "cancel"])]
             |life, s| life.run_later(s.machine(0), s.word(1) == "approve");
     }

@@ -71,6 +71,8 @@ pub struct State {
     pub has_application: bool,
     /// True from a restore until the application is resumed.
     pub is_application_suspended: bool,
+    /// True while the third approver is suspended.
+    pub is_approver_suspended: bool,
     /// The partitions with an approval rule. None is the group.
     pub rules: BTreeSet<Option<String>>,
 }
@@ -106,6 +108,8 @@ pub enum Change {
     Use(Place),
     /// `key lock`, which leaves a key that is not extractable as it is.
     Lock(Place),
+    /// `key restrict`, which also changes a protected key.
+    Restrict(Place),
     /// A decryption with a session copy of the key.
     DecryptWithCopy(Place),
     /// The same with the key wrapped and unwrapped again.
@@ -130,6 +134,8 @@ pub enum Change {
     AddApplication,
     RemoveApplication,
     ResumeApplication,
+    /// Suspends the third approver, or resumes it.
+    SuspendApprover(bool),
     SetRole(String, Client, Option<ClientRole>),
     /// By [`Client::User`], who logs in with this PIN.
     AsUser {
@@ -244,8 +250,10 @@ impl State {
             Change::Restore(key) if self.values().contains(&key.value) => {}
             Change::Restore(key) => self.add(key.clone())?,
             Change::Use(place) => drop(find(&self.keys, place)?),
-            Change::Lock(place) => {
-                let key = self.take(place).filter(|key| !(key.protected && key.permits.extractable))?;
+            Change::Lock(place) | Change::Restrict(place) => {
+                let is_lock = matches!(change, Change::Lock(_));
+                let key =
+                    self.take(place).filter(|key| !(is_lock && key.protected && key.permits.extractable))?;
                 self.add(Key { permits: Permissions { extractable: false, ..key.permits }, ..key })?;
             }
             Change::DecryptWithCopy(place) | Change::DecryptWithUnwrapped(place) => {
@@ -313,6 +321,7 @@ impl State {
                 require(self.has_application)?;
                 self.is_application_suspended = false;
             }
+            Change::SuspendApprover(is_suspended) => self.is_approver_suspended = *is_suspended,
             Change::RemoveApplication => {
                 require(std::mem::take(&mut self.has_application))?;
                 self.is_application_suspended = false;
@@ -367,6 +376,7 @@ impl State {
             .chain(self.rules.iter().map(|scope| format!("a rule for {scope:?}")))
             .chain(self.has_application.then(|| "the application".into()))
             .chain(self.is_application_suspended.then(|| "a suspended application".into()))
+            .chain(self.is_approver_suspended.then(|| "a suspended approver".into()))
             .collect()
     }
 }

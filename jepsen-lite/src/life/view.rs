@@ -111,6 +111,7 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
         futures::try_join!(member.request(typed::partitions()), member.request(typed::clients()))?;
     let mut state = State { has_application: !clients.is_empty(), ..State::default() };
     state.is_application_suspended = !status.suspended_clients.is_empty();
+    state.is_approver_suspended = !status.suspended_operators.is_empty();
     if values.approvers.exist() && status.supports(Feature::Approvals) {
         let scopes = member.request(typed::approval_rules()).await?.active.into_keys();
         state.rules = scopes

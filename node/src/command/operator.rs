@@ -1,6 +1,7 @@
 //! `operator`: certificates for operators on other machines.
 
 mod enroll; // with the join secret
+mod own_key; // `operator add --csr`
 
 use super::credentials::NewCredentials;
 use super::prelude::*;
@@ -13,27 +14,8 @@ use keyraft_core::domain::{
 /// Manage the certificates of operators on other machines
 #[derive(Debug, Subcommand)]
 pub enum OperatorCommand {
-    /// Create a key and a certificate for --operator. By default they permit every command, including the use of keys
-    Add {
-        /// Name of the operator: 1 to 64 characters of a-z, 0-9 and '-'
-        name: Name,
-        /// Directory for the new files members.txt, key.pem, certificate.pem and authority.pem
-        #[arg(long, value_name = "FOLDER")]
-        out: PathBuf,
-        /// Permit only the status, the dashboard and lists: no change, no use of a key, no secret value
-        #[arg(long)]
-        read_only: bool,
-        /// Permit only 'backup create' and the status
-        #[arg(long, conflicts_with_all = ["read_only", "partition"])]
-        backup_only: bool,
-        /// Permit only this partition with its keys, PINs and clients. Repeat the option for several
-        #[arg(long, value_name = "NAME")]
-        partition: Vec<Name>,
-        /// Give an existing operator a new key with the same permissions. The old folder stops working. If the
-        /// operator may invite members, all open invitations are revoked
-        #[arg(long, conflicts_with_all = ["read_only", "backup_only", "partition"])]
-        replace: bool,
-    },
+    /// Create a folder for --operator, with a new key or for a certificate request. By default it permits every command, including the use of keys
+    Add(OperatorAdd),
     /// Create an operator's folder with the join secret of a group that forms itself. An earlier folder of this
     /// operator stops working
     Enroll(enroll::Enroll),
@@ -57,21 +39,74 @@ pub enum OperatorCommand {
         /// Name of the operator
         name: Name,
     },
+    /// Refuse an operator at once, until 'keyraft operator resume'. Its requests and approvals end, and all open
+    /// invitations if it may invite members. Under an approval rule, one approver or root on a member can do this alone
+    Suspend {
+        /// Name of the operator
+        name: Name,
+    },
+    /// End the suspension of an operator. This needs the same approval as its removal
+    Resume {
+        /// Name of the operator
+        name: Name,
+    },
+}
+
+/// Options of `operator add`.
+#[derive(Debug, Args)]
+pub struct OperatorAdd {
+    /// Name of the operator: 1 to 64 characters of a-z, 0-9 and '-'
+    name: Name,
+    /// Directory for the new files members.txt, certificate.pem, authority.pem and, without --csr, key.pem
+    #[arg(long, value_name = "FOLDER")]
+    out: PathBuf,
+    /// Certify the P-256 key in this certificate request instead of creating a key, so that only the operator holds it
+    #[arg(long, value_name = "FILE")]
+    csr: Option<PathBuf>,
+    /// Permit only the status, the dashboard and lists: no change, no use of a key, no secret value
+    #[arg(long)]
+    read_only: bool,
+    /// Permit only 'backup create' and the status
+    #[arg(long, conflicts_with_all = ["read_only", "partition"])]
+    backup_only: bool,
+    /// Permit only this partition with its keys, PINs and clients. Repeat the option for several
+    #[arg(long, value_name = "NAME")]
+    partition: Vec<Name>,
+    /// Give an existing operator a new key with the same permissions. The old folder stops working. If the
+    /// operator may invite members, all open invitations are revoked
+    #[arg(long, conflicts_with_all = ["read_only", "backup_only", "partition"])]
+    replace: bool,
+}
+
+impl OperatorAdd {
+    /// None for an operator that keeps its role.
+    fn role(&self) -> Option<OperatorRole> {
+        (!self.replace).then(|| match (self.backup_only, self.read_only) {
+            (true, _) => OperatorRole::BackupOnly,
+            (_, true) => OperatorRole::ReadOnly(scope_of(&self.partition)),
+            _ => OperatorRole::Full(scope_of(&self.partition)),
+        })
+    }
 }
 
 impl Action for OperatorCommand {
     const TASK: Task = Task::ManageGroup(3);
     const EXAMPLES: &[&str] = &[
         "operator add ann --out ann/",
+        "operator add bob --csr bob.csr --out bob/",
         "operator enroll backup --backup-only --out backup/ --peers a.internal --join-secret-file join-secret",
         "operator list",
         "operator refresh --operator ann/",
         "operator remove ann",
         "operator set ann --partition web",
+        "operator suspend ann --operator bob/",
+        "operator resume ann",
     ];
 
     fn question(&self) -> Option<String> {
-        let (Self::Remove { name } | Self::Add { name, replace: true, .. }) = self else { return None };
+        let (Self::Remove { name } | Self::Add(OperatorAdd { name, replace: true, .. })) = self else {
+            return None;
+        };
         Some(format!("revokes the present folder of the operator {name}, and open invitations"))
     }
 
@@ -82,42 +117,12 @@ impl Action for OperatorCommand {
         let (operator, folder) = (enroll.name.clone(), enroll.out.display().to_string());
         let text =
             format!("the operator {operator} is enrolled. Use {folder} with --operator or KEYRAFT_OPERATOR");
-        Ok(CommandOutput::new(text, Folder { operator, folder, read_only: None }))
+        Ok(CommandOutput::new(text, Folder { operator, folder, read_only: None, key: None }))
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         match self {
-            Self::Add { name, out, replace: true, .. } => replace_operator(client, name, out).await,
-            Self::Add { name, out, read_only, backup_only, partition, .. } => {
-                let members = format_members(&client.objects()?.settings().await?);
-                let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
-                let role = match (backup_only, read_only) {
-                    (true, _) => OperatorRole::BackupOnly,
-                    (_, true) => OperatorRole::ReadOnly(scope_of(partition)),
-                    _ => OperatorRole::Full(scope_of(partition)),
-                };
-                // Groups of older releases know only the first request.
-                let answer = if role == OperatorRole::of_group(*read_only) {
-                    client
-                        .request(typed::add_operator(name.clone(), new.signing_request()?, *read_only))
-                        .await
-                } else {
-                    client
-                        .objects()?
-                        .certify(name, &new.signing_request()?, &Certification::AddOperator(role))
-                        .await
-                };
-                new.finish(answer, &members, &[])?;
-                let folder = out.display().to_string();
-                let text = format!(
-                    "the operator {name} was added. Copy {folder} to its machine in a way that keeps {KEY} secret, \
-                 and use it there with --operator or KEYRAFT_OPERATOR"
-                );
-                Ok(CommandOutput::new(
-                    text,
-                    Folder { operator: name.clone(), folder, read_only: Some(*read_only) },
-                ))
-            }
+            Self::Add(add) => certify(client, &add.name, &add.out, add.role(), add.csr.as_deref()).await,
             Self::Set { name, partition, .. } => {
                 let scope = scope_of(partition);
                 client.manage(ManagementChange::SetOperatorScope(name.clone(), scope.clone())).await?;
@@ -141,7 +146,11 @@ impl Action for OperatorCommand {
                 let read_only =
                     read_only.into_iter().flatten().map(|(name, _)| (name, OperatorRole::of_group(true)));
                 let roles = client.request_if_allowed(&group, typed::operator_roles()).await?;
-                Ok(list_operators(&all, &roles.unwrap_or_else(|| read_only.collect())))
+                Ok(list_operators(
+                    &all,
+                    &roles.unwrap_or_else(|| read_only.collect()),
+                    &group.suspended_operators,
+                ))
             }
             Self::Remove { name } => {
                 client.manage(ManagementChange::RemoveOperator(name.clone())).await?;
@@ -149,23 +158,66 @@ impl Action for OperatorCommand {
                     "the operator {name} was removed, and open invitations were revoked"
                 )))
             }
+            Self::Suspend { name } => {
+                client.manage(ManagementChange::SuspendOperator(name.clone())).await?;
+                Ok(CommandOutput::done(format!(
+                    "the operator {name} is suspended until 'keyraft operator resume {name}'. What it has changed remains"
+                )))
+            }
+            Self::Resume { name } => {
+                client.manage(ManagementChange::ResumeOperator(name.clone())).await?;
+                Ok(CommandOutput::done(format!("the operator {name} is not suspended")))
+            }
         }
     }
 }
 
 /// `operator add --replace`.
 pub(crate) async fn replace_operator(client: Requests<'_>, name: &Name, out: &Path) -> Result<CommandOutput> {
+    certify(client, name, out, None, None).await
+}
+
+/// Adds an operator with a role, or without one replaces its key. The key is a new one, or that of the request in `csr`.
+async fn certify(
+    client: Requests<'_>,
+    name: &Name,
+    out: &Path,
+    role: Option<OperatorRole>,
+    csr: Option<&Path>,
+) -> Result<CommandOutput> {
     let objects = client.objects()?;
     let members = format_members(&objects.settings().await?);
-    let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
-    let answer = objects.certify(name, &new.signing_request()?, &Certification::ReplaceOperator).await;
-    new.finish(answer, &members, &[])?;
+    let read_only = role.as_ref().map(|role| matches!(role, OperatorRole::ReadOnly(_)));
+    let send = async |request: Vec<u8>| match role {
+        None => objects.certify(name, &request, &Certification::ReplaceOperator).await,
+        // Groups of older releases know only this request.
+        Some(OperatorRole::Full(OperatorScope::Group) | OperatorRole::ReadOnly(OperatorScope::Group)) => {
+            client.request(typed::add_operator(name.clone(), request, read_only == Some(true))).await
+        }
+        Some(role) => objects.certify(name, &request, &Certification::AddOperator(role)).await,
+    };
     let folder = out.display().to_string();
+    let (key, next) = if let Some(csr) = csr {
+        let key = own_key::write_folder(csr, out, members, send).await?;
+        let next = format!(
+            "The SHA-256 of its key is {key}. The files in {folder} are not secret: copy them into the folder with the \
+             operator's {KEY}"
+        );
+        (Some(key.to_string()), next)
+    } else {
+        let new = NewCredentials::begin(out, &format!("operator-{name}"), MEMBERS)?;
+        let answer = send(new.signing_request()?).await;
+        new.finish(answer, &members, &[])?;
+        (None, format!("Copy {folder} to its machine in a way that keeps {KEY} secret"))
+    };
+    let done = match read_only {
+        Some(_) => "was added",
+        None => "has a new key in place of its old one, and its open invitations were revoked",
+    };
     let text = format!(
-        "the operator {name} has a new key in place of its old one, and its open invitations were revoked. Copy \
-         {folder} to its machine in a way that keeps {KEY} secret"
+        "the operator {name} {done}. {next}, and name that folder with --operator or KEYRAFT_OPERATOR"
     );
-    Ok(CommandOutput::new(text, Folder { operator: name.clone(), folder, read_only: None }))
+    Ok(CommandOutput::new(text, Folder { operator: name.clone(), folder, read_only, key }))
 }
 
 fn scope_of(partitions: &[Name]) -> OperatorScope {
@@ -177,9 +229,15 @@ fn scope_of(partitions: &[Name]) -> OperatorScope {
 }
 
 /// `operator list`.
-fn list_operators(operators: &[(Name, Fingerprint)], roles: &BTreeMap<Name, OperatorRole>) -> CommandOutput {
+fn list_operators(
+    operators: &[(Name, Fingerprint)],
+    roles: &BTreeMap<Name, OperatorRole>,
+    suspended: &[Name],
+) -> CommandOutput {
     let full = OperatorRole::of_group(false);
-    let json = operators.iter().map(|(name, key)| Operator::new(name, key, roles.get(name).unwrap_or(&full)));
+    let json = operators.iter().map(|(name, key)| {
+        Operator::new(name, key, roles.get(name).unwrap_or(&full), suspended.contains(name))
+    });
     let rows = json.clone().map(|it| {
         let role = match (it.backup_only, it.read_only) {
             (true, _) => "backup-only",
@@ -191,6 +249,7 @@ fn list_operators(operators: &[(Name, Fingerprint)], roles: &BTreeMap<Name, Oper
             Some(names) if names.is_empty() => format!("{role} in no partition"),
             Some(names) => format!("{role} in {}", listed(names)),
         };
+        let access = if it.suspended { format!("SUSPENDED, otherwise {access}") } else { access };
         vec![it.operator.to_string(), it.key, access]
     });
     let text = if operators.is_empty() {
@@ -206,13 +265,15 @@ fields! {
         operator: Name,
         folder: String,
         #[serde(skip_serializing_if = "Option::is_none")] read_only: Option<bool>,
+        #[serde(skip_serializing_if = "Option::is_none")] key: Option<String>,
     }
     struct Operators { operators: Vec<Operator> }
-    struct Operator(name: &Name, key: &Fingerprint, role: &OperatorRole) {
+    struct Operator(name: &Name, key: &Fingerprint, role: &OperatorRole, is_suspended: bool) {
         operator: Name = name.clone(),
         key: String = key.to_string(),
         read_only: bool = matches!(role, OperatorRole::ReadOnly(_)),
         backup_only: bool = *role == OperatorRole::BackupOnly,
         partitions: Option<std::collections::BTreeSet<Name>> = role.partitions().cloned(),
+        suspended: bool = is_suspended,
     }
 }

@@ -83,6 +83,7 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         .chain(of_client.map(|change| ManagementChange::Client(name(), change)))
         .chain(crate::approvals::management_changes())
         .chain([None, Some(Principal::of_user(33))].map(ManagementChange::ResumeClients))
+        .chain([ManagementChange::SuspendOperator(name()), ManagementChange::ResumeOperator(name())])
 }
 
 pub fn requests() -> Vec<ClientRequest> {
@@ -262,6 +263,7 @@ pub fn commands() -> Vec<Command> {
         ObjectChange::CreateRecorded { objects: objects.clone(), protected: true },
         ObjectChange::Replace(objects[0].clone()),
         ObjectChange::Restrict { object: objects[0].clone(), locks: true },
+        ObjectChange::RestrictProtected { object: objects[0].clone(), locks: true },
         ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Ordinary },
         ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Forced },
         ObjectChange::Remove { objects: vec![OBJECT], at: TIME, kind: DeletionKind::Manual },

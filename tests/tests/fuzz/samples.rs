@@ -206,6 +206,7 @@ pub fn status() -> GroupStatus {
         has_newer_values: false,
         absent_machines: Vec::new(),
         suspended_clients: Vec::new(),
+        suspended_operators: Vec::new(),
         other_epochs: Vec::new(),
         is_from_removed_member: false,
     }

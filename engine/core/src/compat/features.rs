@@ -91,6 +91,12 @@ pub enum Feature {
     OwnRevisions,
     /// The group counts the encryptions of key rings and envelope keys.
     KeyUses,
+    /// Operators can be suspended, and each needs a TLS key that nobody else has or had.
+    SuspendedOperators,
+    /// An operator can make a protected key unextractable.
+    ProtectedRestrictions,
+    /// Members answer KMIP's Locate from their index.
+    KmipSearches,
 }
 
 impl Feature {
@@ -123,6 +129,7 @@ impl Feature {
             Self::Retirements | Self::SecretReports => 9,
             Self::SuspendedClients | Self::OwnRevisions => 9,
             Self::KeyUses => 9,
+            Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
         })
     }
 }

@@ -126,6 +126,7 @@ impl ManagementChange {
             Self::SetApprovalRule(..) => Feature::Approvals,
             Self::Client(..) => Feature::ClientRecords,
             Self::ResumeClients(_) => Feature::SuspendedClients,
+            Self::SuspendOperator(_) | Self::ResumeOperator(_) => Feature::SuspendedOperators,
         }
     }
 }
@@ -164,6 +165,7 @@ impl GuardedAction {
             Invite(..) | RemoveMember(_) | AcceptTokens(_) | SetOption(_) | SetRule(..) => Feature::Approvals,
             SetRecoveryKeys(_) => Feature::Approvals,
             ResumeClients(_) => Feature::SuspendedClients,
+            ResumeOperator(_) => Feature::SuspendedOperators,
         }
     }
 }

@@ -36,7 +36,7 @@ pub enum Revocation {
     /// A client has lost a TLS key, or its login by certificate.
     #[display("the end of a credential of the client '{_0}'")]
     Credential(ApplicationName),
-    /// An operator was removed, or has another key or other partitions.
+    /// An operator was removed or suspended, or has another key or other partitions.
     #[display("a change of the operator '{_0}'")]
     Operator(Name),
     /// A PIN was set.

@@ -8,7 +8,7 @@ use keyraft_client::domain::{
     AttributeType, AttributeValue, KeyAlgorithm, Mechanism as TokenMechanism, ObjectId, UseKind,
 };
 use keyraft_client::objects::{NamedMechanism, Purpose, pair};
-use keyraft_client::protocol::SecretBytes;
+use keyraft_client::protocol::{SecretBytes, unextractable};
 use keyraft_client::run_blocking;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -97,7 +97,26 @@ impl Key {
             }
         }
         last?;
-        self.partition.confirm_deletion()
+        self.partition.confirm_revocation()
+    }
+
+    /// Makes the key sensitive and not extractable for good, so that no caller can read or wrap it. An operator can do
+    /// that to a protected key too.
+    ///
+    /// ```
+    /// # doc_group::blocking(|group| {
+    /// let key = group.generate(keyraft::KeySpec::aes(256).extractable())?;
+    /// key.restrict()?;
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// The key is not modifiable, a KMIP client owns it, or see [`Error`]. An operator gets [`Error::NotFinal`] if the key
+    /// is changed, but a member that is away may still give it out.
+    pub fn restrict(&self) -> Result<(), Error> {
+        let _call = Call::begin();
+        run_blocking(self.partition.objects()?.set_attributes(self.data.object, &unextractable()))?;
+        self.partition.confirm_revocation()
     }
 
     /// Asks the group, because the search that found this key may have left out other keys with its value.

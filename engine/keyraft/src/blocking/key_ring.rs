@@ -378,7 +378,7 @@ impl KeyRing {
         }
         retired.dedup();
         if !retired.is_empty() {
-            self.keys.group.0.confirm_deletion()?;
+            self.keys.group.0.confirm_revocation()?;
         }
         Ok(retired)
     }

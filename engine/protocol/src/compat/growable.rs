@@ -86,7 +86,7 @@ growable! {
         16 => leader_changes, 17 => removed, 18 => feature_level
     }
     optional { 19 => has_newer_values, 20 => absent_machines, 21 => suspended_clients, 22 => other_epochs,
-        23 => is_from_removed_member }
+        23 => is_from_removed_member, 24 => suspended_operators }
     tag NO_MEMBER
 }
 

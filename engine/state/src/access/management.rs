@@ -98,6 +98,8 @@ impl State {
             ManagementChange::ForgetMember(member) => Err(Rejection::NoSuchMember(member)),
             ManagementChange::DeclareMachine(member, machine) => self.declare_machine(member, machine),
             ManagementChange::RemoveOperator(name) => self.remove_operator(name),
+            ManagementChange::SuspendOperator(name) => self.suspend_operator(name),
+            ManagementChange::ResumeOperator(name) => self.resume_operator(&name),
             ManagementChange::SetOperatorScope(name, scope) => self.set_operator_scope(name, &scope),
             ManagementChange::SetApprovalRule(scope, rule) => self.set_approval_rule(scope, rule),
         }

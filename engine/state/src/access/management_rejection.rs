@@ -43,8 +43,10 @@ pub enum ManagementRejection {
          operator remove'"
     )]
     TooManyOperators,
-    /// A client's new TLS key belongs to this holder.
-    #[error("this TLS key is or was that of {0}: create a new key, because each client needs its own")]
+    /// The new TLS key of a client or operator belongs to this holder.
+    #[error(
+        "this TLS key is or was that of {0}: create a new key, because each client and operator needs its own"
+    )]
     KeyInUse(String),
     /// A new client was to get a partition of its own.
     #[error(

@@ -11,7 +11,7 @@ pub(crate) mod management_rejection; // why such a change is rejected
 pub(crate) mod operators; // operators and their roles
 pub(crate) mod partition_pins; // the PINs of all partitions, and old PINs
 pub(crate) mod pins; // PINs, and counters of wrong ones
-pub(crate) mod suspension; // whom a restored group refuses
+pub(crate) mod suspension; // the clients and operators that are refused for the time being
 
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{

@@ -51,6 +51,7 @@ impl State {
     }
 
     pub(crate) fn add_operator(&mut self, name: Name, tls: Fingerprint, role: &OperatorRole) -> Applied {
+        self.check_operator_key(&name, tls)?;
         match self.operator_role(&name) {
             Ok(present) if present == *role && self.access.has_operator(&name, tls) => {
                 return Ok(Effects::default());
@@ -95,6 +96,7 @@ impl State {
         // The others replace their own keys too, which must not end the invitations of the group.
         let may_invite = self.operator_role(&name)? == OperatorRole::of_group(false)
             || !self.supports(Feature::OperatorRoles);
+        self.check_operator_key(&name, tls)?;
         let previous = self.access.operators.insert(name.clone(), tls);
         if previous != Some(tls) {
             self.retire_tls_keys(previous);
@@ -104,6 +106,26 @@ impl State {
             }
         }
         Ok(())
+    }
+
+    /// A certificate request can be used again. Its key must neither come back after a revocation, nor approve under a
+    /// second name while the first one is suspended.
+    fn check_operator_key(&self, name: &Name, tls: Fingerprint) -> Result<(), ManagementRejection> {
+        if !self.supports(Feature::SuspendedOperators) {
+            return Ok(());
+        }
+        let holder = if self.is_key_from_before_restore(name, tls) {
+            format!("the operator '{name}' before the restore")
+        } else if self.access.has_operator(name, tls) {
+            return Ok(());
+        } else if let Some((other, _)) = self.access.operators().find(|(_, key)| *key == tls) {
+            format!("the operator '{other}'")
+        } else if self.is_retired_tls_key(tls) {
+            "an operator or client that has lost it by a revocation".into()
+        } else {
+            return Ok(());
+        };
+        Err(ManagementRejection::KeyInUse(holder))
     }
 
     pub(crate) fn remove_operator(&mut self, name: Name) -> Result<(), Rejection> {

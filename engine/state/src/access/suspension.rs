@@ -1,10 +1,14 @@
-//! Whom a restored group refuses. Its state lacks the revocations that came after the backup, so no credential of that
-//! time counts until an operator has looked at it.
+//! The clients and operators that the group lists, but refuses for the time being.
 //!
-//! TLS keys are suspended, and not names. A key that an operator lists after the restore works at once.
+//! The state of a restored group lacks the revocations that came after the backup, so no credential of that time counts
+//! until an operator has looked at it. A restore suspends TLS keys, and not names: a key that an operator lists after it
+//! works at once.
+//!
+//! `operator suspend` suspends a name, because a thief could otherwise escape by replacing the stolen key. The operator
+//! stays in the approval rules, so a thief that suspends the other approvers needs as many approvals as before.
 
 use crate::{Rejection, State};
-use keyraft_core::domain::{ApplicationName, Fingerprint, Name, Principal};
+use keyraft_core::domain::{ApplicationName, Fingerprint, Name, OperatorRole, Principal};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,7 +62,42 @@ impl State {
 
     /// True if an operator may connect and approve with this TLS key.
     pub fn accepts_operator(&self, name: &Name, tls: Fingerprint) -> bool {
-        self.access.has_operator(name, tls) && self.suspension.operators.get(name) != Some(&tls)
+        self.access.has_operator(name, tls)
+            && !self.is_key_from_before_restore(name, tls)
+            && !self.is_suspended_operator(name)
+    }
+
+    pub(super) fn is_key_from_before_restore(&self, operator: &Name, tls: Fingerprint) -> bool {
+        self.suspension.operators.get(operator) == Some(&tls)
+    }
+
+    /// True between `operator suspend` and `operator resume`.
+    pub fn is_suspended_operator(&self, name: &Name) -> bool {
+        self.suspended_operators.contains(name)
+    }
+
+    /// All such operators, by name.
+    pub fn suspended_operators(&self) -> impl Iterator<Item = &Name> {
+        self.suspended_operators.iter()
+    }
+
+    /// Nobody knows which of the operator's requests and approvals were a thief's, so none returns with the operator.
+    /// Repeating this changes nothing, and so cannot end a request to resume it.
+    pub(crate) fn suspend_operator(&mut self, name: Name) -> Result<(), Rejection> {
+        let role = self.operator_role(&name)?;
+        if Arc::make_mut(&mut self.suspended_operators).insert(name.clone()) {
+            self.drop_approvals_of_suspended(&name);
+            if role == OperatorRole::of_group(false) {
+                self.invites.clear();
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn resume_operator(&mut self, name: &Name) -> Result<(), Rejection> {
+        self.operator_role(name)?;
+        Arc::make_mut(&mut self.suspended_operators).remove(name);
+        Ok(())
     }
 
     /// True if [`State::resume_clients`] would end a suspension.
@@ -97,9 +136,10 @@ impl State {
         Arc::make_mut(&mut self.suspension).applications.remove(name);
     }
 
-    /// The same for an operator.
+    /// Neither kind of suspension passes to a later operator with this name.
     pub(crate) fn forget_suspended_operator(&mut self, name: &Name) {
         Arc::make_mut(&mut self.suspension).operators.remove(name);
+        Arc::make_mut(&mut self.suspended_operators).remove(name);
     }
 }
 

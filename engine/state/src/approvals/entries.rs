@@ -60,7 +60,7 @@ impl State {
                         Some(A::ForceDelete(partition, vec![*object]))
                     }
                     O::Destroy(object, ..) => is_operator.then(|| A::Delete(partition, vec![*object])),
-                    O::Replace(object) | O::Restrict { object, .. } => {
+                    O::Replace(object) | O::Restrict { object, .. } | O::RestrictProtected { object, .. } => {
                         is_operator.then_some(A::Modify(partition, object.content.object))
                     }
                     O::Create { .. } | O::CreateRecorded { .. } | O::Restore { .. } | O::Value(_) => None,

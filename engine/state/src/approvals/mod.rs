@@ -18,7 +18,7 @@ use aws_lc_rs::signature::{
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     Approval, ApprovalChange, ApprovalId, ApprovalRequest, ApprovalRules, ApprovalStatus, ApprovalStep,
-    ClientId, Fingerprint, GuardedAction, Principal, RuleProgress,
+    ClientId, Fingerprint, GuardedAction, Name, Principal, RuleProgress,
 };
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_core::{codec, limits};
@@ -154,6 +154,10 @@ impl State {
         step: ApprovalStep,
         command: Option<ClientId>,
     ) -> Result<ApprovalId, Rejection> {
+        // The request may have been on its way during the suspension.
+        if self.suspended_operators().any(|name| Principal::of_operator(name) == requester) {
+            return Err(malformed("the requester is suspended"));
+        }
         self.check_possible(&step.action)?;
         let known = self.steps().find_map(|(id, open, known, progress)| {
             (open.request.requester == requester && *known == step && progress != Progress::Done)
@@ -199,6 +203,7 @@ impl State {
                 self.check_client(Some(&Principal::of_application(&name)))
             }
             A::ResumeClients(client) => copy.resume_clients(client),
+            A::ResumeOperator(name) => copy.resume_operator(&name),
             A::AddOperator(name, key, role) => copy.add_operator(name, key, &role).map(drop),
             A::ReplaceOperator(name, key) => copy.replace_operator_key(name, key),
             A::SetOperatorScope(name, scope) => copy.set_operator_scope(name, &scope),
@@ -287,6 +292,17 @@ impl State {
     /// For a new epoch: they may have run in the part of the history that is lost.
     pub(crate) fn drop_approval_requests(&mut self) {
         self.approvals_mut().open.clear();
+    }
+
+    /// Drops an operator's requests and approvals, and the requests that were to end an earlier suspension of it.
+    pub(crate) fn drop_approvals_of_suspended(&mut self, name: &Name) {
+        self.drop_requests_of(&Principal::of_operator(name));
+        let key = self.access.operators().find(|(listed, _)| *listed == name).map(|(_, key)| key);
+        let resume = GuardedAction::ResumeOperator(name.clone());
+        self.approvals_mut().open.retain(|_, open| {
+            open.signers.retain(|signer| Some(*signer) != key);
+            open.request.steps.iter().all(|step| step.action != resume)
+        });
     }
 
     /// The next holder of an operator's name must not inherit them.

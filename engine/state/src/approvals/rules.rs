@@ -29,6 +29,22 @@ impl State {
         !self.rules_for(action).is_empty() && !self.is_harmless(action)
     }
 
+    /// True if a rule names `approver`, and `operator` matters for what that rule guards. The approver of one partition
+    /// has no say about the operators of other partitions, unless it manages the whole group anyway.
+    pub fn oversees(&self, approver: &Name, operator: &Name) -> bool {
+        let manages_group = self.operator_role(approver) == Ok(OperatorRole::of_group(false));
+        let reaches = |partition| {
+            self.operator_role(operator)
+                .is_ok_and(|role| role.partitions().is_none_or(|own| own.contains(partition)))
+        };
+        let mut own =
+            self.approvals.rules.active.iter().filter(|(_, rule)| rule.operators.contains(approver));
+        own.any(|(scope, rule)| match scope {
+            RuleScope::Group => true,
+            RuleScope::Partition(name) => manages_group || rule.operators.contains(operator) || reaches(name),
+        })
+    }
+
     fn rule(&self, scope: &RuleScope) -> Option<Rule<'_>> {
         self.approvals.rules.active.get_key_value(scope)
     }
@@ -71,7 +87,7 @@ impl State {
                 .filter_map(|(partition, _)| self.rule_in(partition))
                 .collect(),
             A::ResumeClients(None) => all().collect(),
-            A::ReplaceOperator(name, _) | A::RemoveOperator(name) => {
+            A::ReplaceOperator(name, _) | A::RemoveOperator(name) | A::ResumeOperator(name) => {
                 of_group.chain(all().filter(|(_, rule)| rule.operators.contains(name))).collect()
             }
             A::SetRule(scope, _) if self.rule(scope).is_some() => {
@@ -104,6 +120,7 @@ impl State {
                 self.access.has_operator(name, *key)
             }
             A::ResumeClients(client) => !self.has_suspended(client.as_ref()),
+            A::ResumeOperator(name) => !self.is_suspended_operator(name),
             A::RemoveMember(member) => self.member(*member).is_none(),
             A::AcceptTokens(names) => names.is_subset(&self.lock.accepted_names),
             A::LoginByCertificate(name) => {

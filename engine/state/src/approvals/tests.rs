@@ -327,3 +327,26 @@ fn key_from_before_a_restore_approves_nothing() {
     assert_eq!(refused, Err(ApprovalRejection::NotAnApprover(request.id).into()));
     assert!(it.manage(M::ResumeClients(None)).is_err());
 }
+
+#[test]
+fn request_that_arrives_after_its_requester_was_suspended_is_refused() {
+    let mut it = Fixture::new(RuleScope::Group);
+    it.state.feature_level = Feature::SuspendedOperators.level();
+    let resume = GuardedAction::ResumeOperator(name("eve"));
+    it.manage(M::SuspendOperator(name("eve"))).expect("needs no approval");
+    it.try_begin("eve", INVITE, None).expect_err("is suspended");
+    let request = it.begin(resume.clone()).request;
+    it.change(ApprovalChange::Approve(request.id, it.sign("eve", &request))).expect_err("is suspended");
+    it.manage(M::SuspendOperator(name("eve"))).expect("changes nothing");
+    assert_eq!(it.approve(resume.clone(), "ann bob").request.id, request.id);
+
+    // A second approved request does not end a later suspension.
+    let spare = it.try_begin("ann", resume.clone(), None).expect("opens").request;
+    for who in ["ann", "bob"] {
+        it.change(ApprovalChange::Approve(spare.id, it.sign(who, &spare))).expect("approves");
+    }
+    it.manage(M::ResumeOperator(name("eve"))).expect("is approved");
+    it.manage(M::SuspendOperator(name("eve"))).expect("needs no approval");
+    assert!(!it.try_begin("ann", resume, None).expect("opens").is_approved());
+    it.manage(M::ResumeOperator(name("eve"))).expect_err("is not approved");
+}

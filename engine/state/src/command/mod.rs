@@ -342,6 +342,13 @@ pub enum ObjectChange {
         /// True if they are protected.
         protected: bool,
     },
+    /// Like Restrict, for a protected key that an operator makes unextractable.
+    RestrictProtected {
+        /// The new version.
+        object: NewObject,
+        /// True if it is locked, and the last one was not.
+        locks: bool,
+    },
 }
 
 /// How a deletion was requested. The order of the variants is the log format.

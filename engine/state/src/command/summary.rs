@@ -53,7 +53,10 @@ impl fmt::Display for Command {
             Self::ChangePin { role, .. } => write!(f, "{entry} {role}"),
             Self::ChangeObjects {
                 request,
-                change: ObjectChange::Replace(object) | ObjectChange::Restrict { object, .. },
+                change:
+                    ObjectChange::Replace(object)
+                    | ObjectChange::Restrict { object, .. }
+                    | ObjectChange::RestrictProtected { object, .. },
                 ..
             } => {
                 write!(f, "Replace {} {}", request.id, object.content)

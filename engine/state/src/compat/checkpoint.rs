@@ -23,6 +23,7 @@ struct NewerParts {
     history: History,
     admissions: crate::access::admissions::Admissions,
     suspension: std::sync::Arc<crate::access::suspension::Suspension>,
+    suspended_operators: std::sync::Arc<std::collections::BTreeSet<keyraft_core::domain::Name>>,
     former_members: std::sync::Arc<crate::members::restore::FormerMembers>,
     approvals: std::sync::Arc<crate::approvals::Approvals>,
     operator_limits: crate::access::operators::OperatorLimits,
@@ -42,7 +43,7 @@ keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
-    15 => admissions, 16 => key_uses
+    15 => admissions, 16 => key_uses, 17 => suspended_operators
 });
 
 impl NewerParts {
@@ -51,6 +52,7 @@ impl NewerParts {
             history: state.history.clone(),
             admissions: state.admissions.clone(),
             suspension: state.suspension.clone(),
+            suspended_operators: state.suspended_operators.clone(),
             former_members: state.former_members.clone(),
             approvals: state.approvals.clone(),
             operator_limits: state.operator_limits.clone(),
@@ -73,6 +75,7 @@ impl NewerParts {
             history: state.history,
             admissions: state.admissions,
             suspension: state.suspension,
+            suspended_operators: state.suspended_operators,
             former_members: state.former_members,
             approvals: state.approvals,
             operator_limits: state.operator_limits,
@@ -116,7 +119,7 @@ macro_rules! released_parts {
 released_parts! {
     State {
         feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _, recovery: _, recorded_uses: _,
-        suspension: _, former_members: _, admissions: _,
+        suspension: _, suspended_operators: _, former_members: _, admissions: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         approvals: _, operator_limits: _, tombstones: _, finality: _, key_uses: _,

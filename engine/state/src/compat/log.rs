@@ -190,6 +190,7 @@ impl ObjectChange {
             Create { objects, .. } => batch_or(Partitions, objects),
             Replace(_) | Remove { .. } | Restore { .. } => Partitions,
             Restrict { .. } => Erasure,
+            ObjectChange::RestrictProtected { .. } => ProtectedRestrictions,
             ObjectChange::Destroy(..) => Tombstones,
             ObjectChange::CreateRecorded { .. } => Feature::Auditing,
             ObjectChange::Value(_) => Values,

@@ -65,7 +65,10 @@ impl State {
         let mut found: Vec<_> = members.map(Permission::Member).collect();
         let clients = group.applications.all().filter(|(name, tls)| !self.applications.has(name, *tls));
         found.extend(clients.map(|(name, _)| Permission::Client(name.clone())));
-        let operators = group.access.operators().filter(|(name, tls)| !self.access.has_operator(name, *tls));
+        let operators = group.access.operators().filter(|(name, tls)| {
+            !self.access.has_operator(name, *tls)
+                || self.is_suspended_operator(name) && !group.is_suspended_operator(name)
+        });
         found.extend(operators.map(|(name, _)| Permission::Operator(name.clone())));
 
         let mut clients =

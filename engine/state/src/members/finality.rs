@@ -117,7 +117,8 @@ impl State {
                 let object = match change {
                     ObjectChange::Remove { objects, .. } => *objects.first()?,
                     ObjectChange::Destroy(object, ..) => *object,
-                    ObjectChange::Restrict { object, .. } => {
+                    ObjectChange::Restrict { object, .. }
+                    | ObjectChange::RestrictProtected { object, .. } => {
                         return Some(Revocation::Restriction(object.content.object));
                     }
                     _ => return None,
@@ -164,6 +165,7 @@ impl State {
             | C::Certify(client, _, Certification::ReplaceClient { keep_old: false })
             | C::Client(client, ClientChange::Renew(_, None)) => Revocation::Credential(client.clone()),
             C::RemoveOperator(name)
+            | C::SuspendOperator(name)
             | C::SetOperatorScope(name, _)
             | C::Certify(name, _, Certification::ReplaceOperator) => Revocation::Operator(name.clone()),
             _ => return None,

@@ -63,14 +63,37 @@ impl State {
         object: NewObject,
         locks: bool,
     ) -> Applied {
-        let (index, id) = (self.applied, object.content.object);
-        let effects = self.replace_object(index, request, author, object)?;
+        let id = object.content.object;
+        let effects = self.replace_object(self.applied, request, author, object)?;
+        self.record_restriction(id, locks);
+        Ok(effects)
+    }
+
+    /// Only the primary can see that the new version differs in nothing else than being unextractable.
+    pub(crate) fn restrict_protected_object(
+        &mut self,
+        request: &RequestContext,
+        author: &Author,
+        object: NewObject,
+        locks: bool,
+    ) -> Applied {
+        let id = object.content.object;
+        self.check_next_version(request, author, &object)?;
+        if !author.who.is_operator() {
+            self.check_unprotected(author.partition, id)?;
+        }
+        let effects = self.store_next_version(self.applied, request, author, object)?;
+        self.record_restriction(id, locks);
+        Ok(effects)
+    }
+
+    fn record_restriction(&mut self, id: ObjectId, locks: bool) {
+        let index = self.applied;
         self.erasure.restricted = index;
         if locks {
             self.erasure.locked = index;
             self.erasure.keys.insert(id, index);
         }
-        Ok(effects)
     }
 
     pub(crate) fn record_erasure(&mut self, member: MemberId, up_to: LogIndex) -> Result<(), Rejection> {

@@ -171,13 +171,32 @@ impl State {
         author: &Author,
         new: NewObject,
     ) -> Applied {
-        self.check_quotas(author, std::slice::from_ref(&new))?;
+        self.check_next_version(request, author, &new)?;
+        self.check_unprotected(author.partition, new.content.object)?;
+        self.store_next_version(index, request, author, new)
+    }
+
+    fn check_next_version(
+        &self,
+        request: &RequestContext,
+        author: &Author,
+        new: &NewObject,
+    ) -> Result<(), Rejection> {
+        self.check_quotas(author, std::slice::from_ref(new))?;
+        check_ids(request, std::iter::once(new.content.object), 1)?;
+        check_envelope(&new.envelope)?;
+        self.check_writable(new.content.generation)
+    }
+
+    fn store_next_version(
+        &mut self,
+        index: LogIndex,
+        request: &RequestContext,
+        author: &Author,
+        new: NewObject,
+    ) -> Applied {
         let NewObject { content, class, envelope, owner, .. } = new;
         let id = content.object;
-        check_ids(request, std::iter::once(id), 1)?;
-        check_envelope(&envelope)?;
-        self.check_writable(content.generation)?;
-        self.check_unprotected(author.partition, id)?;
         let exists = self.content_in(author.partition, id).is_some();
         let Some(object) = self.objects.get_mut(&id).filter(|_| exists) else {
             return Err(Rejection::NoSuchObject(id));

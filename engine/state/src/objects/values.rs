@@ -264,7 +264,9 @@ impl State {
                 ObjectChange::Create { .. }
                 | ObjectChange::CreateRecorded { .. }
                 | ObjectChange::Restore { .. } => Vec::new(),
-                ObjectChange::Replace(object) | ObjectChange::Restrict { object, .. } => {
+                ObjectChange::Replace(object)
+                | ObjectChange::Restrict { object, .. }
+                | ObjectChange::RestrictProtected { object, .. } => {
                     vec![object.content.object]
                 }
                 ObjectChange::Remove { objects, .. } => objects.clone(),

@@ -47,6 +47,7 @@ fn scripts_pass_and_have_every_operation() {
         "members of a locked group replaced by peers",
         "commands that were approved",
         "approvals that were used later",
+        "approvals of a suspended operator refused",
         "undecided changes",
         "uses by the user",
         "conflicts named",

@@ -27,7 +27,15 @@ pub(crate) fn read_request(path: &Path, password: Option<&Path>) -> Result<(Vec<
     read("--csr", path, password, only_request)
 }
 
-/// The same of a file that was read.
+/// The certificate request (DER) itself.
+pub(crate) fn read_signed_request(path: &Path) -> Result<Vec<u8>> {
+    read("--csr", path, None, |file| {
+        let request = file.requests.first().cloned().unwrap_or_default();
+        only_request(file).map(|_| request)
+    })
+}
+
+/// [`read_request`] for a file that was read.
 pub(crate) fn only_request(file: KeyFile) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
     let [request] = &file.requests[..] else {
         let what = format!("the file has {} certificate requests, and needs one", file.requests.len());

@@ -115,11 +115,14 @@ pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
         view.text = format!("{}\n{}", view.text, backup.text);
         view = view.with(LastBackup { backup: backup.json });
     }
-    Ok(view.with(Suspended { suspended_clients: output::names(group.suspended_clients.iter()) }))
+    Ok(view.with(Suspended {
+        suspended_clients: output::names(group.suspended_clients.iter()),
+        suspended_operators: group.suspended_operators.clone(),
+    }))
 }
 
 fields! {
-    struct Suspended { suspended_clients: Vec<String> }
+    struct Suspended { suspended_clients: Vec<String>, suspended_operators: Vec<Name> }
     struct LastBackup { backup: serde_json::Value }
     struct Watched { time: String }
 }

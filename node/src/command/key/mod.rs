@@ -17,6 +17,7 @@ mod move_key; // `key move`
 pub(crate) mod operations; // what the uses of a key share
 mod protection; // `key protect` and `key unprotect`
 mod release; // `key release`
+mod restrict; // `key restrict`
 pub(crate) mod selection; // which objects belong to one key (pure)
 mod show; // `key show`
 mod signature; // `key sign` and `key verify`
@@ -50,6 +51,7 @@ commands! {
         Lock(lock::KeysToLock),
         Protect(protection::KeyProtect),
         Unprotect(protection::KeyUnprotect),
+        Restrict(restrict::KeyRestrict),
         Move(move_key::KeyMove),
         Copy(copy::KeyCopy),
         Release(release::KeyRelease),

@@ -1,6 +1,7 @@
 //! Commands that need the approval of several operators.
 
 use super::audit::wait_for_record;
+use super::stolen_operators::shell;
 use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit::{self, Done, NeedsApproval, NotFound, Refused};
 use keyraft_tests::TokenKind::Embedded;
@@ -10,7 +11,7 @@ use keyraft_tests::rotation::wait_for_rotation;
 use keyraft_tests::{Group, backups, eventually};
 use serde_json::{Value, json};
 
-const RULE: &str = "approval set --required 2 --approvers ann,bob,eve";
+pub(super) const RULE: &str = "approval set --required 2 --approvers ann,bob,eve";
 const SIGN: &str = "key sign root --partition ca --in domain-secret --out root.sig";
 
 pub async fn run_all(group: &Group, prefix: &str, lines: &str, exit: Exit) {
@@ -19,7 +20,7 @@ pub async fn run_all(group: &Group, prefix: &str, lines: &str, exit: Exit) {
     }
 }
 
-async fn form(members: usize) -> Group {
+pub(super) async fn form(members: usize) -> Group {
     let group = Group::form_recoverable(&vec![Embedded; members]).await;
     let lines = "partition create ca --keep-deleted 1d
         key create ec:p256 --label root --partition ca --protect
@@ -31,17 +32,17 @@ async fn form(members: usize) -> Group {
 }
 
 /// Runs a command that has to wait, and returns its request.
-async fn ask(group: &Group, line: &str) -> Value {
+pub(super) async fn ask(group: &Group, line: &str) -> Value {
     let output = group.run(0, &Vec::from_iter(line.split(' ').chain(["--json"]))).await;
     assert_eq!(output.code, i32::from(NeedsApproval.code()), "{line}: {}", output.text());
     serde_json::from_str(&output.stdout).expect(line)
 }
 
-async fn approve(group: &Group, who: &str, request: &Value) -> Value {
+pub(super) async fn approve(group: &Group, who: &str, request: &Value) -> Value {
     run_json(group, &format!("--operator {who} approval approve {}", request["request"])).await
 }
 
-async fn run_approved(group: &Group, line: &str, shown: &str) {
+pub(super) async fn run_approved(group: &Group, line: &str, shown: &str) {
     let request = ask(group, line).await;
     assert!(request["steps"].to_string().contains(shown), "{line}: {request}");
     assert_eq!(approve(group, "bob", &request).await["approved"], false, "{line}");
@@ -246,7 +247,12 @@ async fn how_to_runs_as_it_is_written() {
     let page: Vec<_> = include_str!("../../../../docs/how-to/approvals.md").split("```").collect();
     for pair in page.chunks_exact(2) {
         let exit = if pair[0].contains("exits with 16") { NeedsApproval } else { Done };
-        run_all(&group, "", pair[1].trim_start_matches("sh").replace("keyraft ", "").trim(), exit).await;
+        for line in pair[1].trim_start_matches("sh").trim().lines().map(str::trim) {
+            match line.strip_prefix("keyraft ") {
+                Some(command) => drop(run(&group, 0, command, exit).await),
+                None => drop(shell(&group, line)),
+            }
+        }
     }
     let list = run_json(&group, "approval list").await;
     assert_eq!(json!([list["rules"][0]["approvers"], list["requests"]]), json!([["ann", "eve"], []]));

@@ -10,5 +10,7 @@ mod limits; // quotas, and attacks on logins
 mod management; // host configurations, operators and `settings push`
 mod operator_roles; // operators of some partitions, or for backups
 mod partition_table; // every request against every role
+mod restrictions; // `key restrict`
 mod secrets; // no plaintext keys
+mod stolen_operators; // suspensions, and keys that only their operators hold
 mod store_attacks; // altered and rolled back stores

@@ -58,10 +58,13 @@ pub enum GuardedAction {
     SetRecoveryKeys(BTreeSet<Fingerprint>),
     /// Resumes a client after a restore, or with None all clients.
     ResumeClients(Option<Principal>),
+    /// Ends the suspension of an operator.
+    ResumeOperator(Name),
 }
 
 impl GuardedAction {
-    /// None for a change that never needs approval. Taking access from a client is one, because it may be urgent.
+    /// None for a change that never needs approval. Taking access from a client and suspending an operator are such
+    /// changes, because they may be urgent.
     pub fn of_change(change: &ManagementChange) -> Option<Self> {
         use ManagementChange as M;
         Some(match change.clone() {
@@ -79,6 +82,7 @@ impl GuardedAction {
             M::SetOperatorScope(name, scope) => Self::SetOperatorScope(name, scope),
             M::SetApprovalRule(scope, rule) => Self::SetRule(scope, rule),
             M::ResumeClients(client) => Self::ResumeClients(client),
+            M::ResumeOperator(name) => Self::ResumeOperator(name),
             M::Client(_, ClientChange::SetKeys(KeyDefaults::Protected) | ClientChange::Connected(_))
             | M::SetLogin { method: LoginMethod::Pin, .. }
             | M::CreateHostConfig { .. }
@@ -90,6 +94,7 @@ impl GuardedAction {
             | M::SetQuotas { .. }
             | M::ResetQuotas(_)
             | M::ForgetMember(_)
+            | M::SuspendOperator(_)
             | M::RevokeOldKeys(_) => return None,
         })
     }

@@ -60,6 +60,7 @@ impl fmt::Display for GuardedAction {
             }
             Self::ReplaceOperator(name, key) => write!(f, "give the operator '{name}' the TLS key {key}"),
             Self::SetOperatorScope(name, scope) => write!(f, "give the operator '{name}' access to {scope}"),
+            Self::ResumeOperator(name) => write!(f, "resume the suspended operator '{name}'"),
             Self::RemoveOperator(name) => write!(f, "remove the operator '{name}'"),
             Self::Invite(seconds, role) => write!(
                 f,

@@ -82,6 +82,10 @@ pub enum ManagementChange {
     DeclareMachine(MemberId, crate::domain::MachineState),
     /// Ends the suspension with which a restore has left a client, or with None all clients.
     ResumeClients(Option<Principal>),
+    /// Refuses an operator until it is resumed, whichever TLS key it gets meanwhile.
+    SuspendOperator(Name),
+    /// Ends that.
+    ResumeOperator(Name),
 }
 
 /// What a new TLS key is for. The order of the variants is the log format.
@@ -140,6 +144,8 @@ impl ManagementChange {
             Self::Client(_, change) => change.label(),
             Self::RevokeOldKeys(_) => "client set --revoke-old-keys",
             Self::ResumeClients(_) => "client resume",
+            Self::SuspendOperator(_) => "operator suspend",
+            Self::ResumeOperator(_) => "operator resume",
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the status says after a restore. Pure.
+//! What the status says after a restore, and about suspended operators. Pure.
 
 use super::finding::{Cause, Finding};
 use super::printable;
@@ -25,7 +25,14 @@ pub(super) fn notes(status: &GroupStatus, risks: &Risks) -> Vec<String> {
              everything: run 'keyraft approval set' or 'keyraft approval reset'"
         )
     });
-    later.map(|other| printable(&other.to_string())).chain(suspended_clients(status)).chain(rules).collect()
+    let operators = status.suspended_operators.iter().map(|name| {
+        format!(
+            "the operator '{name}' is suspended: run 'keyraft operator remove {name}', or 'keyraft operator resume \
+             {name}' once only its owner has its key"
+        )
+    });
+    let later = later.map(|other| printable(&other.to_string()));
+    later.chain(suspended_clients(status)).chain(operators).chain(rules).collect()
 }
 
 fn suspended_clients(status: &GroupStatus) -> Option<String> {

@@ -224,6 +224,9 @@ impl Creation<'_> {
                 row.object
             ));
         }
+        if self.traits.protect {
+            self.warnings.extend(super::restrict::extractable_warnings(&rows));
+        }
         let is_protected =
             |object| protected.contains(&object) || self.traits.protect && new.contains(&object);
         let mut view =

@@ -56,6 +56,9 @@ pub(super) async fn run(
     progress.finish_and_clear();
     libp11::warn(&objects, &rows).await;
     warnings.extend(rows.iter().flat_map(|row| row.warnings.clone()));
+    if import.traits.protect {
+        warnings.extend(super::restrict::extractable_warnings(&rows));
+    }
     // The objects exist, so their list must be printed whatever fails now.
     match check_partition(&objects, &rows, import.traits.protect).await {
         Ok(found) => warnings.extend(found),

@@ -223,6 +223,8 @@ fn changes() -> Vec<(C, Row)> {
         C::DeleteHostConfig(_) => [(C::DeleteHostConfig(new()), MANAGES)];
         C::BindClient { .. } => [(C::BindClient { client: none(), host_config: None }, TRIES)];
         C::RemoveOperator(_) => [(C::RemoveOperator(none()), TRIES)];
+        C::SuspendOperator(_) => [(C::SuspendOperator(none()), TRIES)];
+        C::ResumeOperator(_) => [(C::ResumeOperator(none()), TRIES)];
         C::SetOperatorScope(..) => [(C::SetOperatorScope(none(), OperatorScope::Group), TRIES)];
         C::SetApprovalRule(..) => [(C::SetApprovalRule(RuleScope::Group, None), MANAGES)];
         C::SetLogin { .. } => [(C::SetLogin { client: none(), method: LoginMethod::Certificate }, TRIES)];

@@ -1,0 +1,175 @@
+//! The suspension of operators, and operators that create their own keys.
+
+use super::approvals::{RULE, approve, ask, form, run_all, run_approved};
+use super::audit::wait_for_record;
+use keyraft_engine::audit::Outcome;
+use keyraft_node::exit::Exit::{Done, NotFinal, NotFound, Refused, Usage};
+use keyraft_tests::Group;
+use keyraft_tests::clients::{check_success, finish};
+use keyraft_tests::commands::{run, run_json};
+use serde_json::{Value, json};
+use std::process::Command;
+
+const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
+
+/// Runs a script in the group's directory, and returns its output.
+pub(super) fn shell(group: &Group, script: &str) -> String {
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]).current_dir(group.path(""));
+    finish(command).and_then(check_success).expect(script).stdout
+}
+
+/// Writes FOLDER/key.pem and FOLDER.csr.
+fn request(group: &Group, folder: &str, options: &str) {
+    let files = format!("-keyout {folder}/key.pem -out {folder}.csr");
+    shell(group, &format!("mkdir {folder}; openssl req -new {options} -nodes -subj /CN=any {files}"));
+}
+
+async fn assert_suspended(group: &Group, folder: &str, line: &str) {
+    let refusal = run(group, 0, &format!("--operator {folder} {line}"), Refused).await;
+    assert!(refusal.contains("is suspended") && refusal.contains("keyraft operator resume"), "{refusal}");
+}
+
+async fn suspended(group: &Group) -> Value {
+    run_json(group, "status").await["suspended_operators"].take()
+}
+
+async fn run_with_recovery_key(group: &Group, line: &str) {
+    let request = ask(group, line).await["request"].take();
+    run_json(group, &format!("approval approve {request} --recovery-key recovery.key")).await;
+    run_json(group, line).await;
+}
+
+#[tokio::test]
+async fn one_approver_suspends_an_operator_with_its_requests_and_approvals() {
+    let mut group = form(1).await;
+    run_all(&group, "", &format!("operator add joe --out joe\n{RULE}"), Done).await;
+    let options = keyraft::ConnectOptions::new().operator(group.path("ann")).expect("reads the folder");
+    let connected = keyraft::Group::connect_with(options).expect("connects");
+    connected.keys().await.expect("is not suspended yet");
+    let own = ask(&group, "--operator ann key unprotect root --partition ca").await;
+    let other = ask(&group, "invite").await;
+    for (who, request) in [("ann", &own), ("bob", &own), ("ann", &other), ("bob", &other)] {
+        approve(&group, who, request).await;
+    }
+    assert!(run(&group, 0, "--operator joe operator suspend ann", Refused).await.contains("no approver"));
+    run(&group, 0, "operator suspend nobody", NotFound).await;
+
+    // One approver is read-only, and the other is limited to a partition.
+    run_all(&group, "--operator ", "eve operator suspend ann\nbob operator suspend ann", Done).await;
+    wait_for_record(&group, "operator:eve", "operator suspend", Outcome::Ok).await;
+    connected.keys().await.expect_err("has lost its connection");
+    group.stop(0).await;
+    group.start(0).await;
+    for line in ["status", "key list", "operator suspend bob", "operator add ann --replace --out ann-2"] {
+        assert_suspended(&group, "ann", line).await;
+    }
+    assert_eq!(suspended(&group).await, json!(["ann"]));
+    assert_eq!(run_json(&group, "operator list").await["operators"][0]["suspended"], true);
+    run(&group, 0, &format!("approval show {}", own["request"]), NotFound).await;
+    assert_eq!(ask(&group, "invite").await["request"], other["request"]);
+    run_json(&group, &format!("approval cancel {}", other["request"])).await;
+
+    run_approved(&group, "operator add ann --replace --out ann-3", "the TLS key").await;
+    assert_suspended(&group, "ann-3", "status").await;
+    run_approved(&group, "--operator eve operator resume ann", "resume the suspended operator 'ann'").await;
+    run_all(&group, "", "--operator ann-3 key list\noperator resume ann", Done).await;
+    run(&group, 0, "--operator ann key list", Refused).await;
+}
+
+#[tokio::test]
+async fn thief_that_suspends_the_other_approvers_gains_nothing() {
+    let group = form(1).await;
+    run_json(&group, RULE).await;
+    let earlier = ask(&group, "invite").await;
+    approve(&group, "bob", &earlier).await;
+    run_all(&group, "--operator ann operator suspend ", "bob\neve", Done).await;
+    for line in ["key delete root --partition ca --force", "operator remove bob", "approval reset"] {
+        let line = format!("--operator ann {line}");
+        assert_eq!(approve(&group, "ann", &ask(&group, &line).await).await["approved"], false);
+        ask(&group, &line).await;
+    }
+    run_json(&group, "operator suspend ann").await;
+    for line in ["operator resume bob", "operator resume eve"] {
+        run_with_recovery_key(&group, line).await;
+    }
+    assert_eq!(approve(&group, "eve", &earlier).await["approved"], false, "an approval has come back");
+    run_json(&group, &format!("approval cancel {}", earlier["request"])).await;
+    run_approved(&group, "operator remove ann", "'ann'").await;
+    run_approved(&group, "operator add ann --out ann-2", "'ann'").await;
+    assert_eq!(suspended(&group).await, json!([]));
+}
+
+#[tokio::test]
+async fn approver_of_a_partition_suspends_only_the_operators_that_reach_it() {
+    let group = form(1).await;
+    let lines = "operator add web --out web --partition default
+        operator add joe --out joe
+        approval set --required 2 --approvers bob,eve --partition ca
+        --operator bob operator suspend joe
+        --operator ann operator suspend ann";
+    run_all(&group, "", lines, Done).await;
+    run(&group, 0, "--operator bob operator suspend web", Refused).await;
+    assert_eq!(suspended(&group).await, json!(["ann", "joe"]));
+}
+
+#[tokio::test]
+async fn suspension_says_whether_it_is_final_also_in_the_library() {
+    let mut group = form(3).await;
+    let options = keyraft::ConnectOptions::new().operator(group.path("ann")).expect("reads the folder");
+    let admin = keyraft::Group::connect_with(options).expect("connects").admin();
+    run(&group, 0, "--operator eve operator suspend bob", Refused).await;
+    admin.suspend_operator("bob").await.expect("is final");
+    assert_eq!(admin.suspended_operators().await.expect("lists"), ["bob"]);
+    assert_suspended(&group, "bob", "key list --partition ca").await;
+    admin.resume_operator("bob").await.expect("needs no approval without a rule");
+    run_json(&group, "--operator bob key list --partition ca").await;
+    group.kill(2);
+    run(&group, 0, "operator suspend eve", NotFinal).await;
+    assert!(admin.suspend_operator("bob").await.is_err_and(|error| error.to_string().contains("final")));
+    assert_eq!(admin.suspended_operators().await.expect("lists"), ["bob", "eve"]);
+}
+
+#[tokio::test]
+async fn operator_is_added_by_its_certificate_request() {
+    let group = form(1).await;
+    request(
+        &group,
+        "joe",
+        &format!("{P256} -sha384 -addext nsComment=mine -addext basicConstraints=CA:TRUE"),
+    );
+    let added = run_json(&group, "operator add joe --csr joe.csr --out public --read-only").await;
+    let digest = shell(&group, "openssl pkey -in joe/key.pem -pubout -outform DER | sha256sum");
+    assert_eq!(added["key"], digest[..64]);
+    assert_eq!(shell(&group, "ls public; cp public/* joe"), "authority.pem\ncertificate.pem\nmembers.txt\n");
+    run_all(
+        &group,
+        "",
+        "--operator joe status\noperator add joe --csr joe.csr --out public --read-only",
+        Done,
+    )
+    .await;
+    run(&group, 0, "--operator joe invite", Refused).await;
+
+    for (folder, options) in [("rsa", "-newkey rsa:2048"), ("p384", &P256.replace("256", "384"))] {
+        request(&group, folder, options);
+        let refusal = run(&group, 0, &format!("operator add x --csr {folder}.csr --out x"), Usage).await;
+        assert!(refusal.contains("not on the curve P-256"), "{refusal}");
+    }
+    run(&group, 0, "operator add x --csr joe/certificate.pem --out x", Usage).await;
+    assert!(run(&group, 0, "operator add x --csr joe.csr --out x", Refused).await.contains("operator 'joe'"));
+
+    run_json(&group, RULE).await;
+    let sec1 =
+        "mkdir joe-2; openssl ecparam -name prime256v1 -genkey -out joe-2/key.pem; chmod 600 joe-2/key.pem
+        openssl req -new -key joe-2/key.pem -subj /CN=joe -outform DER -out joe-2.csr";
+    shell(&group, sec1);
+    let foreign = group
+        .run(0, &Vec::from_iter("operator add joe --replace --csr joe-2.csr --out ann".split(' ')))
+        .await;
+    assert!(foreign.code != 0 && foreign.text().contains("already exists"), "{}", foreign.text());
+    run_approved(&group, "operator add joe --replace --csr joe-2.csr --out joe-2", "the TLS key").await;
+    run_json(&group, "--operator joe-2 status").await;
+    let revoked = run(&group, 0, "operator add joe --replace --csr joe.csr --out joe", Refused).await;
+    assert!(revoked.contains("revocation"), "{revoked}");
+}
