@@ -12,7 +12,7 @@ use crate::ttlv::{Item, Value};
 use crate::{Tag, certificate_names, destroyed};
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_client::objects::pair;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass, ObjectId};
+use keyraft_core::domain::ObjectId;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use std::collections::BTreeSet;
@@ -130,31 +130,13 @@ impl Call<'_> {
 
     /// A stored link takes precedence.
     pub async fn link_within_pair(&self, key: &Object) -> Result<Option<Item>> {
-        const PUBLIC_KEY_LINK: u32 = 0x102;
-        const PRIVATE_KEY_LINK: u32 = 0x103;
-        let link_type =
-            if key.row.class == ObjectClass::PrivateKey { PUBLIC_KEY_LINK } else { PRIVATE_KEY_LINK };
-        if key
-            .stored
-            .all(Tag::LINK)
-            .any(|link| link.fields().contains(&Tag::LINK_TYPE.enumeration(link_type)))
-        {
-            return Ok(None);
-        }
+        let Some(link_type) = key.missing_pair_link() else { return Ok(None) };
         Ok(self.other_half(key).await?.map(|id| link(link_type, id)))
     }
 
-    /// The keys of a pair have the same CKA_PUBLIC_KEY_INFO, wherever they were created.
+    /// The other key of a pair.
     pub async fn other_half(&self, key: &Object) -> Result<Option<ObjectId>> {
-        let (other, public) = match (key.row.class, key.row.bytes(A::PUBLIC_KEY_INFO)) {
-            (ObjectClass::PrivateKey, Some(public)) => (ObjectClass::PublicKey, public),
-            (ObjectClass::PublicKey, Some(public)) => (ObjectClass::PrivateKey, public),
-            _ => return Ok(None),
-        };
-        let template = Attributes::from([
-            (A::CLASS, V::Number(other.number())),
-            (A::PUBLIC_KEY_INFO, V::Bytes(public.to_vec())),
-        ]);
+        let Some(template) = key.other_half_template() else { return Ok(None) };
         let half = match self.objects.find(&template, None).await?.0[..] {
             [] => None,
             [only] => Some(only),

@@ -9,6 +9,8 @@ use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue a
 use keyraft_policy::key_owner;
 use sha2::{Digest, Sha256};
 
+const SHA_256: u32 = 6;
+
 /// Adds the Digest to the record of an object whose secret value is about to be removed from an answer.
 pub fn add_digest(record: &mut AttributeRecord) {
     record.attributes.extend(Object::of_record(record).compute_digest().map(digest_attribute));
@@ -23,8 +25,12 @@ fn digest_attribute(digest: Item) -> (A, V) {
     (A::KMIP_DIGEST, V::Bytes(ttlv::encode(&[digest]).to_vec()))
 }
 
+/// What every Digest contains.
+pub(crate) fn any_digest() -> Item {
+    Tag::DIGEST.structure([Tag::HASHING_ALGORITHM.enumeration(SHA_256)])
+}
+
 fn digest_item(hash: &[u8], format: u32) -> Item {
-    const SHA_256: u32 = 6;
     let algorithm = Tag::HASHING_ALGORITHM.enumeration(SHA_256);
     Tag::DIGEST.structure([
         algorithm,

@@ -199,7 +199,7 @@ impl From<ApiError> for Failure {
             | CKR_ATTRIBUTE_READ_ONLY
             | CKR_FUNCTION_REJECTED => Reason::PermissionDenied,
             CKR_KEY_UNEXTRACTABLE => Reason::NotExtractable,
-            CKR_CURVE_NOT_SUPPORTED => Reason::FeatureNotSupported,
+            CKR_CURVE_NOT_SUPPORTED | CKR_FUNCTION_NOT_SUPPORTED => Reason::FeatureNotSupported,
             CKR_ARGUMENTS_BAD
             | CKR_ATTRIBUTE_TYPE_INVALID
             | CKR_ATTRIBUTE_VALUE_INVALID

@@ -19,6 +19,8 @@ mod edit; // changes of attributes (pure)
 mod failure; // result reasons
 mod fields; // reads the fields of a structure (pure)
 mod hash; // hash functions by their KMIP numbers (pure)
+mod index_entry; // what a member's index keeps of the attributes (pure)
+mod index_search; // answers Locate from that index
 mod key_block; // the values of objects (pure)
 mod key_material; // the formats of keys (pure)
 mod mac_ops; // MAC, MACVerify
@@ -45,6 +47,8 @@ mod wrapping; // wrapped keys in Get and Register
 
 pub use destroyed::tombstone;
 pub use digest::{add_digest, add_token_digest};
+pub use index_entry::{IndexEntry, Term};
+pub use index_search::{IndexedObjects, search_index};
 pub use object::is_unique_name;
 pub use operation::OPERATION_COUNT;
 pub use session::Session;

@@ -6,13 +6,16 @@ use crate::object_type::{OPAQUE_OBJECT, object_type};
 use crate::ttlv::{self, Item};
 use crate::{Tag, algorithm};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, KeyAlgorithm, KeyDefaults, KeyState,
-    ObjectClass, ObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyDefaults,
+    KeyState, ObjectClass, ObjectId,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_dates::Dates;
 use keyraft_protocol::ObjectRow;
 use zeroize::Zeroize;
+
+/// The types of the Link to the public key and to the private key.
+pub(crate) const PAIR_LINKS: [u32; 2] = [0x102, 0x103];
 
 /// An object with its readable attributes, whose secret parts are wiped on drop.
 pub(crate) struct Object {
@@ -112,6 +115,24 @@ impl Object {
 
     pub fn flag(&self, attribute: A) -> bool {
         self.row.attributes.get(&attribute) == Some(&V::Bool(true))
+    }
+
+    /// The type of the Link to the other key of its pair, unless it stores such a Link.
+    pub fn missing_pair_link(&self) -> Option<u32> {
+        let link_type = PAIR_LINKS[usize::from(self.row.class != ObjectClass::PrivateKey)];
+        let has_type = |link: &Item| link.fields().contains(&Tag::LINK_TYPE.enumeration(link_type));
+        (!self.stored.all(Tag::LINK).any(has_type)).then_some(link_type)
+    }
+
+    /// The keys of a pair have the same CKA_PUBLIC_KEY_INFO, wherever they were created. None for other objects.
+    pub fn other_half_template(&self) -> Option<Attributes> {
+        let other = match self.row.class {
+            ObjectClass::PrivateKey => ObjectClass::PublicKey,
+            ObjectClass::PublicKey => ObjectClass::PrivateKey,
+            _ => return None,
+        };
+        let public = V::Bytes(self.row.bytes(A::PUBLIC_KEY_INFO)?.to_vec());
+        Some([(A::CLASS, V::Number(other.number())), (A::PUBLIC_KEY_INFO, public)].into())
     }
 
     /// Its key type.

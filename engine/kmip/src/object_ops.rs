@@ -9,13 +9,13 @@ use crate::search::Search;
 use crate::ttlv::{Item, Value};
 use crate::{Tag, key_block, usage_limits, usage_mask};
 use keyraft_client::objects::Found;
-use keyraft_core::domain::{AttributeType as A, KeyState, ObjectId};
+use keyraft_core::domain::{AttributeType as A, KeyState};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
 use std::time::Duration;
 
 impl Call<'_> {
-    /// The slot's index finds objects by name and type. They are read to compare further attributes.
+    /// The member compares all attributes, so this is one call.
     pub async fn locate(&mut self) -> Result<Vec<Item>> {
         const ONLINE: i32 = 1;
         let payload = self.payload;
@@ -37,29 +37,20 @@ impl Call<'_> {
         }
         let offset = payload.optional(Tag::OFFSET_ITEMS, Item::count)?;
         let maximum = payload.optional(Tag::MAXIMUM_ITEMS, Item::count)?.unwrap_or(usize::MAX);
-        // Counting reads every object, which only clients that page or count wait for.
+        // Counting reads every match, which only clients that page or count wait for.
         let counts = self.version >= Version(1, 3) && (offset.is_some() || maximum == 0);
         let (offset, search) = (offset.unwrap_or(0), Search::read(payload)?);
-        let Found { objects: candidates, more, is_confirmed } =
-            self.objects.search(&search.template, None).await?;
-        if more {
-            let text =
-                format!("Locate compares at most {} objects: add a Name or Object Type", limits::FOUND_MAX);
+        let needed = if counts { usize::MAX } else { offset.saturating_add(maximum) };
+        let Found { objects: found, more, is_confirmed } = self.find_matches(&search, needed).await?;
+        // A search for only a Name and an Object Type stops at the oldest matches, and the others at the newest.
+        if more && (found.len() < needed || search.others.fields().is_empty()) {
+            let text = format!("Locate finds at most {} objects: add further attributes", limits::FOUND_MAX);
             return Err(Reason::ResponseTooLarge.because(text));
         }
+        let has_total = !more && (counts || self.version >= Version(1, 3) && maximum != usize::MAX);
+        let total = found.len().try_into().ok().filter(|_| has_total).map(|n| Tag::LOCATED_ITEMS.integer(n));
         // KMIP returns the newest first.
-        let (mut found, mut rest) = (Vec::new(), &candidates[..]);
-        while let [older @ .., id] = rest
-            && (counts || found.len() < offset.saturating_add(maximum))
-        {
-            found.extend(self.is_found(*id, &search).await?.then_some(*id));
-            rest = older;
-        }
-        let has_total = counts || self.version >= Version(1, 3) && maximum != usize::MAX;
-        let further = if has_total { self.count_if_cheap(rest, &search).await } else { None };
-        let total = further
-            .and_then(|further| Some(Tag::LOCATED_ITEMS.integer((found.len() + further).try_into().ok()?)));
-        let found: Vec<_> = found.into_iter().skip(offset).take(maximum).collect();
+        let found: Vec<_> = found.into_iter().rev().skip(offset).take(maximum).collect();
         // Clients take the result as complete, and ask no other server.
         if !is_confirmed && (found.is_empty() || !search.template.contains_key(&A::LABEL)) {
             let text = "no quorum of members is reachable, and this member may not know the newest objects";
@@ -72,31 +63,25 @@ impl Call<'_> {
             .collect())
     }
 
-    /// The count is optional, so it must neither delay the result for long nor make it fail.
-    async fn count_if_cheap(&self, candidates: &[ObjectId], search: &Search) -> Option<usize> {
-        if candidates.len() > limits::KMIP_COUNTED_READS_MAX && !search.others.fields().is_empty() {
-            return None;
+    /// During an upgrade, a member that does not serve can pass the search to one that cannot compare KMIP's attributes.
+    async fn find_matches(&self, search: &Search, needed: usize) -> Result<Found> {
+        match self.objects.search(&search.to_template(needed, self.now), None).await {
+            Err(failure) if failure.kind == FailureKind::Unsupported => {}
+            found => return Ok(found?),
         }
-        let mut count = 0;
-        for id in candidates {
-            count += usize::from(self.is_found(*id, search).await.ok()?);
+        let candidates = self.objects.search(&search.template, None).await?;
+        let mut objects = Vec::new();
+        for object in self.objects.read_all(&candidates.objects).await?.into_iter().map(Object::new) {
+            let mut attributes = object.attributes(self.now);
+            if search.others.get(Tag::LINK).is_some() {
+                attributes.extend(self.link_within_pair(&object).await?);
+            }
+            objects
+                .extend(search.matches(&Tag::ATTRIBUTES.structure(attributes))?.then_some(object.row.object));
         }
-        Some(count)
-    }
-
-    async fn is_found(&self, id: ObjectId, search: &Search) -> Result<bool> {
-        if search.others.fields().is_empty() {
-            return Ok(true);
-        }
-        let object = match self.read(id).await {
-            Err(failure) if failure.reason == Reason::ObjectNotFound => return Ok(false),
-            object => object?,
-        };
-        let mut attributes = object.attributes(self.now);
-        if search.others.get(Tag::LINK).is_some() {
-            attributes.extend(self.link_within_pair(&object).await?);
-        }
-        search.matches(&Tag::ATTRIBUTES.structure(attributes))
+        // These would be the oldest matches.
+        objects.retain(|_| !candidates.more);
+        Ok(Found { objects, ..candidates })
     }
 
     pub async fn get(&self) -> Result<Vec<Item>> {
@@ -241,7 +226,7 @@ mod tests {
     use crate::slot::Slot;
     use futures::FutureExt;
     use keyraft_client::objects::ObjectClient;
-    use keyraft_core::domain::{Attributes, ObjectClass};
+    use keyraft_core::domain::{Attributes, ObjectClass, ObjectId};
     use keyraft_protocol::ObjectRow;
 
     #[test]

@@ -3,15 +3,15 @@
 use crate::attributes;
 use crate::failure::{Reason, Result, unsupported};
 use crate::object::label;
-use crate::ttlv::{Item, Value};
+use crate::ttlv::{self, Item, Value};
 use crate::{Tag, attribute_table, object_type};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass};
 use keyraft_core::limits;
 
 pub(crate) struct Search {
-    /// What the slot's index compares.
+    /// The attributes that PKCS#11 has too.
     pub template: Attributes,
-    /// The attributes for which each object has to be read.
+    /// The attributes that only KMIP knows.
     pub others: Item,
 }
 
@@ -61,6 +61,36 @@ impl Search {
             }
         }
         Ok(Self { template, others: Tag::ATTRIBUTES.structure(others) })
+    }
+
+    /// The template for the slot, which may stop after the newest `needed` matches. `now` decides their State.
+    pub fn to_template(&self, needed: usize, now: i64) -> Attributes {
+        let mut template = self.template.clone();
+        if !self.others.fields().is_empty() {
+            let needed = Tag::MAXIMUM_ITEMS.integer(needed.try_into().unwrap_or(i32::MAX));
+            let items = [&[needed, Tag::TIME_STAMP.date(now)], self.others.fields()].concat();
+            template.insert(A::KMIP_SEARCH, V::Bytes(ttlv::encode(&items).to_vec()));
+        }
+        template
+    }
+
+    /// The reverse of [`Search::to_template`].
+    pub fn of_template(template: &Attributes) -> Result<(Self, usize, i64)> {
+        let mut template = template.clone();
+        let items = match template.remove(&A::KMIP_SEARCH) {
+            Some(V::Bytes(bytes)) => {
+                ttlv::decode(&bytes).map_err(|error| Reason::InvalidField.because(error))?
+            }
+            _ => Vec::new(),
+        };
+        let [needed, now, others @ ..] = &items[..] else {
+            return Err(Reason::InvalidField.because("the search is incomplete"));
+        };
+        Ok((
+            Self { template, others: Tag::ATTRIBUTES.structure(others.to_vec()) },
+            needed.count()?,
+            now.date()?,
+        ))
     }
 
     /// True if an object with these attributes is found. Fails if that depends on something that is not known of it.

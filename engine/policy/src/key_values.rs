@@ -84,26 +84,8 @@ impl ValueRequest {
     ) -> ApiResult<Vec<KeyRef>> {
         let mut released = Vec::new();
         for (key, record) in self.records(answer) {
-            let permitted = key_owner::check_caller(record, certificate, CKR_ACTION_PROHIBITED);
-            // A digest that is as good as the key comes from a Get, which is recorded.
-            let is_as_key = record.algorithm.is_some_and(|kind| kind.equals_its_digest(HmacHash::Sha256));
-            if permitted.is_ok() && self.purpose == Purpose::Unused && has_secret_value(record) && !is_as_key
-            {
-                add_digest(record);
-            }
-            if permitted.is_err() || self.purpose == Purpose::Unused {
-                remove_secret_value(record);
-            }
-            match permitted {
-                Err(refusal) if self.purpose == Purpose::Get => return Err(refusal),
-                // Programs such as Java cannot use a key whose attributes promise a value that they do not get.
-                Err(_) if !self.by_operator => {
-                    record
-                        .attributes
-                        .extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))]);
-                }
-                _ if self.purpose != Purpose::Import && has_secret_value(record) => released.push(key),
-                _ => {}
+            if self.withhold_in(record, certificate, add_digest)? {
+                released.push(key);
             }
         }
         // An object with an owner is no value, so these are never withheld.
@@ -113,6 +95,33 @@ impl ValueRequest {
             released.extend(values.disclosed().into_iter().map(KeyRef::Object));
         }
         Ok(released)
+    }
+
+    /// The same for one record. True if the caller learns a value from it.
+    fn withhold_in(
+        self,
+        record: &mut AttributeRecord,
+        certificate: Option<Fingerprint>,
+        add_digest: fn(&mut AttributeRecord),
+    ) -> ApiResult<bool> {
+        let permitted = key_owner::check_caller(record, certificate, CKR_ACTION_PROHIBITED);
+        // A digest that is as good as the key comes from a Get, which is recorded.
+        let is_as_key = record.algorithm.is_some_and(|kind| kind.equals_its_digest(HmacHash::Sha256));
+        if permitted.is_ok() && self.purpose == Purpose::Unused && has_secret_value(record) && !is_as_key {
+            add_digest(record);
+        }
+        if permitted.is_err() || self.purpose == Purpose::Unused {
+            remove_secret_value(record);
+        }
+        match permitted {
+            Err(refusal) if self.purpose == Purpose::Get => Err(refusal),
+            // Programs such as Java cannot use a key whose attributes promise a value that they do not get.
+            Err(_) if !self.by_operator => {
+                record.attributes.extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))]);
+                Ok(false)
+            }
+            _ => Ok(self.purpose != Purpose::Import && has_secret_value(record)),
+        }
     }
 
     /// Keeps the values from the caller, because they cannot be recorded. A change has happened, so it is answered
@@ -154,6 +163,18 @@ impl ValueRequest {
             | SlotAnswer::Resealed(_) => Vec::new(),
         }
     }
+}
+
+/// Makes a record what the KMIP port reads for a client with this certificate. A search that compared more would confirm
+/// a guess of another client's key.
+pub fn withhold_from_search(
+    record: &mut AttributeRecord,
+    certificate: Option<Fingerprint>,
+    add_digest: fn(&mut AttributeRecord),
+) {
+    let read = ValueRequest { purpose: Purpose::Unused, object: None, by_operator: false, is_change: false };
+    // Only a Get is refused.
+    let _ = read.withhold_in(record, certificate, add_digest);
 }
 
 /// True if a record contains the value of a secret or private key, or of a private data object: KMIP's Secret Data.

@@ -16,6 +16,7 @@ use super::{
     ApprovalCall, CreateMethod, KeyManagement, KmipAuthorityRequest, Persistence, SlotName, SlotRequest,
 };
 use keyraft_core::domain::{
+    AttributeType,
     Feature::{self, *},
     Fingerprint, HostConfigEdit, ManagementChange, PartitionId, ServingRole,
 };
@@ -366,6 +367,8 @@ fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
         R::Info | R::Login { .. } | R::Renew | R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => {
             Base
         }
+        // An earlier member would find nothing.
+        R::Find { template, .. } if template.contains_key(&AttributeType::KMIP_SEARCH) => KmipSearches,
         R::Find { .. } | R::Read(_) | R::ReadAhead { .. } | R::ReadValue(_) | R::SetAttributes { .. } => Base,
         R::Destroy { .. } | R::Use { .. } | R::Wrap { .. } | R::Random { .. } | R::Reseal { .. } => Base,
         R::Create { keep, by, .. } => match **by {
@@ -383,7 +386,7 @@ fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
         R::AwaitMembers => KeyUses,
     };
     let row = row(feature, Route::Here, request.in_doubt());
-    RequestInfo { works_during_upgrade: matches!(request, R::Partitions), ..row }
+    RequestInfo { works_during_upgrade: matches!(request, R::Partitions) || feature == KmipSearches, ..row }
         .needs_partitions_if(matches!(slot, SlotName::Partition(_)))
 }
 

@@ -111,26 +111,28 @@ impl Objects {
                 false
             }
         };
-        let private = permit.sees_private();
-        let page = self.cx.state.read(|state| {
-            let active = |id| state.content_in(permit.partition(), id).is_some();
-            self.index.search(template, private, after, limits::FOUND_MAX, active)
+        let (objects, more) = self.locate(template, permit).await?.unwrap_or_else(|| {
+            let page = self.cx.state.read(|state| {
+                let active = |id| state.content_in(permit.partition(), id).is_some();
+                self.index.search(template, permit.sees_private(), after, limits::FOUND_MAX, active)
+            });
+            (page.objects, page.more)
         });
         let needs_confirmation = match permit.caller() {
-            Caller::AnyOperator => template.is_empty() || page.objects.is_empty(),
+            Caller::AnyOperator => template.is_empty() || objects.is_empty(),
             Caller::Kmip(_) => {
                 // GetAttributes finds the Link within a pair by its public key, which must work without a quorum.
                 let names = [AttributeType::LABEL, AttributeType::PUBLIC_KEY_INFO];
-                !names.iter().any(|name| template.contains_key(name)) || page.objects.is_empty()
+                !names.iter().any(|name| template.contains_key(name)) || objects.is_empty()
             }
             // Modules of level 2 ask other members only after an error.
-            _ => page.objects.is_empty() && call.ranked && call.tries == 1,
+            _ => objects.is_empty() && call.ranked && call.tries == 1,
         };
         if needs_confirmation && !is_confirmed {
             return Err(no_quorum());
         }
         self.quorum.wait_deletions_finished().await?;
-        Ok((SlotAnswer::Found { objects: page.objects, more: page.more }, is_confirmed))
+        Ok((SlotAnswer::Found { objects, more }, is_confirmed))
     }
 
     /// Asks the other members for a caller that knows only this one, if an unconfirmed search has found nothing.

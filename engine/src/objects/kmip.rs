@@ -1,12 +1,16 @@
-//! What only the calls of KMIP clients need: tombstones, the Digest of a sensitive key, and unwrapped keys with an owner.
+//! What only the calls of KMIP clients need: Locate, tombstones, the Digest of a sensitive key, and unwrapped keys with an owner.
 
 use super::{Objects, SlotResult};
 use crate::virtual_slot::template::{self, ImportPlan};
+use crate::virtual_slot::visible;
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, ObjectId, Tombstone,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, Fingerprint, ObjectId,
+    Tombstone,
 };
-use keyraft_policy::{Caller, Permit, key_owner};
+use keyraft_kmip::{IndexedObjects, Term};
+use keyraft_policy::key_uses::may_see;
+use keyraft_policy::{Caller, ObjectFlags, Permit, key_owner};
 use keyraft_protocol::{ApiError, ApiResult, Condition, CreateMethod, FailureKind, RetryAdvice, SlotAnswer};
 use keyraft_token::UsedKey;
 
@@ -14,7 +18,51 @@ fn is_kmip(permit: &Permit<'_>) -> bool {
     matches!(permit.caller(), Caller::Kmip(_))
 }
 
+/// The objects that the holder of a permit can see.
+struct VisibleObjects<'a>(&'a Objects, &'a Permit<'a>);
+
+impl IndexedObjects for VisibleObjects<'_> {
+    fn find(&self, template: &Attributes, terms: &[Term]) -> Vec<ObjectId> {
+        let Self(objects, permit) = self;
+        objects.cx.state.read(|state| {
+            let is_active = |id| state.content_in(permit.partition(), id).is_some();
+            objects.index.search_with_terms((template, terms), permit.sees_private(), is_active)
+        })
+    }
+
+    fn outline(&self, object: ObjectId) -> Option<AttributeRecord> {
+        Some(self.0.index.entry(object)?.kmip_outline())
+    }
+
+    fn read(&self, object: ObjectId) -> ApiResult<Option<AttributeRecord>> {
+        let Self(objects, permit) = self;
+        let Some(name) = objects.cx.active_content(permit.partition(), object) else { return Ok(None) };
+        let record = objects.keyring.record(name)?;
+        Ok(may_see(&ObjectFlags::of(&record), permit).is_ok().then(|| visible(&record)))
+    }
+
+    fn certificate(&self) -> Option<Fingerprint> {
+        self.1.certificate()
+    }
+
+    fn yield_now(&self) -> impl Future<Output = ()> + Send {
+        tokio::task::coop::consume_budget()
+    }
+}
+
 impl Objects {
+    /// The result of a Locate, and whether it has stopped early. None for all other searches.
+    pub(super) async fn locate(
+        &self,
+        template: &Attributes,
+        permit: &Permit<'_>,
+    ) -> ApiResult<Option<(Vec<ObjectId>, bool)>> {
+        if !is_kmip(permit) || !template.contains_key(&A::KMIP_SEARCH) {
+            return Ok(None);
+        }
+        Box::pin(keyraft_kmip::search_index(&VisibleObjects(self, permit), template)).await.map(Some)
+    }
+
     /// The tombstone of an object that is about to be deleted. Objects that KMIP has never touched get none, so that they
     /// do not displace the others. Neither does a damaged one, which must still be deleted.
     pub(super) fn new_tombstone(&self, object: ObjectId, permit: &Permit<'_>) -> Option<Tombstone> {

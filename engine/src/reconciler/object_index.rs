@@ -68,6 +68,16 @@ impl ObjectIndex {
         self.0.read().page(after, count)
     }
 
+    /// All objects that [`Index::find_with_terms`] finds.
+    pub fn search_with_terms(
+        &self,
+        wanted: (&Attributes, &[keyraft_kmip::Term]),
+        private: bool,
+        accept: impl Fn(ObjectId) -> bool,
+    ) -> Vec<ObjectId> {
+        self.0.read().find_with_terms(wanted, private, None, usize::MAX - 1, accept).objects
+    }
+
     /// See [`Index::find`].
     pub fn search(
         &self,

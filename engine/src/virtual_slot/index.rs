@@ -12,6 +12,7 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
     ObjectClass, ObjectId, Version, WrapAlgorithm,
 };
+use keyraft_kmip::{IndexEntry, Term};
 use keyraft_policy::key_values::remove_secret_value;
 use keyraft_policy::object_flags::{FLAGS, Flags, ObjectFlags};
 use postings::Postings;
@@ -32,8 +33,10 @@ pub struct Entry {
     pub label: Box<str>,
     /// For a public key: CKA_PUBLIC_KEY_INFO.
     public_key_info: Box<[u8]>,
-    /// A sorted list with a hash for each readable attribute that is not boolean.
+    /// A sorted list with a hash for each readable attribute that is not boolean, and for each of KMIP's terms.
     hashes: Box<[u64]>,
+    /// None if KMIP has never touched it.
+    kmip: Option<Box<IndexEntry>>,
     /// The length of its attribute values.
     bytes: u32,
     /// True if tokens have to unwrap it. A rotation does not change that.
@@ -43,6 +46,11 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// What KMIP's Locate compares before it reads the object.
+    pub fn kmip_outline(&self) -> AttributeRecord {
+        self.kmip.as_deref().unwrap_or(&IndexEntry::default()).outline(&self.traits, &self.label)
+    }
+
     /// For a public key: the part of its record that a token needs to use it.
     pub fn public_key(&self) -> Option<AttributeRecord> {
         (self.class == ObjectClass::PublicKey).then(|| {
@@ -140,10 +148,22 @@ impl Index {
         count: usize,
         accept: impl Fn(ObjectId) -> bool,
     ) -> Page {
+        self.find_with_terms((template, &[]), private, after, count, accept)
+    }
+
+    /// The same for objects that also have these terms.
+    pub fn find_with_terms(
+        &self,
+        (template, terms): (&Attributes, &[Term]),
+        private: bool,
+        after: Option<ObjectId>,
+        count: usize,
+        accept: impl Fn(ObjectId) -> bool,
+    ) -> Page {
         let from = after.map_or(ObjectId(0), ObjectId::next);
         let flags = Flags::of(template);
-        let hashes: Vec<u64> =
-            template.iter().filter(|(a, v)| !is_flag(**a, v)).map(|(a, v)| self.hasher.hash(*a, v)).collect();
+        let hashes = template.iter().filter(|(a, v)| !is_flag(**a, v)).map(|(a, v)| self.hasher.hash(*a, v));
+        let hashes: Vec<u64> = hashes.chain(terms.iter().map(|term| self.hasher.hash_term(term))).collect();
         let is_match = |id: &ObjectId| {
             self.entries.get(id).is_some_and(|entry| {
                 (private || !entry.flags.is_set(A::PRIVATE))
@@ -185,6 +205,7 @@ impl EntryHasher {
         let has_value = [A::VALUE, A::CIPHERTEXT].iter().any(|a| record.attributes.contains_key(a))
             || has_public_value(record);
         let mut with_value = has_value.then(|| visible(record));
+        let (kmip, terms) = IndexEntry::of(with_value.as_ref().unwrap_or(record)).unzip();
         // All clients share the index, and a search must not confirm a guess of another client's key.
         if let Some(owned) = with_value.as_mut().filter(|record| record.attributes.contains_key(&A::OWNER)) {
             remove_secret_value(owned);
@@ -194,6 +215,7 @@ impl EntryHasher {
             readable.filter(|(a, v)| **a != A::CLASS && !is_flag(**a, v)).map(|(a, v)| self.hash(*a, v));
         let mut hashes: Vec<u64> =
             others.chain([self.hash(A::CLASS, &V::Number(record.class.number()))]).collect();
+        hashes.extend(terms.iter().flatten().map(|term| self.hash_term(term)));
         hashes.sort_unstable();
         hashes.dedup();
         Entry {
@@ -206,10 +228,16 @@ impl EntryHasher {
             },
             // A copy has the exact size. Shrinking would leave the rest of the vector as a gap.
             hashes: hashes.as_slice().into(),
+            kmip: kmip.map(Box::new),
             bytes: u32::try_from(record.value_bytes()).unwrap_or(u32::MAX),
             is_wrapped: false,
             lock: None,
         }
+    }
+
+    /// No attribute has such a hash, so a template cannot ask for a term.
+    fn hash_term(&self, term: &[u8]) -> u64 {
+        self.0.hash_one((A::KMIP_SEARCH, 4u8, term)) | POSTING_BIT
     }
 
     fn hash(&self, attribute: A, value: &V) -> u64 {

@@ -84,6 +84,8 @@ const CKA_KEYRAFT_KMIP_PREVIOUS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0005;
 const CKA_KEYRAFT_KMIP_DIGEST: u64 = CKA_VENDOR_DEFINED | 0x4B52_0006;
 /// True for the copy of a key that its caller may not change, and for copies of that. They never permit more.
 const CKA_KEYRAFT_FIXED_PERMISSIONS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0007;
+/// Only in a search by the KMIP port: what Locate asks for. Needs feature level 9.
+const CKA_KEYRAFT_KMIP_SEARCH: u64 = CKA_VENDOR_DEFINED | 0x4B52_0008;
 
 macro_rules! attributes {
     ($($name:ident = $number:ident;)*) => {
@@ -114,6 +116,7 @@ attributes! {
     KMIP_ATTRIBUTES = CKA_KEYRAFT_KMIP_ATTRIBUTES;
     KMIP_PREVIOUS = CKA_KEYRAFT_KMIP_PREVIOUS;
     KMIP_DIGEST = CKA_KEYRAFT_KMIP_DIGEST;
+    KMIP_SEARCH = CKA_KEYRAFT_KMIP_SEARCH;
     APPLICATION = CKA_APPLICATION;
     VALUE = CKA_VALUE;
     OBJECT_ID = CKA_OBJECT_ID;
