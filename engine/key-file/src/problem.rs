@@ -77,7 +77,7 @@ impl Problem {
             }
             Problem::TokenFile(_) => {
                 "stop the programs that use the token, and try again. If the file stays damaged, restore it from a \
-                 backup. To do without one object, import a copy of the directory that lacks its file"
+                 backup"
             }
             Problem::WrongPassword => "use the password with which the file was written",
             _ => "copy or export the file again, and check it with the tool that wrote it, such as openssl",

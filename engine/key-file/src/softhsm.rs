@@ -105,6 +105,18 @@ impl TokenKey {
         self.read_object(file).map_err(Problem::explain)
     }
 
+    /// The class, the label and the CKA_ID in a file that [`Self::read`] refuses, as far as they are intact.
+    pub fn read_names(&self, file: &[u8]) -> Object {
+        let mut stored = Object::default();
+        // What precedes the damage is all that can be known.
+        _ = parse_attributes(file.get(size_of::<u64>()..).unwrap_or_default(), false, &mut stored);
+        let names = [A::CLASS, A::LABEL, A::ID].into_iter().filter_map(|name| match stored.0.get(&name)? {
+            V::Bytes(bytes) if stored.flag(A::PRIVATE) => Some((name, V::Bytes(self.decrypt(bytes)?))),
+            value => Some((name, value.clone())),
+        });
+        Object(names.collect())
+    }
+
     fn read_object(&self, file: &[u8]) -> Result<Object> {
         let mut object = parse_file(file, &[A::CLASS, A::PRIVATE, A::MODIFIABLE])?;
         // Attributes are stored in the order of their numbers, so a cut between two of them would lift restrictions.
@@ -143,12 +155,13 @@ pub(super) fn is_token_file(file: &[u8]) -> bool {
 
 fn parse_file(mut file: &[u8], required: &[A]) -> Result<Object> {
     let _changes = take_number(&mut file)?;
-    let object = parse_attributes(file, false)?;
+    let mut object = Object::default();
+    parse_attributes(file, false, &mut object)?;
     required.iter().all(|name| object.0.contains_key(name)).then_some(object).ok_or(INCOMPLETE)
 }
 
-fn parse_attributes(mut bytes: &[u8], is_template: bool) -> Result<Object> {
-    let (rest, mut object) = (&mut bytes, Object::default());
+fn parse_attributes(mut bytes: &[u8], is_template: bool, object: &mut Object) -> Result<()> {
+    let rest = &mut bytes;
     while !rest.is_empty() {
         let attribute = A(take_number(rest)?);
         let value = match take_number(rest)? {
@@ -158,7 +171,11 @@ fn parse_attributes(mut bytes: &[u8], is_template: bool) -> Result<Object> {
             },
             2 => V::Number(take_number(rest)?),
             3 => V::Bytes(take_list(rest, 1)?.to_vec()),
-            4 if !is_template => V::Template(parse_attributes(take_list(rest, 1)?, true)?.0.clone()),
+            4 if !is_template => {
+                let mut template = Object::default();
+                parse_attributes(take_list(rest, 1)?, true, &mut template)?;
+                V::Template(template.0.clone())
+            }
             // A group stores the numbers of mechanisms little-endian.
             5 => V::Bytes(take_list(rest, 8)?.chunks(8).flat_map(|it| it.iter().rev().copied()).collect()),
             _ => return Err(Problem::TokenFile("an attribute is of no known kind")),
@@ -167,7 +184,7 @@ fn parse_attributes(mut bytes: &[u8], is_template: bool) -> Result<Object> {
             return Err(Problem::TokenFile("it repeats an attribute, or has too many"));
         }
     }
-    Ok(object)
+    Ok(())
 }
 
 fn take_number(rest: &mut &[u8]) -> Result<u64> {

@@ -24,6 +24,8 @@ pub enum SecretPurpose {
     NewPin,
     /// The security officer's PIN for `partition create`.
     PartitionSoPin,
+    /// The security officer's PIN for `key trust`.
+    PresentSoPin,
     /// The private recovery key, for `recover`.
     RecoveryKey,
     /// The PIN of the token with the recovery key.
@@ -51,7 +53,7 @@ impl SecretPurpose {
             Self::DomainSecret => format!("domain.secret_{kind}"),
             Self::AddedDomainSecret => format!("--secret-{kind}"),
             Self::NewTokenSoPin => format!("--token-so-pin-{kind}"),
-            Self::PartitionSoPin => format!("--so-pin-{kind}"),
+            Self::PartitionSoPin | Self::PresentSoPin => format!("--so-pin-{kind}"),
             Self::GroupPin => format!("--group-pin-{kind}"),
             Self::GroupSoPin => format!("--group-so-pin-{kind}"),
             Self::NewPin => format!("--pin-{kind}"),
@@ -84,6 +86,7 @@ impl SecretPurpose {
             Self::DevicePin | Self::RecoveryKeyPin => {
                 format!("write the device's user PIN to {path}, with mode 600")
             }
+            Self::PresentSoPin => format!("write the security officer's PIN to {path}, with mode 600"),
             Self::RecoveryKey => format!("copy the private key that was kept offline to {path}"),
             // OpenSSL's PKCS#11 engine reads at most 31 characters from a PIN file.
             _ => format!("(umask 077; openssl rand -hex 12 > {path})"),

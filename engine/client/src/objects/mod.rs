@@ -32,7 +32,7 @@ use crate::session::{CallResult, Reply, Session, SharedMemory};
 use keyraft_core::domain::input_lengths::{can_stream, data_max_bytes};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, Attributes, ClientId, GroupId, Mechanism, MemberId, ObjectClass,
-    ObjectId, PartitionId, UseKind,
+    ObjectId, PartitionId, Role, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -121,6 +121,16 @@ impl<R: SendRequest> ObjectClient<R> {
     #[must_use]
     pub fn with_pin(self, pin: SecretBytes) -> Self {
         Self { session: Session::with_pin(pin), is_operator: false, ..self }
+    }
+
+    /// Logs in as the partition's security officer, as an application would.
+    ///
+    /// # Errors
+    /// The PIN is wrong, the caller lacks the partition, or the group does not answer in time.
+    pub async fn as_security_officer(self, pin: &[u8]) -> Result<Self, ApiError> {
+        let client = Self { session: Session::default(), is_operator: false, ..self };
+        client.session.log_in(&client, Role::SecurityOfficer, pin).await?;
+        Ok(client)
     }
 
     /// Shares what it learns of deletions with the other clients of this process that do so for the same group and partition.

@@ -22,6 +22,7 @@ pub(crate) mod selection; // which objects belong to one key (pure)
 mod show; // `key show`
 mod signature; // `key sign` and `key verify`
 mod token_import; // `key import` of a SoftHSM token
+mod trust; // `key trust` and `key distrust`
 
 use super::prelude::*;
 use crate::cli::help::Help;
@@ -52,6 +53,8 @@ commands! {
         Protect(protection::KeyProtect),
         Unprotect(protection::KeyUnprotect),
         Restrict(restrict::KeyRestrict),
+        Trust(trust::KeyTrust),
+        Distrust(trust::KeyDistrust),
         Move(move_key::KeyMove),
         Copy(copy::KeyCopy),
         Release(release::KeyRelease),

@@ -96,10 +96,10 @@ async fn objects_with_equal_names_arrive_once_each_after_a_quota_has_stopped_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_token_is_refused_with_the_name_of_the_file() {
+async fn damaged_object_is_skipped_and_a_damaged_token_is_refused() {
     let group = Group::form(&[Embedded]).await;
     let fill = "new_token; tool --write-object text --type secrkey --key-type aes:32 --label imported
-                tool --keygen --key-type aes:32 --private";
+                tool --keygen --key-type aes:32 --private --label hurt";
     let found = shell(&group, &format!("({fill}) >&2; grep -L imported tokens/*/*-*.object"));
     let key = group.path(found.trim());
     let token = key.with_file_name("token.object");
@@ -112,12 +112,23 @@ async fn damaged_token_is_refused_with_the_name_of_the_file() {
     let value =
         good_key.windows(header.len()).position(|it| it == header).expect("has a value") + header.len();
     let flipped = |at: usize| [&good_key[..at], &[good_key[at] ^ 0x80], &good_key[at + 1..]].concat();
+    let name = key.file_name().expect("has a name").display().to_string();
     let cuts = [0, 8, 100, good_key.len() - 48, good_key.len() - 1].map(|end| good_key[..end].to_vec());
     // The length, the IV, and the byte that becomes the padding.
     for damaged in cuts.into_iter().chain([value - 8, value, value + 47].map(flipped)) {
-        fs::write(&key, damaged).expect("writes");
-        refuses("", &format!("{}: the file is damaged", key.display())).await;
+        fs::write(&key, &damaged).expect("writes");
+        let text = run(&group, 0, &import_line(&group, ""), Exit::Refused).await;
+        let (class, state) = (
+            if damaged.len() > 8 { "secret" } else { "unknown" },
+            if damaged.is_empty() { "empty" } else { "damaged" },
+        );
+        assert_counts(
+            &text,
+            &[(&format!("({class}, {name}): the file is {state}"), 1), ("has 1 of 2 objects", 1)],
+        );
+        assert!(damaged.len() <= 100 || text.contains("skipped: 'hurt'"), "{text}");
     }
+    run_json(&group, "key delete imported").await;
     fs::remove_file(&key).expect("removes");
     fs::remove_file(&token).expect("removes");
     refuses("", "token.object is missing").await;
@@ -145,6 +156,9 @@ async fn damaged_token_is_refused_with_the_name_of_the_file() {
     );
     fs::write(&key, &good_key[..good_key.len() - 24]).expect("writes");
     assert_counts(&import(&group, "", Exit::Done).await, &[("lacks CKA_ALLOWED_MECHANISMS", 1)]);
+    // Now the whole token is like one of SoftHSM before 2.4.
+    shell(&group, "truncate -s -24 $(grep -l imported tokens/*/*-*.object)");
+    assert_counts(&import(&group, "", Exit::Done).await, &[("CKA_ALLOWED_MECHANISMS", 0)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -202,13 +216,14 @@ async fn key_with_another_value_or_other_usages_is_no_success() {
     let import_pair = "rm -rf tokens; new_token
         openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -subj /CN=a -outform DER -out certificate
         softhsm2-util --import key.pem --token \"$TOKEN\" --label ca --id 01 --pin $PIN";
-    for rest in ["", "--no-public-key; tool --write-object certificate --type cert --id 01"] {
-        shell(&group, &format!("{import_pair} {rest}"));
+    let certificate = "--no-public-key; tool --write-object certificate --type cert --id 01 --label ca";
+    for (rest, class) in [("", "public"), (certificate, "certificate")] {
+        shell(&group, &format!("{import_pair} {rest}; tool --keygen --key-type aes:32 --label other"));
         let file = damage_value(&group, cryptoki_sys::CKO_PRIVATE_KEY);
-        assert_counts(
-            &run(&group, 0, &import_line(&group, ""), Exit::Usage).await,
-            &[(&file, 1), ("damaged", 1)],
-        );
+        let text = import(&group, "", Exit::Refused).await;
+        let skipped = format!("ca {class} skipped it has the id or label of 'ca' (private, {file})");
+        assert_counts(&text, &[(&skipped, 1), (" imported \n", 2), ("this file is damaged", 1)]);
+        shell(&group, "keyraft key delete ca; keyraft key delete other");
     }
     shell(
         &group,
@@ -221,4 +236,32 @@ async fn key_with_another_value_or_other_usages_is_no_success() {
         &import(&group, "--partition other", Exit::Refused).await,
         &[("differs in CKA_CHECK_VALUE", 1)],
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn security_officer_trusts_an_imported_certificate() {
+    let group = Group::form(&[Embedded]).await;
+    shell(
+        &group,
+        r#"new_token; openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -subj /CN=a -out ca.pem
+         GNUTLS_SO_PIN=5678 p11tool --provider "$MODULE" --so-login --write --mark-trusted --no-mark-private \
+             --load-certificate ca.pem --label ca 'pkcs11:token=My%20Token%201'
+         echo so-pin-of-ca >ca-so-pin; keyraft partition create ca --so-pin-file ca-so-pin"#,
+    );
+    let differs =
+        async || assert_counts(&import(&group, "--partition ca", Exit::Refused).await, &[("key trust", 1)]);
+    differs().await;
+    let trust = "key trust ca --partition ca --so-pin-file";
+    assert!(run(&group, 0, &format!("{trust} ca-so-pin"), Exit::Refused).await.contains("client grant"));
+    run_json(
+        &group,
+        &format!("client grant uid:{} --partition ca --role officer", rustix::process::geteuid().as_raw()),
+    )
+    .await;
+    run(&group, 0, &format!("{trust} token-pin"), Exit::Refused).await;
+    differs().await;
+    run_json(&group, &format!("{trust} ca-so-pin")).await;
+    assert_counts(&import(&group, "--partition ca", Exit::Done).await, &[("ca certificate present", 1)]);
+    run_json(&group, "key distrust ca --partition ca --so-pin-file ca-so-pin").await;
+    differs().await;
 }

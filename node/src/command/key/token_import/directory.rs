@@ -13,8 +13,8 @@ const ENTRIES_MAX: usize = 200_000;
 /// The size of all files of a token, bytes.
 const TOKEN_MAX_BYTES: usize = 256 << 20;
 
-/// The contents of a token's object files, by their paths.
-pub(super) type Files = BTreeMap<PathBuf, Zeroizing<Vec<u8>>>;
+/// The contents of a token's object files, by their paths. An error says why a file cannot be read.
+pub(super) type Files = BTreeMap<PathBuf, Result<Zeroizing<Vec<u8>>, String>>;
 
 /// The directory of one token.
 pub(super) struct Directory {
@@ -80,10 +80,13 @@ impl Directory {
         let (mut files, mut room) = (Files::new(), TOKEN_MAX_BYTES);
         for path in list(&self.path)? {
             if has_extension(&path, "object") && !path.ends_with(TOKEN_FILE) {
-                let content = read(&path, room)?;
-                room -= content.len();
-                // The buffer for reading is many times larger than a key.
-                files.insert(path, content.to_vec().into());
+                let is_too_long = path.metadata().is_ok_and(|found| found.len() > room as u64);
+                let content = match read(&path, room) {
+                    Err(problem) if is_too_long => return Err(problem),
+                    content => content.map_err(|problem| format!("{}: {}", problem.message, problem.help)),
+                };
+                room -= content.as_ref().map_or(0, |content| content.len());
+                files.insert(path, content);
             }
         }
         Ok(files)

@@ -1,5 +1,5 @@
 //! `key import` of a SoftHSM token. The whole token is read and checked first. Then each object is created on its own,
-//! so that one which the group refuses does not keep the others out.
+//! so that one which is doubtful, or which the group refuses, does not keep the others out.
 
 mod directory; // finds the token, and reads its files
 mod source; // what each object becomes (pure)
@@ -13,7 +13,8 @@ use crate::command::report::spinner;
 use crate::secret::{KEY_PASSWORD_VARIABLE, ask_hidden, key_file_password};
 use directory::{Directory, Files, in_file};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock};
-use keyraft_key_file::softhsm::TokenKey;
+use keyraft_core::names::quoted;
+use keyraft_key_file::softhsm::{Object, TokenKey};
 use source::Source;
 use std::collections::BTreeSet;
 use transfer::{Outcome, names_of, transfer};
@@ -97,27 +98,41 @@ fn user_pin(import: &KeyImport, directory: &Directory) -> Result<Zeroizing<Vec<u
 
 /// A member that uses this token stores the imported keys in it, which is no change of the source.
 fn without_members(mut files: Files, key: &TokenKey) -> Files {
-    files.retain(|_, content| !key.read(content).is_ok_and(|object| source::is_of_member(&object)));
+    let is_of_member = |content: &[u8]| key.read(content).is_ok_and(|object| source::is_of_member(&object));
+    files.retain(|_, content| !content.as_ref().is_ok_and(|content| is_of_member(content)));
     files
 }
 
 fn read(directory: &Directory, key: &TokenKey, warnings: &mut Vec<String>) -> Result<(Files, Sources)> {
     let (files, mut sources) = (directory.read_objects()?, Sources::new());
     for (path, content) in &files {
-        let object = key.read(content).map_err(|error| in_file(path, error))?;
-        if object.is_blank() {
-            warnings
-                .push(format!("{} is left over from a failed creation, and has no value", path.display()));
-            continue;
-        }
-        let source = Source::new(path, object).map_err(|error| in_file(path, error))?;
+        let source = match content.as_ref().map(|content| (content, key.read(content))) {
+            Ok((_, Ok(object))) if object.is_blank() => {
+                warnings.push(format!(
+                    "{} is left over from a failed creation, and has no value",
+                    path.display()
+                ));
+                continue;
+            }
+            Ok((_, Ok(object))) => Source::new(path, object),
+            Ok((content, Err(error))) => {
+                let what = if content.is_empty() { "the file is empty" } else { &error.message };
+                let why = format!(
+                    "{what}. If a program was stopped while it created this object, remove the file and its .lock file. \
+                     Otherwise restore it from a backup"
+                );
+                Source::unreadable(path, key.read_names(content), why)
+            }
+            Err(why) => Source::unreadable(path, Object::default(), why.clone()),
+        };
         sources.entry(source.name()).or_default().push(source);
     }
     if sources.is_empty() {
         let what = format!("the token {} has no objects", directory.describe());
         return Err(CommandError::usage(what, "check that this is the right token, with all of its files"));
     }
-    sources.values().try_for_each(|namesakes| source::check_pairs(namesakes))?;
+    warnings.extend(sources.values_mut().flat_map(|namesakes| source::skip_contradictions(namesakes)));
+    warnings.extend(source::remark_on_old_keys(sources.values().flatten()));
     // A key comes before its public key and its certificate, as in the import of a file.
     sources.values_mut().for_each(|all| all.sort_by_key(|it| std::cmp::Reverse(it.original.class())));
     Ok((files, sources))
@@ -164,7 +179,7 @@ fn report(
             object,
             it.class.clone(),
             kind.unwrap_or_default(),
-            printable(&it.label),
+            quoted(&it.label).into(),
             it.id.clone(),
             it.result.into(),
         ]
@@ -196,15 +211,15 @@ fn describe(source: &Source, outcome: &Outcome) -> (&'static str, String) {
     if lacking.is_empty() {
         return (result, String::new());
     }
-    let help =
-        if lacking.contains(&A::TRUSTED) { ". Only the security officer can set CKA_TRUSTED" } else { "" };
+    let trust = ". Only the security officer can set CKA_TRUSTED: see 'keyraft key trust --help'";
+    let help = if lacking.contains(&A::TRUSTED) { trust } else { "" };
     ("differs", format!("object {} differs in {}{help}", row.object, output::names(lacking).join(", ")))
 }
 
 fields! {
     struct TokenObject(source: &Source, outcome: &Outcome) {
         object: Option<u64> = outcome.row().map(|row| row.object.0),
-        class: String = source.original.class().map_or("other".into(), |class| class.to_string()),
+        class: String = source.class(),
         kind: Option<String> = source.algorithm().map(|algorithm| algorithm.to_string()),
         label: String = source.label(),
         id: String = hex(source.original.bytes(A::ID)),

@@ -36,15 +36,31 @@ pub(super) struct Plan {
 }
 
 impl Source {
-    pub fn new(path: &Path, original: Object) -> Result<Self> {
-        let file = path.file_name().unwrap_or_default().to_string_lossy().into();
-        let source = Self { file, plan: plan(&original), original };
+    pub fn new(path: &Path, original: Object) -> Self {
+        let mut source = Self { file: file_name(path), plan: plan(&original), original };
         // SoftHSM can give a derived key the check value of the longer secret that it was cut from.
         if source.contradicts_check_value() && source.original.flag(A::LOCAL) {
-            let what = "the file is damaged: the key does not have its CKA_CHECK_VALUE";
-            return Err(CommandError::usage(what, "restore the file from a backup of the token"));
+            source.plan = Err(
+                "the file is damaged: the key does not have its CKA_CHECK_VALUE: restore it from a backup"
+                    .into(),
+            );
         }
-        Ok(source)
+        source
+    }
+
+    /// An object whose file cannot be read. `names` is what is known of it.
+    pub fn unreadable(path: &Path, names: Object, why: String) -> Self {
+        Self { file: file_name(path), original: names, plan: Err(why) }
+    }
+
+    pub fn class(&self) -> String {
+        let other = if self.original.0.contains_key(&A::CLASS) { "other" } else { "unknown" };
+        self.original.class().map_or(other.into(), |class| class.to_string())
+    }
+
+    /// `'ca' (private, FILE)`
+    pub fn describe(&self) -> String {
+        format!("'{}' ({}, {})", self.label(), self.class(), self.file)
     }
 
     pub fn label(&self) -> String {
@@ -97,6 +113,10 @@ impl Source {
     }
 }
 
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into()
+}
+
 pub(super) fn is_of_member(object: &Object) -> bool {
     object.bytes(A::ID).starts_with(MEMBER_TAG)
 }
@@ -141,37 +161,59 @@ fn is_permission(name: A, value: &V) -> bool {
     }
 }
 
-/// A damaged private key on a curve is another valid key, so only the objects with its [name](Source::name) show that.
-pub(super) fn check_pairs(namesakes: &[Source]) -> Result<()> {
-    let (private, public): (Vec<_>, Vec<_>) = namesakes.iter().partition(|it| it.is(ObjectClass::PrivateKey));
-    let unmatched = |own: &[&Source], others: &[&Source]| -> BTreeMap<KeyAlgorithm, String> {
-        let known = BTreeSet::from_iter(others.iter().map(|it| it.public_key()));
-        let lone = own.iter().filter(|it| !known.contains(&it.public_key()));
-        lone.filter_map(|it| Some((PublicKey::parse(it.public_key()?)?.algorithm(), printable(&it.file))))
+/// Skips the certificates and public keys that contradict a private key with their [name](Source::name), because programs
+/// would take them for a pair. Either they have outlived an earlier key, or the private key is damaged: on a curve, that
+/// makes it another valid key. Returns a warning for each such private key.
+pub(super) fn skip_contradictions(namesakes: &mut [Source]) -> Vec<String> {
+    let unmatched = |is_private: bool| -> Vec<(usize, KeyAlgorithm)> {
+        let is_own = |it: &Source| it.is(ObjectClass::PrivateKey) == is_private;
+        let known = BTreeSet::from_iter(namesakes.iter().filter(|it| !is_own(it)).map(Source::public_key));
+        let lone =
+            namesakes.iter().enumerate().filter(|(_, it)| is_own(it) && !known.contains(&it.public_key()));
+        lone.filter_map(|(index, it)| Some((index, PublicKey::parse(it.public_key()?)?.algorithm())))
             .collect()
     };
-    let lone_public = unmatched(&public, &private);
-    for (algorithm, file) in unmatched(&private, &public) {
-        if let Some(other) = lone_public.get(&algorithm) {
-            return Err(CommandError::usage(
-                format!("{file} or {other} is damaged: they have the same id or label, but not the same key"),
-                "restore them from a backup. If they are unrelated, import a copy of the directory without the second",
+    let (private, public, mut warnings) = (unmatched(true), unmatched(false), Vec::new());
+    for (key, algorithm) in private {
+        let key = namesakes[key].describe();
+        let others = Vec::from_iter(public.iter().filter(|(_, other)| *other == algorithm));
+        if !others.is_empty() {
+            warnings.push(format!(
+                "{key} is not the key of the certificate or public key with its id or label. Unless that is outdated, this \
+                 file is damaged: then delete the imported key, restore the file from a backup, and import again"
+            ));
+        }
+        for (index, _) in others {
+            namesakes[*index].plan = Err(format!(
+                "it has the id or label of {key}, but another key. If it is outdated, delete it from the token"
             ));
         }
     }
-    Ok(())
+    warnings
+}
+
+/// SoftHSM before 2.4 wrote no CKA_ALLOWED_MECHANISMS. It is the last attribute of a file, so beside keys that have it, it
+/// may also have been cut off.
+pub(super) fn remark_on_old_keys<'a>(sources: impl Iterator<Item = &'a Source>) -> Option<String> {
+    let keys = sources.filter(|source| source.algorithm().is_some());
+    let (new, old): (Vec<_>, Vec<_>) =
+        keys.partition(|key| key.original.0.contains_key(&A::ALLOWED_MECHANISMS));
+    (!new.is_empty() && !old.is_empty()).then(|| {
+        format!(
+            "each of these keys lacks CKA_ALLOWED_MECHANISMS, like those of SoftHSM before 2.4, and so permits every \
+             mechanism: {}",
+            Vec::from_iter(old.iter().map(|key| key.describe())).join(", ")
+        )
+    })
 }
 
 /// What the owner should know about these objects.
 pub(super) fn warnings(namesakes: &[Source]) -> Vec<String> {
     let mut warnings = Vec::new();
     for source in namesakes {
-        let mut warn = |what: &str| warnings.push(format!("'{}' ({}) {what}", source.label(), source.file));
+        let mut warn = |what: &str| warnings.push(format!("{} {what}", source.describe()));
         if source.contradicts_check_value() {
             warn("does not have its CKA_CHECK_VALUE: unless the key was derived, its file is damaged");
-        }
-        if source.algorithm().is_some() && !source.original.0.contains_key(&A::ALLOWED_MECHANISMS) {
-            warn("lacks CKA_ALLOWED_MECHANISMS: unless an old SoftHSM has written it, its file is cut off");
         }
         if source.original.flag(A::PRIVATE) {
             continue;
