@@ -1,11 +1,15 @@
 //! Encodings: hexadecimal, base64, PEM.
 
 use crate::exit::{CommandError, Result};
-use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
+use data_encoding::{BASE64, DecodeError, HEXLOWER_PERMISSIVE};
 pub use keyraft::operations::client_folder::authority_pem_with;
 pub(crate) use keyraft::operations::partitions::percent_encode;
 use keyraft_core::text;
 pub use keyraft_core::text::to_pem;
+use zeroize::Zeroizing;
+
+/// What is encoded or decoded at a time. It is a multiple of 3 and 4, so the pieces of base64 join up.
+const PIECE_BYTES: usize = 48 * 1024;
 
 /// The encoding of bytes in a file or on the terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -28,6 +32,11 @@ impl Encoding {
         }
     }
 
+    /// The same in pieces, so that a long result is not in memory twice.
+    pub fn encode_pieces(self, bytes: &[u8]) -> impl Iterator<Item = Zeroizing<Vec<u8>>> + Clone {
+        bytes.chunks(PIECE_BYTES).map(move |piece| self.encode(piece).into())
+    }
+
     /// Decodes bytes. Text may have white space, and hexadecimal also `0x` and colons. `name` is used in errors.
     pub fn decode(self, text: &[u8], name: &str) -> Result<Vec<u8>> {
         let compact = || text::without_blanks(&text::decode(text));
@@ -40,10 +49,32 @@ impl Encoding {
             }
             Self::Base64 => BASE64.decode(compact().as_bytes()),
         };
-        decoded.map_err(|e| {
-            let what = format!("{name} is not {self:?} text: {e}").to_lowercase();
-            CommandError::usage(what, "use --encoding with the right encoding, or raw bytes")
-        })
+        decoded.map_err(|error| self.invalid(name, error))
+    }
+
+    /// The same for a text that may be too long for a second copy. It ignores all that is not printable ASCII, which
+    /// covers byte order marks and UTF-16.
+    pub fn decode_in_place(self, text: &mut Vec<u8>, name: &str) -> Result<()> {
+        if self == Self::Raw {
+            return Ok(());
+        }
+        text.retain(|byte| byte.is_ascii_graphic() && (self, *byte) != (Self::Hex, b':'));
+        let first = if self == Self::Hex && text.starts_with(b"0x") { 2 } else { 0 };
+        let (alphabet, mut written) = (if self == Self::Hex { &HEXLOWER_PERMISSIVE } else { &BASE64 }, 0);
+        for start in (first..text.len()).step_by(PIECE_BYTES) {
+            let decoded = alphabet.decode(&text[start..text.len().min(start + PIECE_BYTES)]);
+            let decoded =
+                decoded.map_err(|e| self.invalid(name, DecodeError { position: start + e.position, ..e }))?;
+            text[written..][..decoded.len()].copy_from_slice(&decoded);
+            written += decoded.len();
+        }
+        text.truncate(written);
+        Ok(())
+    }
+
+    fn invalid(self, name: &str, error: DecodeError) -> CommandError {
+        let what = format!("{name} is not {self:?} text: {error}").to_lowercase();
+        CommandError::usage(what, "use --encoding with the right encoding, or raw bytes")
     }
 
     /// Decodes input that is raw by default. Without `--encoding`, base64 or hexadecimal is a usage error rather than
@@ -115,6 +146,19 @@ mod tests {
             assert_eq!(Encoding::Hex.decode(&file, "x").map(|key| key.len()), Ok(8));
         }
         assert!(!looks_encoded(&[0; 32]) && !is_text(&[0; 32]));
+    }
+
+    #[test]
+    fn pieces_join_up() {
+        let bytes: Vec<u8> = (0..2 * PIECE_BYTES + 1).map(|at| (at % 251) as u8).collect();
+        for encoding in [Encoding::Hex, Encoding::Base64] {
+            let text: Vec<u8> = encoding.encode_pieces(&bytes).flat_map(|piece| piece.to_vec()).collect();
+            assert_eq!(text, encoding.encode(&bytes));
+            let mut saved =
+                ["\u{feff}".as_bytes(), &Vec::from_iter(text.chunks(75)).join(&b"\r\n"[..])].concat();
+            assert_eq!((encoding.decode_in_place(&mut saved, "x"), &saved), (Ok(()), &bytes));
+            assert!(encoding.decode_in_place(&mut [&text[..], b"????"].concat(), "x").is_err());
+        }
     }
 
     #[test]

@@ -40,18 +40,29 @@ pub(crate) fn check(path: &Path, secrecy: Secrecy) -> io::Result<()> {
     }
 }
 
+/// The pieces of a result, which can be produced more than once.
+pub(crate) trait Pieces: IntoIterator<Item: AsRef<[u8]>> + Clone {
+    fn write_to(self, mut to: impl Write) -> io::Result<()> {
+        self.into_iter().try_for_each(|piece| to.write_all(piece.as_ref()))
+    }
+}
+
+impl<T: IntoIterator<Item: AsRef<[u8]>> + Clone> Pieces for T {}
+
 /// Writes the result. A new file is for its owner only.
-pub(crate) fn write(path: &Path, bytes: &[u8], secrecy: Secrecy) -> io::Result<()> {
+pub(crate) fn write(path: &Path, pieces: impl Pieces, secrecy: Secrecy) -> io::Result<()> {
     match prepare(path, secrecy)? {
-        Destination::Stream => File::options().write(true).open(path)?.write_all(bytes),
-        Destination::InPlace(file) => overwrite(file, bytes),
-        Destination::Staged(staged) => match staged.with(bytes)?.replace() {
-            // Before Linux 5.8, only this error reveals a mounted file.
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                overwrite(open_in_place(path, secrecy)?, bytes)
+        Destination::Stream => pieces.write_to(File::options().write(true).open(path)?),
+        Destination::InPlace(file) => overwrite(file, pieces),
+        Destination::Staged(staged) => {
+            match pieces.clone().write_to(staged.file()).and_then(|()| staged.replace()) {
+                // Before Linux 5.8, only this error reveals a mounted file.
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                    overwrite(open_in_place(path, secrecy)?, pieces)
+                }
+                replaced => replaced.map(drop),
             }
-            replaced => replaced.map(drop),
-        },
+        }
     }
 }
 
@@ -119,15 +130,15 @@ fn open_in_place(path: &Path, secrecy: Secrecy) -> io::Result<File> {
     Ok(file)
 }
 
-fn overwrite(mut file: File, bytes: &[u8]) -> io::Result<()> {
-    let length = bytes.len() as u64;
+fn overwrite(file: File, pieces: impl Pieces) -> io::Result<()> {
+    let length = pieces.clone().into_iter().map(|piece| piece.as_ref().len() as u64).sum();
     // Where space can be reserved, a full disk is noticed while the old content is intact.
     if let Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) =
         rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, length)
     {
         return Err(error.into());
     }
-    file.write_all(bytes)?;
+    pieces.write_to(&file)?;
     file.set_len(length)?;
     file.sync_all()
 }
@@ -195,13 +206,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("creates a directory");
         let [first, second, file] = ["first", "second", "file"].map(|name| dir.path().join(name));
         symlink("second", &first).and_then(|()| symlink(&file, &second)).expect("links");
-        write(&first, b"new", Secrecy::Public).expect("creates the target");
+        write(&first, [b"new"], Secrecy::Public).expect("creates the target");
         assert_eq!(mode(&file), 0o600);
         for (secrecy, expected) in [(Secrecy::Public, 0o664), (Secrecy::Secret, 0o660)] {
             fs::set_permissions(&file, Permissions::from_mode(0o664)).expect("sets the mode");
             let (reader, before) = (File::open(&file).expect("opens"), fs::read(&file).expect("reads"));
             let content = format!("{secrecy:?}");
-            write(&first, content.as_bytes(), secrecy).expect("replaces");
+            write(&first, [content.as_bytes()], secrecy).expect("replaces");
             assert_eq!((mode(&file), fs::read_to_string(&file).expect("reads")), (expected, content));
             assert_eq!(io::read_to_string(reader).expect("reads").as_bytes(), before);
         }
@@ -214,11 +225,11 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().expect("creates a file");
         fs::write(&file, "a longer content").expect("writes");
         let descriptor = PathBuf::from(format!("/dev/fd/{}", file.as_raw_fd()));
-        write(&descriptor, b"new", Secrecy::Secret).expect("writes");
+        write(&descriptor, [b"new"], Secrecy::Secret).expect("writes");
         assert_eq!(io::read_to_string(&mut file).expect("reads"), "new");
 
         let (reader, writer) = io::pipe().expect("creates a pipe");
-        write(Path::new(&format!("/dev/fd/{}", writer.as_raw_fd())), b"piped", Secrecy::Secret)
+        write(Path::new(&format!("/dev/fd/{}", writer.as_raw_fd())), [b"piped"], Secrecy::Secret)
             .expect("writes");
         drop(writer);
         assert_eq!(io::read_to_string(reader).expect("reads"), "piped");
@@ -237,7 +248,7 @@ mod tests {
                 "skipped, because the temporary directory has no access control lists: {error}"
             );
         }
-        write(file.path(), b"secret", Secrecy::Secret).expect("replaces");
+        write(file.path(), [b"secret"], Secrecy::Secret).expect("replaces");
         assert_eq!(attribute(&File::open(&file).expect("opens"), ACL), Some(acl(0)));
     }
 }

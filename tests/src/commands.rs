@@ -1,6 +1,8 @@
 //! An operator's commands that change a group.
 
 use crate::TokenKind::Embedded;
+use crate::clients::{PIN, module};
+use crate::group::{program, write_private};
 use crate::replication::replication;
 use crate::{Group, eventually};
 use keyraft_node::exit::Exit;
@@ -62,4 +64,22 @@ pub async fn form_with_spare(count: usize) -> Group {
 /// Runs a command line at the first member. It must succeed. Returns its JSON output.
 pub async fn run_json(group: &Group, line: &str) -> serde_json::Value {
     group.json(0, &line.split(' ').collect::<Vec<_>>()).await
+}
+
+/// Runs a script in which `$K` is the command, and the module uses the first member.
+pub async fn shell(group: &Group, script: &str) {
+    let socket = group.members[0].socket.path();
+    write_private(&group.path("client.toml"), &format!("[[group]]\nsockets = [{socket:?}]\n"));
+    let mut command = tokio::process::Command::new("sh");
+    command
+        .args(["-exc", script])
+        .current_dir(group.path(""))
+        .env("K", program())
+        .env("KEYRAFT_SOCKET", socket);
+    command
+        .env("PIN", PIN)
+        .env("PKCS11_MODULE_PATH", module())
+        .env("KEYRAFT_CONFIG", group.path("client.toml"));
+    let output = command.output().await.expect("runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }

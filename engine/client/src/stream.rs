@@ -46,7 +46,8 @@ struct Progress {
 }
 
 impl Stream {
-    /// A stream that begins at a member with its first part. A decryption has to use [`Stream::run`].
+    /// A stream that begins at a member with its first part. A decryption has to use [`Stream::run`], or
+    /// [`Stream::run_in_place`].
     pub fn new(mut kind: UseKind, mechanism: &Mechanism, replay_bytes_max: usize) -> Self {
         if let UseKind::Verify(mac) = &mut kind {
             // The MAC is known only at the end, but members check its length in each step.
@@ -81,6 +82,51 @@ impl Stream {
         self.update(to, data, &mut output).await?;
         self.finish(to, kind, &mut output).await?;
         Ok(output)
+    }
+
+    /// The same, but the result takes the place of the data, so a long message is in memory only once. After an error,
+    /// `data` is either unchanged or empty.
+    pub async fn run_in_place(
+        &mut self,
+        to: &impl SendStep,
+        kind: UseKind,
+        data: &mut Zeroizing<Vec<u8>>,
+    ) -> CallResult<Zeroizing<Vec<u8>>> {
+        let mut is_changed = false;
+        let result = self.overwrite(to, kind, data, &mut is_changed).await;
+        if is_changed && result.is_err() {
+            *data = Zeroizing::default();
+        }
+        result.map(|()| std::mem::take(data))
+    }
+
+    async fn overwrite(
+        &mut self,
+        to: &impl SendStep,
+        kind: UseKind,
+        data: &mut Vec<u8>,
+        is_changed: &mut bool,
+    ) -> CallResult<()> {
+        self.check_decryptable(data)?;
+        self.ciphertext_bytes = if kind == UseKind::Decrypt { data.len() } else { 0 };
+        // Ciphertext that waits for room, because a token's own IV precedes it.
+        let (mut ahead, mut written) = (Vec::new(), 0);
+        for start in (0..data.len()).step_by(STREAM_PART_BYTES) {
+            let end = data.len().min(start + STREAM_PART_BYTES);
+            self.update(to, &data[start..end], &mut ahead).await?;
+            *is_changed = true;
+            let fitting = ahead.len().min(end - written);
+            data[written..][..fitting].copy_from_slice(&ahead[..fitting]);
+            ahead.drain(..fitting);
+            written += fitting;
+        }
+        data.truncate(written);
+        if kind == UseKind::Encrypt {
+            // Without this, the buffer would double for the tag.
+            data.reserve_exact(ahead.len() + CIPHER_OVERHEAD_MAX_BYTES);
+        }
+        data.extend(ahead);
+        self.finish(to, kind, data).await
     }
 
     /// Adds data. An encryption appends its ciphertext to `output`.

@@ -9,6 +9,8 @@ use zeroize::Zeroizing;
 
 /// Input of unknown length is read in pieces that grow from the first size to the second, bytes.
 const PIECE_BYTES: (usize, usize) = (4096, 1024 * 1024);
+/// Room for an IV and a tag, so that a long file can be encrypted without being moved, bytes.
+const SPARE_BYTES: usize = 64;
 
 /// The content of a file.
 ///
@@ -85,7 +87,7 @@ fn read_pieces(mut from: impl Read, bytes: usize, first_bytes: usize) -> io::Res
     loop {
         wanted = wanted.min(left);
         let mut piece = Zeroizing::new(Vec::new());
-        piece.try_reserve_exact(wanted)?;
+        piece.try_reserve_exact(wanted.saturating_add(SPARE_BYTES))?;
         let read = from.by_ref().take(wanted as u64).read_to_end(&mut piece)?;
         pieces.push(piece);
         left -= read;
@@ -105,7 +107,8 @@ fn join(mut pieces: Vec<Zeroizing<Vec<u8>>>) -> Zeroizing<Vec<u8>> {
     if pieces.len() == 1 {
         return pieces.remove(0);
     }
-    let mut whole = Zeroizing::new(Vec::with_capacity(pieces.iter().map(|piece| piece.len()).sum()));
+    let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
+    let mut whole = Zeroizing::new(Vec::with_capacity(bytes + SPARE_BYTES));
     pieces.into_iter().for_each(|piece| whole.extend_from_slice(&piece));
     whole
 }

@@ -132,8 +132,6 @@ pub const OPERATION_DATA_MAX_BYTES: usize = 1024 * 1024;
 pub const CIPHER_OVERHEAD_MAX_BYTES: usize = 16;
 /// Data passed to one decryption, bytes: whatever an encryption can return.
 pub const CIPHERTEXT_MAX_BYTES: usize = OPERATION_DATA_MAX_BYTES + CIPHER_OVERHEAD_MAX_BYTES;
-/// The input of `key decrypt` as a multiple of the longest data. That is enough for hexadecimal, with white space.
-pub const CIPHERTEXT_FILE_FACTOR: usize = 4;
 /// Invalid certificate objects that one `keyraft check` names.
 pub const CHECK_CERTIFICATES_MAX: usize = 1000;
 /// One byte string in a mechanism's parameter (additional data, salt, label), bytes.

@@ -17,8 +17,13 @@ pub(crate) fn print(view: &CommandOutput, json: bool) -> Result<()> {
 
 /// Writes to standard output. If the reader has closed it, this is not an error.
 pub(crate) fn write_out(bytes: &[u8]) -> Result<()> {
+    write_out_with(|out| out.write_all(bytes))
+}
+
+/// The same for a result that is written in pieces.
+pub(crate) fn write_out_with(write: impl FnOnce(&mut dyn Write) -> std::io::Result<()>) -> Result<()> {
     let mut out = std::io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
+    match write(&mut out).and_then(|()| out.flush()) {
         Err(e) if e.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(CommandError::io("writing the result", &e))
         }

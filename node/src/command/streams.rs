@@ -1,26 +1,20 @@
 //! Reads data from a file or standard input, and writes results to a file or standard output.
 
-use super::report::write_out;
+use super::report::write_out_with;
 use crate::encoding::Encoding;
 use crate::exit::{CommandError, Result};
-use crate::output_file::{self, Secrecy};
+use crate::output_file::{self, Pieces, Secrecy};
 use keyraft_core::{bounded_read, limits};
+use std::fmt;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::path::Path;
 use zeroize::Zeroizing;
 
-/// Reads a file, or standard input for `-` and None. An error if it is longer than an operation permits.
+/// Reads a signature or an encapsulated key from a file, or from standard input for `-` and None.
 pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>> {
-    read_up_to(path, limits::OPERATION_DATA_MAX_BYTES)
-}
-
-/// The same with a limit of `max` bytes.
-pub(crate) fn read_up_to(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>> {
-    let help = "to sign, use a digest of the data. To encrypt, encrypt the data with a new key of your own, and \
-                only that key with this one";
-    read_or_advise(path, max, help)
+    read_or_advise(path, limits::OPERATION_DATA_MAX_BYTES, "check that this is the right file")
 }
 
 /// The same for `key import`.
@@ -35,12 +29,17 @@ pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing
 /// `help` is for input that is too long.
 pub(crate) fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
     let (from, name) = open(path)?;
-    bounded_read::opened(&from, max).map_err(|error| match error.kind() {
+    read_opened(&from, &name, max, help)
+}
+
+/// The same for what [`open`] has returned.
+pub(crate) fn read_opened(from: &File, name: &str, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
+    bounded_read::opened(from, max).map_err(|error| match error.kind() {
         io::ErrorKind::FileTooLarge => CommandError::usage(
             format!("{name} is longer than {max} bytes, the maximum for one operation"),
             help,
         ),
-        _ => unreadable(&name, &error),
+        _ => unreadable(name, &error),
     })
 }
 
@@ -58,7 +57,7 @@ pub(crate) fn read_piece(from: impl Read, name: &str, bytes: usize) -> Result<Ze
     bounded_read::part(from, bytes).map_err(|error| unreadable(name, &error))
 }
 
-fn unreadable(name: &str, error: &io::Error) -> CommandError {
+pub(crate) fn unreadable(name: &str, error: &io::Error) -> CommandError {
     CommandError::usage(format!("cannot read {name}: {error}"), "use a file that you can read")
 }
 
@@ -93,12 +92,25 @@ pub(crate) fn write_result(
     json: bool,
 ) -> Result<Option<String>> {
     if json && out_file(path).is_none() {
-        let encoding = if encoding == Encoding::Raw { Encoding::Base64 } else { encoding };
-        return Ok(Some(String::from_utf8_lossy(&encoding.encode(bytes)).into_owned()));
+        return Ok(Some(JsonText(bytes, encoding).to_string()));
     }
-    let encoded = Zeroizing::new(encoding.encode(bytes));
-    write(path, &encoded, encoding != Encoding::Raw, secrecy)?;
-    Ok(None)
+    write(path, bytes, encoding, secrecy).map(|()| None)
+}
+
+/// Bytes as a text in JSON, where base64 stands in for raw bytes. It is serialized in pieces.
+pub(crate) struct JsonText<'a>(pub &'a [u8], pub Encoding);
+
+impl fmt::Display for JsonText<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let encoding = if self.1 == Encoding::Raw { Encoding::Base64 } else { self.1 };
+        encoding.encode_pieces(self.0).try_for_each(|piece| f.write_str(&String::from_utf8_lossy(&piece)))
+    }
+}
+
+impl serde::Serialize for JsonText<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
 }
 
 /// Comes before the use of a key, which cannot be taken back, and may use an approval up.
@@ -114,21 +126,13 @@ fn unwritable(path: &Path, error: &io::Error) -> CommandError {
     )
 }
 
-/// Writes to a file or to standard output. Text ends with a line break.
-pub(crate) fn write(path: Option<&Path>, bytes: &[u8], text: bool, secrecy: Secrecy) -> Result<()> {
-    let mut bytes = Zeroizing::new(bytes.to_vec());
-    match out_file(path) {
-        Some(path) => {
-            if text {
-                bytes.push(b'\n');
-            }
-            output_file::write(path, &bytes, secrecy).map_err(|error| unwritable(path, &error))
-        }
-        None => {
-            if text || io::stdout().is_terminal() {
-                bytes.push(b'\n');
-            }
-            write_out(&bytes)
-        }
+/// Writes to a file or to standard output. Encoded bytes end with a line break.
+pub(crate) fn write(path: Option<&Path>, bytes: &[u8], encoding: Encoding, secrecy: Secrecy) -> Result<()> {
+    let path = out_file(path);
+    let ends_line = encoding != Encoding::Raw || path.is_none() && io::stdout().is_terminal();
+    let pieces = encoding.encode_pieces(bytes).chain(ends_line.then(|| Zeroizing::new(vec![b'\n'])));
+    match path {
+        Some(path) => output_file::write(path, pieces, secrecy).map_err(|error| unwritable(path, &error)),
+        None => write_out_with(|out| pieces.write_to(out)),
     }
 }

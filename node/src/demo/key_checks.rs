@@ -104,7 +104,7 @@ async fn check_encryption(client: Requests<'_>, key: &DemoKey, from: MemberId, t
         encryption(key.private_object()?, NamedMechanism::AesGcm, data, b"", Some(from))?;
     let (ciphertext, encrypted_by) = operation.run(client).await?;
     sealed.extend_from_slice(&ciphertext);
-    let operation = decryption(key.private_object()?, NamedMechanism::AesGcm, &sealed, b"", Some(to))?;
+    let operation = decryption(key.private_object()?, NamedMechanism::AesGcm, sealed.into(), b"", Some(to))?;
     let (plaintext, decrypted_by) = operation.run(client).await?;
     let is_correct = encrypted_by == from
         && decrypted_by == to

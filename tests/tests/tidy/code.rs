@@ -61,6 +61,25 @@ fn every_limit_is_used() {
     assert_none(&problems, "these limits are not used:");
 }
 
+/// A wrong or endless file would fill the memory.
+#[test]
+fn files_are_read_with_a_limit() {
+    let calls =
+        ["fs::read(", "read_to_string", "read_to_end(", "read_until(", ".read_line(", "stdin().lines("];
+    let mut problems = Vec::new();
+    for (path, code) in production(&["engine/", "storage/", "node/", "pkcs11/"]) {
+        let statements = code.split(';').filter(|_| path != "engine/core/src/bounded_read.rs");
+        // The audit log is read in pages, and has no secret to wipe.
+        let unbounded = statements.filter(|statement| !statement.contains(".take(limits::AUDIT_"));
+        let found = unbounded.filter_map(|statement| calls.iter().find(|call| statement.contains(**call)));
+        problems.extend(found.map(|call| format!("{path}: {call}")));
+    }
+    assert_none(
+        &problems,
+        "use keyraft_core::bounded_read, and state the limit in docs/reference/limits.md:",
+    );
+}
+
 /// An event that is never logged would confuse operators.
 #[test]
 fn every_event_is_logged() {

@@ -3,7 +3,9 @@
 use super::{ObjectClient, SendRequest};
 use crate::health::CallClass;
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID};
+use keyraft_core::domain::input_lengths::can_stream;
 use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MemberId, ObjectId, UseKind};
+use keyraft_core::limits::OPERATION_DATA_MAX_BYTES;
 use keyraft_protocol::{ApiError, SecretBytes, SlotRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -17,28 +19,43 @@ impl<R: SendRequest> ObjectClient<R> {
         key: ObjectId,
         mechanism: Mechanism,
         iv: &mut Vec<u8>,
-        data: SecretBytes,
+        mut data: SecretBytes,
     ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
         let Some(generating) = mechanism.with_generated_iv() else {
             return self.use_key(key, UseKind::Encrypt, mechanism, data).await;
         };
+        // An attempt that has begun to overwrite long data leaves none for the next one.
+        let bytes = data.0.len();
         // The random IV would wait for an absent member that accepts it.
         if self.at.is_none() && self.has_generating_member().await? {
-            match self.encrypt_with_tokens_iv(key, generating.clone(), iv, data.clone()).await {
-                Err(failure) if failure.ckr() == CKR_MECHANISM_INVALID => {}
+            match self.encrypt_with_tokens_iv(key, generating.clone(), iv, &mut data).await {
+                Err(failure) if failure.ckr() == CKR_MECHANISM_INVALID && data.0.len() == bytes => {}
                 result => return result,
             }
         }
-        let result = self.use_key(key, UseKind::Encrypt, mechanism, data.clone()).await;
+        let result = self.try_encrypt(key, mechanism, &mut data).await;
         let refusal = match result.inspect_err(|_| *self.generates_ivs.lock() = None) {
-            Err(refusal) if refusal.ckr() == CKR_MECHANISM_PARAM_INVALID => refusal,
+            Err(refusal) if refusal.ckr() == CKR_MECHANISM_PARAM_INVALID && data.0.len() == bytes => refusal,
             result => return result,
         };
-        match self.encrypt_with_tokens_iv(key, generating, iv, data).await {
+        match self.encrypt_with_tokens_iv(key, generating, iv, &mut data).await {
             // No token generates IVs, so another part of the parameter was refused.
             Err(failure) if failure.ckr() == CKR_MECHANISM_INVALID => Err(refusal),
             result => result,
         }
+    }
+
+    /// After an error, `data` is either unchanged or empty.
+    async fn try_encrypt(
+        &self,
+        key: ObjectId,
+        mechanism: Mechanism,
+        data: &mut SecretBytes,
+    ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
+        if data.0.len() > OPERATION_DATA_MAX_BYTES && can_stream(&mechanism) {
+            return Box::pin(self.use_key_in_parts(key, UseKind::Encrypt, mechanism, data)).await;
+        }
+        self.use_key(key, UseKind::Encrypt, mechanism, data.clone()).await
     }
 
     async fn encrypt_with_tokens_iv(
@@ -46,9 +63,9 @@ impl<R: SendRequest> ObjectClient<R> {
         key: ObjectId,
         generating: Mechanism,
         iv: &mut Vec<u8>,
-        data: SecretBytes,
+        data: &mut SecretBytes,
     ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
-        let (mut output, by) = self.use_key(key, UseKind::Encrypt, generating, data).await?;
+        let (mut output, by) = self.try_encrypt(key, generating, data).await?;
         if output.0.len() <= GENERATED_IV_BYTES {
             return Err(ApiError::unexpected_answer());
         }

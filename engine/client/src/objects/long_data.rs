@@ -28,16 +28,27 @@ impl<R: SendRequest> ObjectClient<R> {
         StepSender { client: self, key, mechanism }
     }
 
+    /// Keeps no copy of long data, for a caller that can read it again. So an operation ends with
+    /// [`FailureKind::TokenFailed`] if its member is lost.
+    #[must_use]
+    pub fn without_replay(self) -> Self {
+        Self { replay_bytes_max: 0, ..self }
+    }
+
+    /// After an error, `data` is either unchanged or empty.
     pub(super) async fn use_key_in_parts(
         &self,
         key: ObjectId,
         kind: UseKind,
         mechanism: Mechanism,
-        data: &[u8],
+        data: &mut SecretBytes,
     ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
-        let mut stream = Stream::new(kind.clone(), &mechanism, limits::REPLAY_MAX_BYTES);
+        let mut stream = Stream::new(kind.clone(), &mechanism, self.replay_bytes_max);
         let sender = self.step_sender(key, mechanism);
-        let output = stream.run(&sender, kind, data).await;
+        let output = match kind {
+            UseKind::Encrypt | UseKind::Decrypt => stream.run_in_place(&sender, kind, &mut data.0).await,
+            _ => stream.run(&sender, kind, &data.0).await,
+        };
         sender.end(stream, output).await
     }
 

@@ -1,6 +1,7 @@
 //! Mechanisms by name, the default for each key type, and the processing outside of the token: hashes for
 //! ECDSA, nonces for AES.
 
+use const_oid::ObjectIdentifier;
 use const_oid::db::rfc5912::{ID_SHA_256, ID_SHA_384, ID_SHA_512};
 use cryptoki_sys::{
     CKG_MGF1_SHA1, CKG_MGF1_SHA256, CKG_MGF1_SHA384, CKG_MGF1_SHA512, CKH_HEDGE_PREFERRED, CKM_AES_CBC_PAD,
@@ -10,7 +11,7 @@ use cryptoki_sys::{
     CKM_SHA512_RSA_PKCS, CKM_SHA512_RSA_PKCS_PSS, CKM_SLH_DSA,
 };
 use keyraft_core::domain::{Curve, HmacHash, KeyAlgorithm, Mechanism, Parameters, digest_info};
-use keyraft_core::hash::{sha256, sha384, sha512};
+use keyraft_core::hash::{Sha2, sha256, sha384, sha512};
 use keyraft_core::limits::SIGNATURE_CONTEXT_MAX_BYTES;
 use keyraft_protocol::{ApiError, FailureKind};
 use std::str::FromStr;
@@ -154,18 +155,25 @@ impl NamedMechanism {
         }
     }
 
+    /// Hashes a message for [`Self::for_digest`]. None if the token has to see the message itself.
+    pub fn hasher(self) -> Option<Sha2> {
+        Sha2::with_digest_bytes(self.hash()?.1)
+    }
+
+    /// The hash function of a signature that can be made from a digest, and the length of that digest.
+    fn hash(self) -> Option<(ObjectIdentifier, usize)> {
+        match self {
+            Self::EcdsaSha256 | Self::RsaPkcsSha256 | Self::RsaPssSha256 => Some((ID_SHA_256, 32)),
+            Self::EcdsaSha384 | Self::RsaPkcsSha384 | Self::RsaPssSha384 => Some((ID_SHA_384, 48)),
+            Self::EcdsaSha512 | Self::RsaPkcsSha512 | Self::RsaPssSha512 => Some((ID_SHA_512, 64)),
+            _ => None,
+        }
+    }
+
     /// The PKCS#11 mechanism and its input for a message that was hashed before, with the hash function of this
     /// mechanism. None if the digest has a different length, or if the token has to hash the message itself.
     pub fn for_digest(self, digest: &[u8]) -> Option<(Mechanism, Vec<u8>)> {
-        let (hash, bytes) = match self {
-            Self::EcdsaSha256 | Self::RsaPkcsSha256 | Self::RsaPssSha256 => (ID_SHA_256, 32),
-            Self::EcdsaSha384 | Self::RsaPkcsSha384 | Self::RsaPssSha384 => (ID_SHA_384, 48),
-            Self::EcdsaSha512 | Self::RsaPkcsSha512 | Self::RsaPssSha512 => (ID_SHA_512, 64),
-            _ => return None,
-        };
-        if digest.len() != bytes {
-            return None;
-        }
+        let (hash, _) = self.hash().filter(|(_, bytes)| digest.len() == *bytes)?;
         let mechanism = self.mechanism(&[], &[]);
         Some(match self {
             Self::RsaPkcsSha256 | Self::RsaPkcsSha384 | Self::RsaPkcsSha512 => {

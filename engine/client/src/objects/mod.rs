@@ -99,6 +99,8 @@ pub struct ObjectClient<R> {
     is_operator: bool,
     /// Whether a member generates IVs, once that was asked. It decides only what is tried first.
     generates_ivs: Mutex<Option<bool>>,
+    /// How much long data is kept, to be sent to another member after the loss of the first.
+    replay_bytes_max: usize,
 }
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -113,6 +115,7 @@ impl<R: SendRequest> ObjectClient<R> {
             session: Session::default(),
             is_operator: true,
             generates_ivs: None.into(),
+            replay_bytes_max: limits::REPLAY_MAX_BYTES,
         }
     }
 
@@ -297,10 +300,10 @@ impl<R: SendRequest> ObjectClient<R> {
         object: ObjectId,
         kind: UseKind,
         mechanism: Mechanism,
-        data: SecretBytes,
+        mut data: SecretBytes,
     ) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
         if data.0.len() > data_max_bytes(&kind) && can_stream(&mechanism) {
-            return Box::pin(self.use_key_in_parts(object, kind, mechanism, &data.0)).await;
+            return Box::pin(self.use_key_in_parts(object, kind, mechanism, &mut data)).await;
         }
         let request = SlotRequest::Use { key: KeyRef::Object(object), kind, mechanism, data };
         let reply = self.call(request).await?;

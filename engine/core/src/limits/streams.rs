@@ -25,7 +25,7 @@ pub const STREAM_EVICTABLE: Duration = Duration::from_secs(5);
 pub const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the module tries to tell a member that a stream has ended.
 pub const STREAM_CLOSE_WAIT: Duration = Duration::from_millis(500);
-/// How much of a MAC's input the command line reads at a time, and keeps for a replay, bytes.
+/// How much of the data of a signature or MAC the command line reads at a time, and keeps for a replay, bytes.
 pub const MAC_INPUT_PIECE_BYTES: usize = 2 * 1024 * 1024;
 /// The highest `replay_bytes_max`.
 pub const REPLAY_MAX_BYTES: usize = 256 * 1024 * 1024;

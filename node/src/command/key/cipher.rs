@@ -8,10 +8,15 @@ use crate::command::streams;
 use crate::encoding::Encoding;
 use crate::output_file::Secrecy;
 use crate::secret::fill_random;
+use cryptoki_sys::CKM_AES_CBC;
 use keyraft_client::objects::{NamedMechanism, Purpose};
-use keyraft_core::domain::UseKind;
-use keyraft_core::domain::input_lengths::can_stream;
+use keyraft_core::domain::{Mechanism, Parameters, RuleScope, UseKind, input_lengths};
+use keyraft_protocol::SecretBytes;
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
 use zeroize::Zeroizing;
+
+const USE_OUTPUT: &str = "use the output of 'keyraft key encrypt', with the same --encoding";
 
 /// Options of `key encrypt` and `key decrypt`.
 #[derive(Debug, Args)]
@@ -43,20 +48,16 @@ impl Action for KeyEncrypt {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let cipher = &self.cipher;
-        let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Public).await?;
-        let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
-        check_aad(named, cipher)?;
-        streams::check_writable(cipher.streams.out.as_deref(), Secrecy::Public)?;
-        let data = streams::read_up_to(cipher.streams.input.as_deref(), data_max_bytes(named))?;
-        let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
-        let (operation, mut prefix) = encryption(row.object, named, data, cipher.aad.as_bytes(), at)?;
-        let (ciphertext, by) = operation.encrypt(client, &mut prefix).await?;
-        let bytes = &[&prefix[..], &ciphertext].concat();
-        OperationResult { name: "ciphertext", bytes, encoding: cipher.encoding, named, by }.write(
-            &cipher.streams,
-            Secrecy::Public,
-            global.json,
-        )
+        let job = CipherJob::new(client, global, cipher, UseKind::Encrypt).await?;
+        let (bytes, by) = job.run().await?;
+        let result = OperationResult {
+            name: "ciphertext",
+            bytes: &bytes,
+            encoding: cipher.encoding,
+            named: job.named,
+            by,
+        };
+        result.write(&cipher.streams, Secrecy::Public, global.json)
     }
 }
 
@@ -72,33 +73,162 @@ impl Action for KeyDecrypt {
     const EXAMPLES: &[&str] = &["key decrypt archive --in document.enc --out document"];
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let cipher = &self.cipher;
-        let row = KeyLookup::new(&client.objects()?).find(&cipher.with.key, KeyRole::Private).await?;
-        let named = choose_mechanism(&cipher.with, &row, Purpose::Encrypt)?;
-        check_aad(named, cipher)?;
-        streams::check_writable(cipher.streams.out.as_deref(), Secrecy::Secret)?;
-        let input = streams::read_up_to(
-            cipher.streams.input.as_deref(),
-            limits::CIPHERTEXT_FILE_FACTOR * data_max_bytes(named),
-        )?;
-        let ciphertext = cipher.encoding.decode(&input, "the ciphertext")?;
-        let at = find_optional_member(client, cipher.with.at.as_ref()).await?;
-        let operation = decryption(row.object, named, &ciphertext, cipher.aad.as_bytes(), at)?;
-        let (bytes, by) = operation.run(client).await?;
-        OperationResult { name: "plaintext", bytes: &bytes, encoding: Encoding::Raw, named, by }.write(
-            &cipher.streams,
-            Secrecy::Secret,
-            global.json,
-        )
+        let job = CipherJob::new(client, global, &self.cipher, UseKind::Decrypt).await?;
+        let (bytes, by) = job.run().await?;
+        let result = OperationResult {
+            name: "plaintext",
+            bytes: &bytes,
+            encoding: Encoding::Raw,
+            named: job.named,
+            by,
+        };
+        result.write(&self.cipher.streams, Secrecy::Secret, global.json)
     }
+}
+
+/// One encryption or decryption. Its result takes the place of its input, so a long file is in memory only once.
+struct CipherJob<'a> {
+    client: Requests<'a>,
+    options: &'a KeyCipher,
+    partition: Name,
+    kind: UseKind,
+    object: ObjectId,
+    named: NamedMechanism,
+    at: Option<MemberId>,
+}
+
+type Output = (Zeroizing<Vec<u8>>, MemberId);
+
+impl<'a> CipherJob<'a> {
+    async fn new(
+        client: Requests<'a>,
+        global: &Global,
+        options: &'a KeyCipher,
+        kind: UseKind,
+    ) -> Result<Self> {
+        let (role, secrecy) = match kind {
+            UseKind::Encrypt => (KeyRole::Public, Secrecy::Public),
+            _ => (KeyRole::Private, Secrecy::Secret),
+        };
+        let row = KeyLookup::new(&client.objects()?).find(&options.with.key, role).await?;
+        let named = choose_mechanism(&options.with, &row, Purpose::Encrypt)?;
+        check_aad(named, options)?;
+        streams::check_writable(options.streams.out.as_deref(), secrecy)?;
+        let at = find_optional_member(client, options.with.at.as_ref()).await?;
+        Ok(Self { client, options, partition: global.partition(), kind, object: row.object, named, at })
+    }
+
+    /// After the loss of its member, long data goes to another one. Only that of a pipe needs a copy in memory for this.
+    async fn run(&self) -> Result<Output> {
+        let (mut input, name) = streams::open(self.options.streams.input.as_deref())?;
+        let is_file = input.metadata().is_ok_and(|found| found.is_file());
+        let mut start = input.stream_position().ok().filter(|_| is_file);
+        let mut objects = self.client.objects()?.at(self.at);
+        if start.is_some() {
+            objects = objects.without_replay();
+        }
+        loop {
+            let (operation, mut prefix) = self.read(&input, &name)?;
+            let is_long = operation.data.len() > input_lengths::data_max_bytes(&self.kind);
+            let KeyOperation { object, kind, mechanism, data, .. } = operation;
+            let result = match kind {
+                _ if is_long && self.named == NamedMechanism::AesCbcPad => {
+                    self.check_no_rule().await?;
+                    cbc_in_pieces(&objects, object, kind, mechanism, data).await
+                }
+                UseKind::Encrypt => {
+                    objects.encrypt_with_any_iv(object, mechanism, &mut prefix, SecretBytes(data)).await
+                }
+                _ => objects.use_key(object, kind, mechanism, SecretBytes(data)).await,
+            };
+            match (result, start.take()) {
+                (Err(failure), Some(start)) if is_long && failure.kind == FailureKind::TokenFailed => {
+                    input.seek(SeekFrom::Start(start)).map_err(|error| streams::unreadable(&name, &error))?;
+                }
+                (result, _) => {
+                    let (mut output, by) = KeyOperation::with_member(result?)?;
+                    output.splice(..0, prefix);
+                    return Ok((output, by));
+                }
+            }
+        }
+    }
+
+    /// The request, and what precedes its result. Each call chooses a new IV, because the file may have changed.
+    fn read(&self, input: &File, name: &str) -> Result<(KeyOperation, Vec<u8>)> {
+        let Self { object, named, at, options, .. } = *self;
+        let (aad, max) = (options.aad.as_bytes(), data_max_bytes(named));
+        if self.kind == UseKind::Encrypt {
+            let help = match named.prefix_bytes() {
+                0 => "encrypt the data with an AES key",
+                _ => "split the data, and encrypt each piece",
+            };
+            return encryption(object, named, streams::read_opened(input, name, max, help)?, aad, at);
+        }
+        let raw_max = named.prefix_bytes() + max + limits::CIPHER_OVERHEAD_MAX_BYTES;
+        // Text has room for line breaks, or for colons.
+        let file_max = match options.encoding {
+            Encoding::Raw => raw_max,
+            Encoding::Base64 => raw_max * 3 / 2,
+            Encoding::Hex => raw_max * 3,
+        };
+        let mut ciphertext = streams::read_opened(input, name, file_max, USE_OUTPUT)?;
+        options.encoding.decode_in_place(&mut ciphertext, "the ciphertext")?;
+        Ok((decryption(object, named, ciphertext, aad, at)?, Vec::new()))
+    }
+
+    /// Each piece would need an approval of its own, and would use it up before the next one is requested.
+    async fn check_no_rule(&self) -> Result<()> {
+        let rules = match self.client.request(typed::approval_rules()).await {
+            Err(failure) if failure.kind == FailureKind::Unsupported => return Ok(()),
+            rules => rules?.active,
+        };
+        let scopes = [RuleScope::Group, RuleScope::Partition(self.partition.clone())];
+        if scopes.iter().any(|scope| rules.contains_key(scope)) {
+            let what = "this key needs approval, and data that is sent in parts cannot be approved";
+            return Err(CommandError::refused(what, "use less data, or a client"));
+        }
+        Ok(())
+    }
+}
+
+/// AES-CBC with padding, in calls that any member can execute. The last ciphertext block of a piece is the IV of the
+/// next, and only the last piece is padded.
+async fn cbc_in_pieces(
+    objects: &Objects<'_>,
+    object: ObjectId,
+    kind: UseKind,
+    padded: Mechanism,
+    mut data: Zeroizing<Vec<u8>>,
+) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
+    let (mut parameters, mut start) = (padded.parameters.clone(), 0);
+    while let Some(piece) = data.get_mut(start..start + limits::STREAM_PART_BYTES + 1) {
+        let piece = &mut piece[..limits::STREAM_PART_BYTES];
+        let plain = Mechanism { number: CKM_AES_CBC, parameters };
+        let (output, _) =
+            objects.use_key(object, kind.clone(), plain, SecretBytes(piece.to_vec().into())).await?;
+        if output.0.len() != piece.len() {
+            return Err(ApiError::unexpected_answer());
+        }
+        let ciphertext = if kind == UseKind::Encrypt { &output.0[..] } else { &*piece };
+        parameters = Parameters::Bytes(
+            ciphertext[ciphertext.len() - NamedMechanism::AesCbcPad.prefix_bytes()..].to_vec(),
+        );
+        piece.copy_from_slice(&output.0);
+        start += piece.len();
+    }
+    let rest = SecretBytes(data[start..].to_vec().into());
+    let (last, by) = objects.use_key(object, kind, Mechanism { parameters, ..padded }, rest).await?;
+    data.truncate(start);
+    data.extend_from_slice(&last.0);
+    Ok((SecretBytes(data), by))
 }
 
 /// The longest plaintext, which is read into memory.
 fn data_max_bytes(named: NamedMechanism) -> usize {
-    if can_stream(&named.mechanism(&[], &[])) {
-        limits::WHOLE_MESSAGE_MAX_BYTES
-    } else {
-        limits::OPERATION_DATA_MAX_BYTES
+    match named {
+        NamedMechanism::AesGcm | NamedMechanism::AesCbcPad => limits::WHOLE_MESSAGE_MAX_BYTES,
+        _ => limits::OPERATION_DATA_MAX_BYTES,
     }
 }
 
@@ -120,19 +250,18 @@ pub(crate) fn encryption(
 pub(crate) fn decryption(
     object: ObjectId,
     named: NamedMechanism,
-    input: &[u8],
+    mut input: Zeroizing<Vec<u8>>,
     aad: &[u8],
     at: Option<MemberId>,
 ) -> Result<KeyOperation> {
-    let refuse =
-        |what| CommandError::usage(what, "use the output of 'keyraft key encrypt', with the same --encoding");
-    let parts = input.split_at_checked(named.prefix_bytes());
-    let (prefix, ciphertext) = parts.ok_or_else(|| refuse("the ciphertext is too short"))?;
-    if ciphertext.len() > data_max_bytes(named) + limits::CIPHER_OVERHEAD_MAX_BYTES {
-        return Err(refuse("the ciphertext is too long"));
-    }
+    let prefix = input.get(..named.prefix_bytes());
+    let prefix = prefix.ok_or_else(|| CommandError::usage("the ciphertext is too short", USE_OUTPUT))?;
     let mechanism = named.mechanism(prefix, aad);
-    Ok(KeyOperation { object, kind: UseKind::Decrypt, mechanism, data: ciphertext.to_vec().into(), at })
+    input.drain(..named.prefix_bytes());
+    if input.len() > data_max_bytes(named) + limits::CIPHER_OVERHEAD_MAX_BYTES {
+        return Err(CommandError::usage("the ciphertext is too long", USE_OUTPUT));
+    }
+    Ok(KeyOperation { object, kind: UseKind::Decrypt, mechanism, data: input, at })
 }
 
 fn check_aad(named: NamedMechanism, cipher: &KeyCipher) -> Result<()> {
@@ -146,7 +275,6 @@ fn check_aad(named: NamedMechanism, cipher: &KeyCipher) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::Parameters;
 
     #[test]
     fn nonce_precedes_the_ciphertext() {
@@ -158,10 +286,13 @@ mod tests {
         assert_eq!((iv, aad.as_slice(), *tag_bits), (&prefix, &b"a"[..], 128));
         let ciphertext = [&prefix[..], b"cipher"].concat();
         let decryption_request =
-            decryption(ObjectId(1), NamedMechanism::AesGcm, &ciphertext, b"a", None).expect("is created");
+            decryption(ObjectId(1), NamedMechanism::AesGcm, ciphertext.into(), b"a", None)
+                .expect("is created");
         assert_eq!(decryption_request.mechanism, operation.mechanism);
         assert_eq!(*decryption_request.data, b"cipher");
-        assert!(decryption(ObjectId(1), NamedMechanism::AesGcm, b"short", b"", None).is_err());
+        assert!(
+            decryption(ObjectId(1), NamedMechanism::AesGcm, b"short".to_vec().into(), b"", None).is_err()
+        );
         let (operation, prefix) =
             encryption(ObjectId(1), NamedMechanism::RsaOaep, data(), b"", None).expect("is created");
         assert!(prefix.is_empty() && *operation.data == b"clear");

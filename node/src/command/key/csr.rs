@@ -62,7 +62,7 @@ impl Action for KeyCsr {
         let json = Request { csr: pem.clone(), mechanism: named.name() };
         match streams::out_file(self.out.as_deref()) {
             Some(path) => {
-                streams::write(Some(path), pem.as_bytes(), false, Secrecy::Public)?;
+                streams::write(Some(path), pem.as_bytes(), crate::encoding::Encoding::Raw, Secrecy::Public)?;
                 Ok(CommandOutput::new(format!("wrote the request to {}", path.display()), json))
             }
             None => Ok(CommandOutput::new(pem.trim_end(), json)),

@@ -1,7 +1,8 @@
 //! What the commands that use a key have in common.
 
 use crate::command::prelude::*;
-use crate::command::streams;
+use crate::command::report::write_out_with;
+use crate::command::streams::{self, JsonText};
 use crate::encoding::Encoding;
 use crate::mechanism;
 use crate::output_file::Secrecy;
@@ -10,6 +11,7 @@ use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::input_lengths::can_stream;
 use keyraft_core::domain::{Mechanism, ObjectClass, UseKind};
 use keyraft_protocol::SecretBytes;
+use std::io::Read;
 use zeroize::Zeroizing;
 
 /// Input and output files.
@@ -69,27 +71,40 @@ impl KeyOperation {
         named: NamedMechanism,
         input: Option<&Path>,
     ) -> Result<(Zeroizing<Vec<u8>>, MemberId)> {
-        if !can_stream(&self.mechanism) {
-            let data = Zeroizing::new(named.token_input(streams::read(input)?.to_vec()));
-            return Self { data, ..self }.run(client).await;
-        }
         let (mut from, name) = streams::open(input)?;
-        let read = |bytes| streams::read_piece(&mut from, &name, bytes);
-        let objects = client.objects()?.at(self.at);
-        Self::with_member(Box::pin(objects.mac_input(self.object, self.kind, self.mechanism, read)).await?)
+        if can_stream(&self.mechanism) {
+            let read = |bytes| streams::read_piece(&mut from, &name, bytes);
+            let objects = client.objects()?.at(self.at);
+            let mac = Box::pin(objects.mac_input(self.object, self.kind, self.mechanism, read));
+            return Self::with_member(mac.await?);
+        }
+        let max = limits::OPERATION_DATA_MAX_BYTES;
+        let Some(mut hasher) = named.hasher() else {
+            let help = format!(
+                "the token needs the whole data for {}: use an EC or RSA key, or sign a file with the data's checksum",
+                named.name()
+            );
+            return Self { data: streams::read_opened(&from, &name, max, &help)?, ..self }.run(client).await;
+        };
+        let start = streams::read_piece(&mut from, &name, max + 1)?;
+        // A key may permit only the RSA mechanism that hashes, so the token hashes what fits into one call.
+        if start.len() <= max && !named.is_ecdsa() {
+            return Self { data: start, ..self }.run(client).await;
+        }
+        hasher.update(&start);
+        let (mut has_more, mut piece) = (start.len() > max, start);
+        while has_more {
+            let bytes = from.read(&mut piece).map_err(|error| streams::unreadable(&name, &error))?;
+            hasher.update(&piece[..bytes]);
+            has_more = bytes > 0;
+        }
+        let (mechanism, data) = named.for_digest(&hasher.finish()).expect("it is this mechanism's digest");
+        Self { mechanism, data: data.into(), ..self }.run(client).await
     }
 
-    /// The same for an encryption. A token that generates its IVs replaces `iv`.
-    pub(crate) async fn encrypt(
-        self,
-        client: Requests<'_>,
-        iv: &mut Vec<u8>,
+    pub(super) fn with_member(
+        (output, by): (SecretBytes, Option<MemberId>),
     ) -> Result<(Zeroizing<Vec<u8>>, MemberId)> {
-        let (objects, data) = (client.objects()?.at(self.at), SecretBytes(self.data));
-        Self::with_member(objects.encrypt_with_any_iv(self.object, self.mechanism, iv, data).await?)
-    }
-
-    fn with_member((output, by): (SecretBytes, Option<MemberId>)) -> Result<(Zeroizing<Vec<u8>>, MemberId)> {
         by.map(|by| (output.0, by)).ok_or_else(|| {
             let what = "the answer does not contain the member that executed the operation";
             CommandError::new(Exit::Unexpected, what, "try again")
@@ -122,10 +137,22 @@ pub(crate) struct OperationResult<'a> {
 impl OperationResult<'_> {
     /// Writes it to `--out` or to standard output. With `--json`, the JSON takes the place of standard output.
     pub fn write(&self, to: &Streams, secrecy: Secrecy, json: bool) -> Result<CommandOutput> {
-        let text = streams::write_result(to.out.as_deref(), self.bytes, self.encoding, secrecy, json)?;
-        let result = text.into_iter().map(|text| (self.name, text)).collect();
-        let fields = Executed { by: self.by.to_string(), mechanism: self.named.name(), result };
-        Ok(if json { CommandOutput::new("", fields) } else { CommandOutput::default() })
+        let (out, mut result) = (to.out.as_deref(), BTreeMap::new());
+        if json && streams::out_file(out).is_none() {
+            result.insert(self.name, JsonText(self.bytes, self.encoding));
+        } else {
+            streams::write(out, self.bytes, self.encoding, secrecy)?;
+        }
+        if json {
+            // A `CommandOutput` would hold several copies of a long result.
+            let fields = Executed { by: self.by.to_string(), mechanism: self.named.name(), result };
+            write_out_with(|out| {
+                serde_json::to_writer_pretty(&mut *out, &fields)
+                    .map_err(Into::into)
+                    .and_then(|()| writeln!(out))
+            })?;
+        }
+        Ok(CommandOutput::default())
     }
 }
 
@@ -134,10 +161,10 @@ pub(crate) fn public_key_object(rows: &[ObjectRow]) -> Option<&ObjectRow> {
     rows.iter().find(|row| row.class == ObjectClass::PublicKey)
 }
 
-fields! {
-    struct Executed {
-        by: String,
-        mechanism: &'static str,
-        #[serde(flatten)] result: BTreeMap<&'static str, String>,
-    }
+#[derive(serde::Serialize)]
+struct Executed<'a> {
+    by: String,
+    mechanism: &'static str,
+    #[serde(flatten)]
+    result: BTreeMap<&'static str, JsonText<'a>>,
 }

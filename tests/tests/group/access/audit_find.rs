@@ -11,9 +11,8 @@ use keyraft_protocol::{
     SlotRequest,
 };
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{PIN, module, set_user_pin};
-use keyraft_tests::commands::{make_primary, remove_member, run, run_json};
-use keyraft_tests::group::{program, write_private};
+use keyraft_tests::clients::set_user_pin;
+use keyraft_tests::commands::{make_primary, remove_member, run, run_json, shell};
 use keyraft_tests::keys::{create_at, sign_once};
 use keyraft_tests::logs::wait_audit_confirmed;
 use keyraft_tests::{Group, STEP_LIMIT, eventually, root};
@@ -38,24 +37,6 @@ async fn confirmed(group: Group) -> Group {
         wait_audit_confirmed(&group, index, members - 1).await;
     }
     group
-}
-
-/// Runs a script in which `$K` is the command, and the module uses the first member.
-async fn shell(group: &Group, script: &str) {
-    let socket = group.members[0].socket.path();
-    write_private(&group.path("client.toml"), &format!("[[group]]\nsockets = [{socket:?}]\n"));
-    let mut command = tokio::process::Command::new("sh");
-    command
-        .args(["-exc", script])
-        .current_dir(group.path(""))
-        .env("K", program())
-        .env("KEYRAFT_SOCKET", socket);
-    command
-        .env("PIN", PIN)
-        .env("PKCS11_MODULE_PATH", module())
-        .env("KEYRAFT_CONFIG", group.path("client.toml"));
-    let output = command.output().await.expect("runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }
 
 async fn find(group: &Group, arguments: &str, verdict: &str) -> Value {
@@ -410,4 +391,29 @@ async fn deleted_key_can_be_named_while_it_is_kept() {
     run_json(&group, "key purge old").await;
     assert!(run(&group, 0, "audit find old.csr --key old", Exit::Usage).await.contains("omit both"));
     find(&group, "old.csr", "made").await;
+}
+
+#[tokio::test]
+async fn long_file_is_signed_under_a_rule_and_its_signature_is_found() {
+    let mut group = Group::prepare(&[Embedded]);
+    run_json(&group, "recovery-key create --out vault").await;
+    group.create_group_with(&["--recovery-key", "vault/recovery.pem"]).await;
+    let script = r#"
+        $K key create ec:p384 --label ec; $K key create rsa:2048 --label rsa; $K key create aes:256 --label aes
+        $K operator add ann --out ann; $K operator add bob --out bob; $K approval set --required 2 --approvers ann,bob
+        head -c 3000000 /dev/urandom >long; (cat long; echo) >longer
+        for name in ec rsa pss; do
+            case $name in pss) key="rsa --mechanism rsa-pss-sha512" ;; *) key=$name ;; esac
+            id=$($K --json key sign $key --in long --out $name.sig | python3 -c 'import json,sys; print(json.load(sys.stdin)["request"])')
+            for who in ann bob; do env -u KEYRAFT_SOCKET $K --operator $who approval approve $id; done
+            if $K key sign $key --in longer --out $name.sig; then exit 1; fi
+            $K key sign $key --in long --out $name.sig
+        done
+        $K key encrypt aes --mechanism aes-cbc-pad --in long 2>&1 | grep 'cannot be approved'"#;
+    shell(&group, script).await;
+    for name in ["ec", "rsa", "pss"] {
+        let found = find(&group, &format!("{name}.sig --data long"), "made").await;
+        assert_eq!(found["records"][0]["details"]["approvers"], "ann bob");
+        find(&group, &format!("{name}.sig --data longer"), "unknown").await;
+    }
 }
