@@ -187,8 +187,8 @@ pub(crate) mod tests {
     fn objects_golden() {
         assert_eq!(
             objects_with_protection(&[row()], true, |_| false).text,
-            "OBJECT  CLASS   KIND     LABEL              ID\n\
-             7       secret  aes:256  pay\\u001b[2Jments  0a1b\n\
+            "OBJECT  CLASS   KIND     LABEL                ID\n\
+             7       secret  aes:256  \"pay\\u001b[2Jments\"  0a1b\n\
              there are more objects: increase --limit, or select a --label"
         );
     }

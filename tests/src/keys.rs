@@ -2,6 +2,7 @@
 
 use crate::{Group, STEP_LIMIT, eventually};
 use keyraft_client::objects::{NamedMechanism, NewObject, ObjectClient, Purpose, SendRequest};
+use keyraft_client::objects::{create_request, created_rows};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, KeyAlgorithm, MemberId, ObjectClass, ObjectId, UseKind,
 };
@@ -69,6 +70,20 @@ pub async fn create(
     let attributes = [(AttributeType::LABEL, AttributeValue::Bytes(label.as_bytes().to_vec()))].into();
     let rows = objects.create(&NewObject::Generated(algorithm), &attributes).await?;
     Ok(CreatedKey { label: label.into(), algorithm, rows })
+}
+
+/// The same with any label, as an application could choose it.
+pub async fn create_with_any_label(
+    objects: &Objects<'_>,
+    label: &str,
+    algorithm: KeyAlgorithm,
+) -> CreatedKey {
+    let attributes = [(AttributeType::LABEL, AttributeValue::Bytes(label.as_bytes().to_vec()))].into();
+    let reply =
+        objects.change(|change| create_request(change, &NewObject::Generated(algorithm), &attributes)).await;
+    let rows =
+        created_rows(reply.expect("creates").body.answer, &NewObject::Generated(algorithm), &attributes);
+    CreatedKey { label: label.into(), algorithm, rows: rows.expect("has rows") }
 }
 
 /// Creates a key with a new client id.

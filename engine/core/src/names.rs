@@ -44,6 +44,15 @@ pub fn check_visible(what: &str, name: &str) -> Result<(), String> {
     Err(format!("{what} {} {why}, so it would look like another one: type it again", quoted(name)))
 }
 
+/// A text from elsewhere, such as a file's name, as a name that [`check_visible`] accepts.
+pub fn made_visible(text: &str) -> String {
+    if hidden_character(text).is_none() {
+        return text.into();
+    }
+    let spaced = text.chars().map(|c| if c.is_whitespace() && !c.is_control() { ' ' } else { c });
+    spaced.filter(|c| !is_invisible(*c)).collect::<String>().trim().into()
+}
+
 /// A name for a table. If it could be taken for another one, it is in quotes, with the escapes of JSON.
 pub fn quoted(name: &str) -> Cow<'_, str> {
     if hidden_character(name).is_none() && !name.starts_with('"') {
@@ -73,6 +82,7 @@ mod tests {
         let inside = ["a\tb", "a\u{a0}b", "a\u{200b}b", "a\u{200d}b", "a\u{e0041}b", "a\u{3164}", "a\u{308}"];
         for name in ends.into_iter().chain(inside) {
             assert!(check_visible("the label", name).is_err(), "{name:?}");
+            assert_eq!(check_visible("the label", &made_visible(name)), Ok(()));
             assert_eq!(serde_json::from_str::<String>(&quoted(name)).expect("is quoted"), name);
         }
         assert_eq!(quoted("a\nb"), r#""a\nb""#);

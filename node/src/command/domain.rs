@@ -4,6 +4,7 @@ use super::prelude::*;
 use crate::output::domain_warnings;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_core::domain::DomainId;
+use keyraft_core::names::quoted;
 use keyraft_protocol::{DomainChange, MemberStatus, SecretBytes};
 
 /// Manage cloning domains, the secrets that a member must know to receive the keys
@@ -62,7 +63,12 @@ fn list_domains(status: &GroupStatus) -> CommandOutput {
     let cells = |row: &MemberStatus| {
         let mut domains = row.domains.iter().map(|domain| printable(&domain.to_string()));
         let configured = domains.next().unwrap_or_default();
-        vec![row.member.to_string(), printable(&row.name), configured, domains.collect::<Vec<_>>().join(", ")]
+        vec![
+            row.member.to_string(),
+            quoted(&row.name).into(),
+            configured,
+            domains.collect::<Vec<_>>().join(", "),
+        ]
     };
     let members = status.members.iter().map(MemberDomains::new).collect();
     let text = table(&["MEMBER", "NAME", "CONFIGURED", "ADDED"], status.members.iter().map(cells));

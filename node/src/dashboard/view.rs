@@ -7,6 +7,7 @@ use super::snapshot::Snapshot;
 use crate::output;
 use keyraft_core::domain::{MemberId, Resource, ServingRole, pkcs11_names};
 use keyraft_core::limits;
+use keyraft_core::names::quoted;
 use keyraft_protocol::{
     Callers, ClientActivity, CoverageCell, CoverageGaps, CoverageRow, CoverageState, EventLevel, LoggedEvent,
     MemberStatus, Operation, PartitionRow, Percentiles, TokenHealth,
@@ -164,7 +165,7 @@ fn gaps(gaps: &CoverageGaps) -> Value {
         json!({
             "object": row.object.to_string(),
             "class": row.class.to_string(),
-            "label": row.label,
+            "label": quoted(&row.label),
             "missing": row.members.iter().map(missing).collect::<Value>(),
         })
     };

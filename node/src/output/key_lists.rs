@@ -5,6 +5,7 @@ use crate::encoding::hex;
 use crate::time_format::format_utc;
 use keyraft_core::domain::NoFingerprint;
 use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, KeyFingerprint, KeyLock, ObjectId};
+use keyraft_core::names::quoted;
 use keyraft_protocol::{DeletedObject, KeyLocks, ObjectRow};
 use serde::Serialize;
 
@@ -85,7 +86,7 @@ fn first_cells(row: &ObjectRow) -> Vec<String> {
         row.object.to_string(),
         row.class.to_string(),
         row.algorithm.map(|kind| kind.to_string()).unwrap_or_default(),
-        printable(&text_of(&row.attributes, AttributeType::LABEL)),
+        quoted(&text_of(&row.attributes, AttributeType::LABEL)).into(),
     ]
 }
 

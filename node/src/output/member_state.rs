@@ -3,6 +3,7 @@
 use super::{CommandOutput, printable, table};
 use keyraft::operations::status::member_state::{leave_reason, role, sync_state};
 use keyraft_core::domain::{AutoRecovery, KeyAlgorithm};
+use keyraft_core::names::quoted;
 use keyraft_protocol::{GroupStatus, MemberStatus};
 
 /// The recovery mode in one line.
@@ -24,7 +25,7 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
     let roles = status.members.iter().map(|m| {
         vec![
             m.member.to_string(),
-            printable(&m.name),
+            quoted(&m.name).into(),
             printable(&m.address),
             role(status, m).into(),
             m.serving_role.to_string(),

@@ -30,6 +30,7 @@ use keyraft::operations::status::scrubs::find as find_scrub;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{IsolatedService, VirtualAddress};
 use keyraft_core::limits::{PRIORITY_DEFAULT, WEIGHT_DEFAULT};
+use keyraft_core::names::quoted;
 use keyraft_protocol::{Callers, DependencyKind, GroupStatus, MemberHealth, TokenHealth};
 use places::SingleMemberFields;
 use scrubs::{ScrubFields, last_scrubs};
@@ -75,7 +76,7 @@ type Column = (&'static str, fn(&MemberRow) -> String);
 
 const COLUMNS: &[Column] = &[
     ("MEMBER", |row| row.member.member.to_string()),
-    ("NAME", |row| printable(&row.member.name)),
+    ("NAME", |row| quoted(&row.member.name).into()),
     ("ROLE", |row| row.role.into()),
     ("MODE", |row| row.member.serving_role.to_string()),
     ("SYNC", |row| sync_word(row).into()),

@@ -105,8 +105,9 @@ fn check_labels(member: &Member) {
     let objects =
         ObjectClient::new(GroupClient::new(socket, ClientOptions::new(1, Duration::from_secs(20))), 1);
     let template = [(AttributeType::LABEL, AttributeValue::Bytes(LABEL.into()))].into();
-    run_blocking(objects.create(&NewObject::Generated("aes:256".parse().expect("is a type")), &template))
-        .expect("creates");
+    // Only applications may choose such a label, and this function is that of KMIP.
+    let key = NewObject::Generated("aes:256".parse().expect("is a type"));
+    run_blocking(objects.create_exactly(&key, &template, &Default::default())).expect("creates");
     assert_eq!(member.json("key list")["objects"][0]["label"], LABEL);
     for line in [
         "key list",

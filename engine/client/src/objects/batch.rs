@@ -18,6 +18,9 @@ impl<R: SendRequest> ObjectClient<R> {
         objects: &[(NewObject, Attributes)],
         condition: &Condition,
     ) -> Result<Option<Vec<ObjectRow>>, ApiError> {
+        for (_, attributes) in objects {
+            self.check_new_label(attributes).await?;
+        }
         let parts = |change: Change| {
             let parts = objects.iter().zip(0..).map(|((object, attributes), number)| {
                 // The request id is the source of default ids, which have to differ.

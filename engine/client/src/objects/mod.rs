@@ -11,6 +11,7 @@ mod key_release; // gives a registered key to its client
 mod long_data; // MACs and AES-GCM in parts
 mod management; // host configurations
 mod mechanism; // mechanisms by name
+mod new_names; // the names that operators may create
 pub mod pair; // which two keys form a pair
 mod partitions; // partitions, and protected and deleted objects
 mod slot_calls; // single functions of PKCS#11
@@ -175,6 +176,7 @@ impl<R: SendRequest> ObjectClient<R> {
         object: &NewObject,
         attributes: &Attributes,
     ) -> Result<Vec<ObjectRow>, ApiError> {
+        self.check_new_label(attributes).await?;
         if matches!(object, NewObject::Key(algorithm, _) if algorithm.is_pair()) {
             match self.create_together(&[(object.clone(), attributes.clone())], &Condition::default()).await {
                 // A group below feature level 5 needs two requests.

@@ -68,6 +68,7 @@ impl<R: SendRequest> ObjectClient<R> {
         data: SecretBytes,
         condition: ValueCondition,
     ) -> Result<Revision, ValueError> {
+        self.check_new_value_name(name).await?;
         Ok(self.write_value(name, Some(data), condition).await?.ok_or_else(ApiError::unexpected_answer)?)
     }
 

@@ -172,6 +172,7 @@ impl Key {
         method: impl Fn(Attributes) -> CreateMethod,
     ) -> Result<Key, Error> {
         let objects = self.partition.creating(spec.is_protected)?;
+        run_blocking(objects.check_new_label(&spec.attributes))?;
         let request = |change: Change| {
             let by = Box::new(method(template_of(spec, change.request)?));
             Ok(SlotRequest::Create { change, keep: Persistence::Replicated, by })

@@ -2,6 +2,7 @@
 
 use crate::command::prelude::*;
 use crate::command::report::spinner;
+use keyraft_core::names::quoted;
 use keyraft_engine::local_changes::is_direct;
 use keyraft_protocol::{CoverageRow, CoverageState};
 
@@ -81,7 +82,7 @@ fn coverage_table(rows: &[CoverageRow]) -> String {
     let header: Vec<&str> =
         ["OBJECT", "CLASS", "LABEL"].into_iter().chain(names.iter().map(|n| n.as_str())).collect();
     let cells = rows.iter().map(|row| {
-        let mut line = vec![row.object.to_string(), row.class.to_string(), printable(&row.label)];
+        let mut line = vec![row.object.to_string(), row.class.to_string(), quoted(&row.label).into()];
         if is_large {
             let missing = row.members.iter().filter(|c| c.state != CoverageState::Present);
             let missing: Vec<_> =

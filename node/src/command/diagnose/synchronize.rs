@@ -2,6 +2,7 @@
 
 use crate::command::prelude::*;
 use crate::command::report::spinner;
+use keyraft_core::names::quoted;
 use keyraft_protocol::{Compared, ComparisonRow, ComparisonTotals};
 
 /// Compare the token of every member with the state of the group, correct differences, and report them.
@@ -54,7 +55,7 @@ fn synchronized(
         vec![
             row.member.to_string(),
             row.object.map(|object| object.to_string()).unwrap_or_default(),
-            printable(&row.label),
+            quoted(&row.label).into(),
             why.map_or_else(|| name.to_string(), |why| format!("failed: {}", printable(why))),
         ]
     });
@@ -123,10 +124,10 @@ mod tests {
         let view = synchronized(&rows, &totals, false);
         assert_eq!(
             view.text,
-            "MEMBER  OBJECT  LABEL      ACTION\n\
-             m3                         failed: m3 does not answer\n\
-             m2      7       pay\\u001b  failed: full\n\
-             m2      8       y          imported\n\
+            "MEMBER  OBJECT  LABEL        ACTION\n\
+             m3                           failed: m3 does not answer\n\
+             m2      7       \"pay\\u001b\"  failed: full\n\
+             m2      8       y            imported\n\
              \n\
              MEMBER  IMPORTED  DROPPED  KEPT  FAILED\n\
              m1      0         0        1     0\n\

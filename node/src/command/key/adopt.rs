@@ -1,6 +1,7 @@
 //! `key adopt`: one request for each object, so that the deadline does not depend on their number.
 
 use crate::command::prelude::*;
+use keyraft_core::names::quoted;
 use keyraft_protocol::{AdoptionOutcome, AdoptionRow};
 
 /// Copy into the group the keys and certificates that this member's token already holds. The originals are not
@@ -60,7 +61,7 @@ fn adopted(rows: &[AdoptionRow]) -> CommandOutput {
     let cells = rows.iter().map(|row| {
         let (result, reason) = describe(&row.outcome);
         let key_type = row.algorithm.map(|algorithm| algorithm.to_string()).unwrap_or_default();
-        vec![printable(&row.label), hex(&row.id), row.class.to_string(), key_type, result.into(), reason]
+        vec![quoted(&row.label).into(), hex(&row.id), row.class.to_string(), key_type, result.into(), reason]
     });
     let mut text = table(&["LABEL", "ID", "CLASS", "TYPE", "RESULT", "REASON"], cells);
     if rows.iter().any(|row| matches!(row.outcome, AdoptionOutcome::MemberOnly(_))) {

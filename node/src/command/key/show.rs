@@ -104,6 +104,7 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
         let text = match v.as_str() {
             Some(_) if is_post_quantum && is_public_key(name) => "<use --pem or --json>".to_string(),
             Some(hex) if is_value && name == "CKA_VALUE" => format!("<{} bytes>", hex.len() / 2),
+            Some(label) if name == "CKA_LABEL" => keyraft_core::names::quoted(label).into(),
             Some(text) => printable(text),
             None => v.to_string(),
         };

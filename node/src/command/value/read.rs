@@ -7,6 +7,7 @@ use crate::encoding::Encoding;
 use crate::output_file::Secrecy;
 use keyraft::operations;
 use keyraft_core::escape;
+use keyraft_core::names::quoted;
 use keyraft_protocol::{Consistency, ListedValue};
 use std::io::IsTerminal;
 
@@ -92,7 +93,7 @@ impl Action for ValueList {
             operations::values::list(&objects, prefix, false, self.read.consistency()).await?;
         let cells = rows.iter().map(|row| {
             vec![
-                printable(&row.name),
+                quoted(&row.name).into(),
                 row.revision.to_string(),
                 row.bytes.to_string(),
                 row.object.to_string(),

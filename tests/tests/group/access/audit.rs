@@ -12,7 +12,7 @@ use keyraft_tests::clients::PIN;
 use keyraft_tests::commands::run_json;
 use keyraft_tests::disk::{self, TestDisk};
 use keyraft_tests::group::write_private;
-use keyraft_tests::keys::{create, create_at, delete, list, objects, sign_once};
+use keyraft_tests::keys::{create, create_at, create_with_any_label, delete, list, objects, sign_once};
 use keyraft_tests::logs::{wait_audit_confirmed, wait_logged};
 use keyraft_tests::signers::Signers;
 use keyraft_tests::slot_calls::login;
@@ -162,7 +162,7 @@ async fn logins_changes_and_uses_are_recorded(group: &Group) {
     login(socket, Role::User, PIN, 1).await.expect("logs in");
     login(socket, Role::User, "a-wrong-pin", 2).await.expect_err("is refused");
     group.json(1, &["client", "add", "web", "--out", "web"]).await;
-    let key = create_at(socket, LABEL, P256).await.expect("creates");
+    let key = create_with_any_label(&objects(socket, STEP_LIMIT), LABEL, P256).await;
     sign_once(socket, &key, None, STEP_LIMIT).await.expect("signs");
     set_option(group, 1, "audit_uses", "true").await;
     eventually(async || {

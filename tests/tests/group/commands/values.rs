@@ -62,6 +62,13 @@ async fn next(lines: &mut Lines<BufReader<ChildStdout>>) -> String {
     timeout(STEP_LIMIT, lines.next_line()).await.expect("prints a line").expect("is text").expect("goes on")
 }
 
+/// The values as an application at the first member's socket sees them, which may choose any name.
+async fn application(group: &Group) -> Values {
+    set_user_pin(group).await;
+    let options = ConnectOptions::new().member(group.members[0].socket.path()).pin(PIN);
+    keyraft::Group::connect_with(options).expect("has a member").values()
+}
+
 /// The values as the client in this folder sees them over TLS.
 fn connect(group: &Group, folder: &str, partition: &str) -> Values {
     let options = ConnectOptions::from_file(group.path(folder).join("client.toml")).expect("is valid");
@@ -106,6 +113,7 @@ async fn commands_keep_bytes_exact_and_tell_failures_apart() {
     }
     assert_eq!(get(&group, "db/password").await, b"second");
 
+    application(&group).await.put("db/\x1b[2J\nforged", "x").await.expect("puts");
     put(&group, "db/\x1b[2J\nforged --allow-empty", b"").await;
     put(&group, "large", &vec![7; 65_536]).await;
     let listed = run(&group, 0, "value list db/", Exit::Done).await;
@@ -119,6 +127,7 @@ async fn commands_keep_bytes_exact_and_tell_failures_apart() {
 #[tokio::test]
 async fn watch_outlasts_its_member_and_ends_with_a_signal_or_its_reader() {
     let mut group = Group::form(&[Embedded; 3]).await;
+    application(&group).await.put("db/\x1b[2J", "x").await.expect("puts");
     let mut child = spawn(&group, "watch db/ --timeout 2s");
     let mut notes = BufReader::new(child.stderr.take().expect("is piped")).lines();
     let mut lines = BufReader::new(child.stdout.take().expect("is piped")).lines();

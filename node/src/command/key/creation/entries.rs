@@ -6,6 +6,7 @@ use crate::exit::{CommandError, Result};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{KeyAlgorithm, ObjectClass};
 use keyraft_core::limits;
+use keyraft_core::names::made_visible;
 use keyraft_engine::virtual_slot::certificate::Fields;
 use keyraft_key_file::{Content, Item};
 
@@ -166,7 +167,8 @@ pub(crate) fn name(entries: &mut [Entry], traits: &KeyTraits, stem: Option<&str>
 
 /// A name from a file, without what `--label` would refuse.
 fn as_label(name: &str) -> Option<String> {
-    let mut label: String = name.trim().chars().filter(|c| !c.is_control()).collect();
-    label.truncate(label.floor_char_boundary(limits::TEXT_MAX_BYTES - SUFFIX_MAX_BYTES));
+    let label = made_visible(name);
+    // The cut may leave a space at the end.
+    let label = made_visible(&label[..label.floor_char_boundary(limits::TEXT_MAX_BYTES - SUFFIX_MAX_BYTES)]);
     (!label.is_empty()).then_some(label)
 }
