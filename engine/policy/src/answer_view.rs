@@ -10,9 +10,12 @@
 use crate::key_values::remove_secret_parts;
 use crate::{Admitted, Caller};
 use keyraft_core::domain::{
-    AttributeRecord, KeyFingerprint, LeaveReason, NoFingerprint, ObjectClass, PartitionId, Principal, Role,
+    AttributeRecord, KeyFingerprint, LeaveReason, NoFingerprint, ObjectClass, ObjectId, PartitionId,
+    Principal, Role,
 };
-use keyraft_protocol::{Answer, ApprovalAnswer, GroupStatus, KeyRef, SlotAnswer};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ApprovalAnswer, FailureKind, GroupStatus, KeyRef, SlotAnswer,
+};
 use keyraft_state::{OperatorLimit, State};
 use std::collections::BTreeSet;
 
@@ -23,7 +26,6 @@ impl Admitted<'_> {
             self.restrict_status(state, status);
         } else if let Answer::Operator { reply, .. } = answer {
             self.restrict_objects(&mut reply.answer);
-            self.withhold_guarded_keys(&mut reply.answer);
             if let (Some(call), SlotAnswer::Values(values)) = (&self.operator_call, &mut reply.answer) {
                 call.withhold_earlier_changes(state, &self.who, values);
             }
@@ -52,21 +54,23 @@ impl Admitted<'_> {
         }
     }
 
-    /// With the value of a key, an operator would need no approval to use it.
-    fn withhold_guarded_keys(&self, answer: &mut SlotAnswer) {
-        let withhold = |record: &mut AttributeRecord| {
-            if self.is_guarded && record.class.is_resident() {
-                remove_secret_parts(record);
-            }
-        };
-        if let SlotAnswer::Record(record) = answer {
-            withhold(record);
-        } else if let SlotAnswer::Records(records) = answer {
-            records.iter_mut().for_each(|(_, record)| withhold(record));
-        } else if let SlotAnswer::Created(created) = answer {
-            let stored = created.iter_mut().filter(|new| matches!(new.key, KeyRef::Object(_)));
-            stored.filter_map(|new| new.record.as_mut()).for_each(withhold);
+    /// Refuses an answer with the content of a value that a rule covers, unless its object was `approved`. The name may have
+    /// got another object since the request was checked.
+    ///
+    /// # Errors
+    /// [`FailureKind::Busy`], so that the next attempt opens a request.
+    pub fn check_revealed(&self, answer: &Answer, approved: &[ObjectId]) -> ApiResult<()> {
+        if let Answer::Operator { reply, .. } = answer
+            && let SlotAnswer::Values(values) = &reply.answer
+            && self.is_guarded
+            && !values.disclosed().iter().all(|object| approved.contains(object))
+        {
+            return Err(ApiError::new(
+                FailureKind::Busy,
+                "the value has just changed, and needs approval: try again",
+            ));
         }
+        Ok(())
     }
 
     /// Only full operators see the cloning domains, and the keys that the offline recovery key can decrypt.
@@ -100,9 +104,10 @@ impl Admitted<'_> {
         }
     }
 
-    /// A read-only operator gets no value of a secret key, a private key or a data object.
+    /// A read-only operator gets no value of a secret key, a private key or a data object. Neither does one under a rule,
+    /// who would need no approval to use it.
     fn restrict_objects(&self, answer: &mut SlotAnswer) {
-        if !self.is_read_only {
+        if !self.is_read_only && !self.is_guarded {
             return;
         }
         match answer {
@@ -120,14 +125,23 @@ impl Admitted<'_> {
             | SlotAnswer::Found { .. }
             | SlotAnswer::Partitions(_)
             | SlotAnswer::Locks(_) => {}
-            // None of its requests has these answers.
+            // A session object is the operator's own, or comes from a call that was approved.
+            SlotAnswer::Created(created) if !self.is_read_only => {
+                let stored = created.iter_mut().filter(|new| matches!(new.key, KeyRef::Object(_)));
+                stored.filter_map(|new| new.record.as_mut()).for_each(remove_value);
+            }
+            // No request of a read-only operator has these answers.
             SlotAnswer::Ticket(_)
             | SlotAnswer::Created(_)
             | SlotAnswer::Output(_)
             | SlotAnswer::Stream(_)
             | SlotAnswer::SendSealed(_)
             | SlotAnswer::Values(_)
-            | SlotAnswer::Resealed(_) => *answer = SlotAnswer::Done,
+            | SlotAnswer::Resealed(_) => {
+                if self.is_read_only {
+                    *answer = SlotAnswer::Done;
+                }
+            }
         }
     }
 }

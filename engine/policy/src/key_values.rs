@@ -5,10 +5,11 @@
 //! return a value unnoticed. Whether a caller is a KMIP client comes from its connection. A value that is removed is
 //! also wiped, because the answer's memory is used again.
 
-use crate::{Caller, key_owner};
+use crate::{Caller, Permit, key_owner};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Fingerprint, HmacHash, ObjectClass, ObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Fingerprint, HmacHash, ObjectClass,
+    ObjectId,
 };
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, InDoubt, KeyRef, Persistence, SlotAnswer, SlotRequest,
@@ -182,6 +183,13 @@ pub fn has_secret_value(record: &AttributeRecord) -> bool {
     let is_secret =
         record.class.is_resident() || record.class == ObjectClass::Data && record.flag(A::PRIVATE);
     is_secret && record.attributes.keys().any(|a| a.is_secret_part() && !record.bytes(*a).is_empty())
+}
+
+/// False if a match would confirm an operator's guess of a secret, which a rule or its role may keep from it.
+pub fn may_match(template: &Attributes, class: ObjectClass, permit: &Permit<'_>) -> bool {
+    matches!(class, ObjectClass::Certificate | ObjectClass::PublicKey)
+        || !permit.is_operator()
+        || !template.keys().any(|attribute| attribute.is_secret_part())
 }
 
 /// Removes and wipes such a value.

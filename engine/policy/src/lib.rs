@@ -22,6 +22,7 @@ pub mod key_dates; // the dates of a key's life cycle
 pub mod key_owner; // the only client that gets the value of a registered key
 pub mod key_uses; // what the attributes of an object permit
 pub mod key_values; // withholds the values of keys in answers
+pub mod names; // who may take a label or an id
 pub mod object_flags; // the properties that operations and searches need
 mod operator_limits; // operators of some partitions, or for backups
 mod partition_rules; // what a call needs in its partition

@@ -5,7 +5,7 @@
 
 use crate::{
     ApprovalCall, ClientRequest, CompareAndSet, CreateMethod, Enrollment, KeyCopyRequest, KeyManagement,
-    KeyRef, LockRequest, ManagementRequest, Persistence, SlotRequest,
+    KeyRef, LockRequest, ManagementRequest, Persistence, SlotRequest, ValueCall,
 };
 use keyraft_core::domain::{
     Attributes, Certification, Fingerprint, GuardedAction, Mechanism, Name, ObjectId, OperatorRole,
@@ -24,6 +24,10 @@ pub enum Guarded<'a> {
     CompareAndSet(&'a CompareAndSet),
     /// An operator's call that names these token objects.
     Call(PartitionId, Vec<ObjectId>, GuardedCall<'a>),
+    /// An operator's call about the value with a name. The member finds its object, if there is one.
+    Value(PartitionId, &'a ValueCall, GuardedCall<'a>),
+    /// An operator's call that returns the contents of values that are not known yet, which nobody can approve.
+    AnyValues(PartitionId),
 }
 
 /// What such a call does.
@@ -34,6 +38,10 @@ pub enum GuardedCall<'a> {
     ForceDelete,
     /// It sets these attributes.
     Modify(&'a Attributes),
+    /// It returns the content of a data object.
+    Reveal,
+    /// It gives a data object this content.
+    Replace(&'a [u8]),
     /// It uses a key on this data.
     Use(&'a UseKind, &'a Mechanism, &'a [u8]),
     /// It wraps the first key with the second.
@@ -151,12 +159,22 @@ fn guarded_call(partition: PartitionId, request: &SlotRequest) -> Option<Guarded
         R::Stream { key, .. } => call(&[key], C::Stream),
         R::Wrap { mechanism, wrapping, key } => call(&[key, wrapping], C::Wrap(mechanism, key, wrapping)),
         R::Create { keep, by, .. } => call(&[by.used_key()?], C::Create(*keep, by)),
+        R::Values(call) => match &**call {
+            ValueCall::Get { .. } => Some(Guarded::Value(partition, call, C::Reveal)),
+            ValueCall::Write { data, .. } => Some(Guarded::Value(
+                partition,
+                call,
+                data.as_ref().map_or(C::Delete, |data| C::Replace(&data.0)),
+            )),
+            ValueCall::List { with_data, .. } => with_data.then_some(Guarded::AnyValues(partition)),
+            ValueCall::Changes { .. } => Some(Guarded::AnyValues(partition)),
+        },
         // The state machine refuses what these would change. Operators have `pin set` and `key delete`.
         R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => None,
-        // The values of keys are left out of these answers.
+        // The values of keys and data objects are left out of these answers.
         R::Read(_) | R::ReadAhead { .. } | R::ReadValue(_) => None,
         R::Info | R::Login { .. } | R::Renew | R::Find { .. } | R::Random { .. } | R::Reseal { .. } => None,
-        R::Partitions | R::Values(_) | R::Manage(K::Restore(..) | K::ListFingerprints(_)) => None,
+        R::Partitions | R::Manage(K::Restore(..) | K::ListFingerprints(_)) => None,
         R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_)) | R::AwaitMembers => None,
     }
 }

@@ -9,11 +9,13 @@ mod steps; // what a request asks for (pure)
 
 use crate::context::{Context, rejection_failure, truncated, unexpected};
 use crate::keyring::Keyring;
+use crate::objects::Objects;
 use crate::quorum::Quorum;
 use crate::router::Router;
 use futures::FutureExt;
 use keyraft_core::domain::{
-    ApprovalChange, ApprovalId, ApprovalStatus, ApprovalStep, AttributeType, Fingerprint, ObjectId, Principal,
+    ApprovalChange, ApprovalId, ApprovalStatus, ApprovalStep, AttributeType, Feature, Fingerprint, ObjectId,
+    Principal,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -30,11 +32,19 @@ pub(crate) struct Approvals {
     quorum: Arc<Quorum>,
     keyring: Arc<Keyring>,
     router: Arc<Router>,
+    objects: Arc<Objects>,
 }
 
 /// A step that [`Approvals::finish`] has to use up before its result is released.
 #[must_use]
 pub(crate) struct Unfinished(ApprovalId, ApprovalStep);
+
+impl Unfinished {
+    /// The objects that were approved.
+    pub fn objects(&self) -> &[ObjectId] {
+        self.1.action.objects()
+    }
+}
 
 impl Approvals {
     /// False for nearly all requests, which then need no further call.
@@ -52,7 +62,8 @@ impl Approvals {
     ) -> ApiResult<Option<Unfinished>> {
         let Some(guarded) = request.guarded() else { return Ok(None) };
         // The keys of a partition without a rule stay usable without a quorum.
-        if let Guarded::Call(partition, ..) = guarded
+        if let Guarded::Call(partition, ..) | Guarded::Value(partition, ..) | Guarded::AnyValues(partition) =
+            guarded
             && self
                 .cx
                 .state
@@ -61,11 +72,15 @@ impl Approvals {
             return Ok(None);
         }
         self.quorum.wait_read_index_with_retry().await?;
+        let value = match guarded {
+            Guarded::Value(partition, call, _) => self.objects.affected_value(partition, call).await?,
+            _ => None,
+        };
         let state = self.cx.state.read(State::clone);
         let keyed = |secret: &[u8]| {
             Ok(Fingerprint::of(&self.keyring.request_context(self.cx.own_request()?, 0, &secret)?.parameters))
         };
-        let Some(step) = steps::step_of(&state, guarded, &keyed)? else { return Ok(None) };
+        let Some(step) = steps::step_of(&state, guarded, value, &keyed)? else { return Ok(None) };
         // A repeated change only gets its first result.
         if steps::id_of(request).or(id.map(|id| id.request)).is_some_and(|id| state.request(id).is_some()) {
             return Ok(None);
@@ -82,9 +97,9 @@ impl Approvals {
         *noted = std::mem::take(noted)
             .with_some("approvers", status.approvers())
             .with_some("by_recovery_key", status.by_recovery_key.then_some(true));
-        match step.action.has_entry() {
+        match step.action.has_entry() && (value.is_none() || state.supports(Feature::GuardedValues)) {
             true => Ok(None),
-            // The new key would stay, even if the answer were withheld.
+            // The change would stay, even if the answer were withheld.
             false if request.in_doubt() != InDoubt::Nothing => {
                 self.finish(Unfinished(id, step)).await.map(|()| None)
             }

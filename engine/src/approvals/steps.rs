@@ -5,14 +5,15 @@ use crate::transport::{client_certificate, pki};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::{
     ApprovalStep, AttributeType, AttributeValue, Attributes, Certification, ClientId, Fingerprint,
-    GuardedAction as A, Name, ObjectClass, ObjectId, PartitionChange, PartitionId, Principal, RequestId,
-    UseKind, listed, pkcs11_names,
+    GuardedAction as A, Mechanism, Name, ObjectClass, ObjectId, PartitionChange, PartitionId, Principal,
+    RequestId, UseKind, listed, pkcs11_names,
 };
 use keyraft_core::{codec, duration};
 use keyraft_policy::key_owner;
 use keyraft_protocol::{
     ApiError, ApiResult, CertificateSource, ClientRequest, CreateMethod, Enrollment, EnrollmentPurpose,
     FailureKind, Guarded, GuardedCall, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotRequest,
+    ValueCall,
 };
 use keyraft_state::State;
 use serde::Serialize;
@@ -23,10 +24,11 @@ const SHOWN_INPUT_MAX_BYTES: usize = 83;
 /// A digest with which no guess can be tested.
 type KeyedDigest<'a> = &'a (dyn Fn(&[u8]) -> ApiResult<Fingerprint> + Sync);
 
-/// None if it needs no approval in this state.
+/// None if it needs no approval in this state. `value` is the object that a call about a value affects.
 pub(super) fn step_of(
     state: &State,
     guarded: Guarded<'_>,
+    value: Option<ObjectId>,
     keyed: KeyedDigest<'_>,
 ) -> ApiResult<Option<ApprovalStep>> {
     let is_stream = matches!(guarded, Guarded::Call(.., GuardedCall::Stream));
@@ -53,6 +55,16 @@ pub(super) fn step_of(
             )?
         }
         Guarded::Call(partition, objects, call) => of_call(state, partition, objects, call, keyed)?,
+        Guarded::Value(partition, _, call) => match value {
+            Some(object) => of_call(state, partition, vec![object], call, keyed)?,
+            None => return Ok(None),
+        },
+        Guarded::AnyValues(partition) if state.is_guarded(partition) => {
+            let text = "the partition has an approval rule, so an operator can neither watch its values nor list their \
+                        contents: get them one by one, or use a client";
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
+        Guarded::AnyValues(_) => return Ok(None),
     };
     match state.needs_approval(&step.action) {
         true if is_stream => Err(ApiError::new(
@@ -134,6 +146,11 @@ fn of_call(
         GuardedCall::Delete => (A::Delete(name, objects), kept, None),
         GuardedCall::ForceDelete => (A::ForceDelete(name, objects), kept, None),
         GuardedCall::Stream => (A::Use(name, objects), String::new(), None),
+        GuardedCall::Reveal => (A::Use(name, objects), "read its content".into(), None),
+        GuardedCall::Replace(data) => {
+            let detail = format!("replace its content by {} bytes, and keep no earlier one", data.len());
+            (A::Modify(name, first), detail, Some(keyed(data)?))
+        }
         GuardedCall::Modify(attributes) => match key_owner::released_to(attributes) {
             Some(client) => {
                 (A::Modify(name, first), format!("release its value to the client '{client}'"), None)
@@ -145,24 +162,8 @@ fn of_call(
             ),
         },
         GuardedCall::Use(kind, mechanism, data) => {
-            let input = format!("{} bytes with {}", data.len(), pkcs11_names::mechanism(mechanism.number));
             let is_private = state.object(first).is_some_and(|row| row.class == ObjectClass::PrivateKey);
-            let (all, hash) = (encode(&(kind, mechanism, data))?, Fingerprint::of(data));
-            let (detail, parameters) = match kind {
-                // Each run has a new IV, so the mechanism's parameters are left out.
-                UseKind::Encrypt => (
-                    format!("encrypt {input} and any IV, which can also reveal an earlier plaintext"),
-                    keyed(data)?,
-                ),
-                UseKind::Verify(_) | UseKind::VerifyRecover => (format!("verify {input}"), keyed(&all)?),
-                UseKind::Decrypt => {
-                    (format!("decrypt {input}. Their SHA-256 is {hash}"), Fingerprint::of(&all))
-                }
-                _ if is_private && data.len() <= SHOWN_INPUT_MAX_BYTES => {
-                    (format!("sign {input}. They are {}", HEXLOWER.encode(data)), Fingerprint::of(&all))
-                }
-                _ => (format!("sign {input}. Their SHA-256 is {hash}"), Fingerprint::of(&all)),
-            };
+            let (detail, parameters) = describe_use(kind, mechanism, data, is_private, keyed)?;
             (A::Use(name, objects), detail, Some(parameters))
         }
         GuardedCall::Wrap(mechanism, key, wrapping) => {
@@ -180,6 +181,29 @@ fn of_call(
         }
     };
     Ok(ApprovalStep { action, detail: Some(detail), parameters })
+}
+
+fn describe_use(
+    kind: &UseKind,
+    mechanism: &Mechanism,
+    data: &[u8],
+    is_private: bool,
+    keyed: KeyedDigest<'_>,
+) -> ApiResult<(String, Fingerprint)> {
+    let input = format!("{} bytes with {}", data.len(), pkcs11_names::mechanism(mechanism.number));
+    let (all, hash) = (encode(&(kind, mechanism, data))?, Fingerprint::of(data));
+    Ok(match kind {
+        // Each run has a new IV, so the mechanism's parameters are left out.
+        UseKind::Encrypt => {
+            (format!("encrypt {input} and any IV, which can also reveal an earlier plaintext"), keyed(data)?)
+        }
+        UseKind::Verify(_) | UseKind::VerifyRecover => (format!("verify {input}"), keyed(&all)?),
+        UseKind::Decrypt => (format!("decrypt {input}. Their SHA-256 is {hash}"), Fingerprint::of(&all)),
+        _ if is_private && data.len() <= SHOWN_INPUT_MAX_BYTES => {
+            (format!("sign {input}. They are {}", HEXLOWER.encode(data)), Fingerprint::of(&all))
+        }
+        _ => (format!("sign {input}. Their SHA-256 is {hash}"), Fingerprint::of(&all)),
+    })
 }
 
 fn describe_creation(keep: Persistence, by: &CreateMethod) -> String {
@@ -222,6 +246,13 @@ pub(super) fn id_of(request: &ClientRequest) -> Option<RequestId> {
             | R::SetAttributes { change, .. }
             | R::Create { change, keep: Persistence::Replicated | Persistence::Protected, .. }
             | R::Manage(K::Destroy(change, _) | K::ForceDestroy(change, _)) => Some(change.request),
+            R::Values(call) => {
+                if let ValueCall::Write { change, .. } = **call {
+                    Some(change.request)
+                } else {
+                    None
+                }
+            }
             _ => None,
         },
         _ => None,

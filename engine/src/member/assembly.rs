@@ -184,7 +184,7 @@ pub(super) fn assemble(
     });
     let own_slot =
         feature!(OwnSlot, cx, token, index, local_changes, quorum, keyring, serving, objects, comparisons);
-    let approvals = feature!(Approvals, cx, quorum, keyring, router);
+    let approvals = feature!(Approvals, cx, quorum, keyring, router, objects);
     let key_restores = feature!(KeyRestores, cx, quorum, keyring, objects);
     let key_copies =
         feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects, ceremonies);

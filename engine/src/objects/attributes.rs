@@ -1,6 +1,5 @@
 //! C_SetAttributeValue, and compare-and-set.
 
-use super::key_rings::version_of;
 use super::{Objects, SlotError, SlotResult};
 use crate::context::{rejection_failure, unexpected};
 use crate::virtual_slot::{key_lock, kmip_change, template, visible};
@@ -11,6 +10,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{may_change, may_touch};
+use keyraft_policy::names::{Claim, Origin, version_of};
 use keyraft_policy::{ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CompareAndSet, Condition, CreatedObject, FailureKind, KeyRef,
@@ -204,7 +204,7 @@ impl Objects {
         let old = self.keyring.content(name)?;
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
         let (before, was_locked) = (old.record.clone(), old.locked_smk().is_some());
-        let condition = self.unique_name(swap, old.record.bytes(A::LABEL), permit);
+        let mut condition = self.unique_name(swap, old.record.bytes(A::LABEL), permit);
         let (content, grows) = if let Some(client) = &swap.release_to {
             let change = Change { request: request.id, watermark: request.watermark };
             let released = Box::pin(self.release_key(permit, change, name, old, client, swap.until));
@@ -229,6 +229,14 @@ impl Objects {
         let command = if differs {
             Command::CompareFailed { request, object, version: name.version }
         } else {
+            let claim = Claim { record: &content.record, origin: Origin::Changed(&before) };
+            if claim.takes(A::LABEL) || claim.takes(A::ID) {
+                self.cx
+                    .run_until(swap.until, Box::pin(self.check_names(&content, claim.origin, permit)))
+                    .await?;
+                // A move checks the names that its objects have, so a new one waits for its turn.
+                condition.get_or_insert_default();
+            }
             if version_of(&before).is_some_and(|version| version_of(&content.record) != Some(version)) {
                 self.prevent_fallback(permit.partition(), object, false).await?;
             }
@@ -257,7 +265,7 @@ impl Objects {
         };
         let result = match condition {
             Some(condition) => {
-                Box::pin(self.propose_if(&condition, permit, &request, command, swap.until)).await?
+                Box::pin(self.propose_if(&condition, permit, &request, Ok(command), swap.until)).await?
             }
             None => self.cx.propose(command).await?,
         };

@@ -2,7 +2,7 @@
 //! objects are encrypted and returned to the module, which keeps them.
 
 use super::batch::{check_form, public_key_of};
-use super::source::{ObjectSource, PartSource, set_storage_attributes, templates_of};
+use super::source::{ObjectSource, PartSource, origin_of, set_storage_attributes, templates_of};
 use super::{Destination, Objects, OpenedObject, SlotError};
 use crate::context::{internal, token_failure};
 use crate::keyring::may_pass_by_value;
@@ -62,6 +62,7 @@ impl Objects {
                     protected: keep == Persistence::Protected,
                     is_recorded: self.audit.copies_recorded_key(by),
                     condition,
+                    origin: origin_of(by),
                 };
                 let created = match self.check_own_abilities(call) {
                     Ok(()) => self.create_and_replicate(context, &source, &to, until).await,

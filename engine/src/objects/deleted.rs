@@ -9,6 +9,7 @@ use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, Part
 use keyraft_core::{codec, limits};
 use keyraft_policy::Permit;
 use keyraft_policy::key_values::remove_secret_value;
+use keyraft_policy::names::Origin;
 use keyraft_protocol::{
     ApiError, ApiResult, Change, CreatedObject, DeletedObject, FailureKind, KeyRef, SlotAnswer,
 };
@@ -77,8 +78,8 @@ impl Objects {
             None => {
                 let kept = kept?;
                 self.cx.run_until(until, Box::pin(self.check_not_restored(&kept))).await?;
-                let (source, to) = (ObjectSource::Kept(kept), Destination::new(permit));
-                self.create_and_replicate(context, &source, &to, until).await?
+                let to = Destination { origin: Origin::Kept, ..Destination::new(permit) };
+                self.create_and_replicate(context, &ObjectSource::Kept(kept), &to, until).await?
             }
         };
         let created = |id| CreatedObject {

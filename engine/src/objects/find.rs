@@ -12,6 +12,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::may_see;
+use keyraft_policy::key_values::may_match;
 use keyraft_policy::{Caller, ObjectFlags, Permit};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, FailureKind, GrantedPartition, RetryAdvice, SlotAnswer,
@@ -113,7 +114,10 @@ impl Objects {
         };
         let (objects, more) = self.locate(template, permit).await?.unwrap_or_else(|| {
             let page = self.cx.state.read(|state| {
-                let active = |id| state.content_in(permit.partition(), id).is_some();
+                let active = |id| {
+                    state.content_in(permit.partition(), id).is_some()
+                        && state.object(id).is_some_and(|row| may_match(template, row.class, permit))
+                };
                 self.index.search(template, permit.sees_private(), after, limits::FOUND_MAX, active)
             });
             (page.objects, page.more)

@@ -12,19 +12,17 @@ use keyraft_core::domain::{
     Mechanism, ObjectClass, ObjectId, PartitionChange, PartitionId, RingVersion,
 };
 use keyraft_core::limits;
+use keyraft_policy::names::{Origin, version_of};
 use keyraft_policy::object_flags::FLAGS;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind,
     ManagementRequest, Persistence, RetryAdvice, SlotAnswer, SlotRequest,
 };
 use std::collections::BTreeSet;
+use tokio::sync::MutexGuard;
 
 /// The flags that only a token sets, or that only the security officer may.
 const NOT_INHERITED: [A; 4] = [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE, A::TRUSTED];
-
-pub(super) fn version_of(record: &AttributeRecord) -> Option<RingVersion> {
-    RingVersion::of(record.algorithm, &record.attributes)
-}
 
 /// The template of a version that is like its predecessor.
 fn successor_template(predecessor: &AttributeRecord, bits: u16, next: &RingVersion) -> Attributes {
@@ -113,19 +111,28 @@ impl Objects {
         prevent.boxed()
     }
 
-    /// The same before a request that moves objects to another partition.
-    pub async fn prevent_fallback_by_move(&self, request: &ManagementRequest) -> ApiResult<()> {
-        let ManagementRequest::Change { change: ManagementChange::Partition(from, change), .. } = request
+    /// The same before a request that moves objects to another partition, where they must also be able to have their
+    /// names. They get no others until the result is dropped.
+    pub async fn prepare_move(&self, request: &ManagementRequest) -> ApiResult<Option<MutexGuard<'_, ()>>> {
+        let ManagementRequest::Change {
+            change: ManagementChange::Partition(from, PartitionChange::Move(objects, to)),
+            ..
+        } = request
         else {
-            return Ok(());
+            return Ok(None);
         };
-        let PartitionChange::Move(objects, to) = change else { return Ok(()) };
+        let (turn, _) = self.lock_names().await?;
         let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
         // Any other request is refused, or changes nothing.
         let Some((from, to)) = id_of(from).zip(id_of(to)).filter(|(from, to)| from != to) else {
-            return Ok(());
+            return Ok(None);
         };
-        for object in objects.iter().take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+        let objects = &objects[..objects.len().min(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)];
+        let permit = self.operator_permit(to)?;
+        for name in objects.iter().filter_map(|object| self.cx.active_content(from, *object)) {
+            self.check_known_names(&self.keyring.content(name)?, Origin::Elsewhere, &permit)?;
+        }
+        for object in objects {
             self.prevent_fallback(from, *object, false).await?;
             if let Some(record) = self.record_if_changeable(from, *object, false)
                 && self.is_superseded(to, &record, false).await?
@@ -133,7 +140,7 @@ impl Objects {
                 self.remove_usage(from, *object, A::ENCRYPT).await?;
             }
         }
-        Ok(())
+        Ok(Some(turn))
     }
 
     /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that
@@ -160,7 +167,7 @@ impl Objects {
             .any(|other| other.ring == version.ring && other.number > version.number))
     }
 
-    /// Adds a version like this one, unless its ring has a later one.
+    /// Adds a version like this one, unless its ring has a later one. A protected ring gains no extractable one.
     pub(super) async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
         let placement = self.cx.state.read(|state| state.placement(object));
         let Some(name) = self.cx.active_content(placement.partition, object) else { return Ok(()) };
@@ -177,8 +184,11 @@ impl Objects {
         let number = version.number.checked_add(1).ok_or_else(last_number)?;
         let next =
             RingVersion { number, random: u64::from_be_bytes(random_bytes().map_err(internal)?), ..version };
-        let key =
-            BatchPart::Generate(Mechanism::plain(CKM_AES_KEY_GEN), successor_template(&record, bits, &next));
+        let mut template = successor_template(&record, bits, &next);
+        if self.cx.state.read(|state| objects.iter().any(|id| state.placement(*id).protected)) {
+            template.extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))]);
+        }
+        let key = BatchPart::Generate(Mechanism::plain(CKM_AES_KEY_GEN), template);
         // Programs that rotate at the same time get one version, as among themselves.
         let condition = Condition { unused: [(A::ID, next.id().into())].into(), except: objects };
         let request = SlotRequest::Create {

@@ -21,6 +21,7 @@ mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
 mod key_rings; // what members do for key rings
 mod kmip; // what only the calls of KMIP clients need
+mod names; // who may take a label or an id
 mod permits; // asks for the permit of a call
 mod replication; // replicates new objects
 mod source; // how objects are created (pure)
@@ -30,7 +31,7 @@ mod use_counts; // reports how often keys have encrypted
 mod values; // values by name
 
 pub(crate) use replication::Destination;
-pub(crate) use source::{ObjectSource, set_token_attributes};
+pub(crate) use source::{ObjectSource, origin_of, set_token_attributes};
 
 use crate::audit::AuditLog;
 use crate::context::{Context, internal};
@@ -65,6 +66,7 @@ use keyraft_state::DeletionKind;
 use keyraft_token::{Token, TokenStream, TokenTimeouts};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use stream_table::StreamTable;
 use tokio::sync::Notify;
@@ -149,9 +151,12 @@ pub(crate) struct Objects {
     rotation: Arc<Rotation>,
     logins: Arc<Logins>,
     operation_log: Arc<OperationLog>,
-    /// Held from the check of a condition until its objects are in the state.
+    /// Held from the check of a condition or a move until its objects are in the state.
     #[new(default)]
-    conditional_creation: tokio::sync::Mutex<()>,
+    naming: tokio::sync::Mutex<()>,
+    /// The last term in which this member's index has reached the read index for a check of names.
+    #[new(default)]
+    indexed_term: AtomicU64,
     /// See [`Objects::lock_restores`].
     #[new(default)]
     restoring: tokio::sync::Mutex<()>,

@@ -16,6 +16,7 @@ use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_custody::envelope;
 use keyraft_policy::Permit;
+use keyraft_policy::names::Origin;
 use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, Condition, FailureKind};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
 use keyraft_state::{Command, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
@@ -30,11 +31,12 @@ pub(crate) struct Destination<'a> {
     pub is_recorded: bool,
     /// If it does not hold for what the caller can see, no objects are created.
     pub condition: Option<&'a Condition>,
+    pub origin: Origin<'a>,
 }
 
 impl<'a> Destination<'a> {
     pub fn new(permit: &'a Permit<'a>) -> Self {
-        Self { permit, protected: false, is_recorded: false, condition: None }
+        Self { permit, protected: false, is_recorded: false, condition: None, origin: Origin::Elsewhere }
     }
 }
 
@@ -55,7 +57,8 @@ impl Objects {
             }
             self.quotas.check_object_quota(&author, source.count())?;
             let expected = self.cx.consensus.expect_proposal();
-            let mut objects = self.cx.run_until(until, Box::pin(self.new_objects(source, to.permit))).await?;
+            let (mut objects, names) =
+                self.cx.run_until(until, Box::pin(self.new_objects(source, to))).await?;
             drop(expected);
             self.quotas.assign_owner(&mut objects, &author)?;
             step_ended("generate");
@@ -67,12 +70,14 @@ impl Objects {
                 _ if to.is_recorded => ObjectChange::CreateRecorded { objects, protected: to.protected },
                 _ => ObjectChange::Create { objects, protected: to.protected },
             };
-            let put = Command::of_objects(context, author.clone(), change);
-            let outcome = match to.condition {
-                Some(condition) => {
+            let put = names.map(|()| Command::of_objects(context, author.clone(), change));
+            let outcome = match (to.condition, put) {
+                (Some(condition), put) => {
                     Box::pin(self.propose_if(condition, to.permit, &context, put, until)).await?
                 }
-                None => self.cx.propose(put).await?,
+                (None, Ok(put)) => self.cx.propose(put).await?,
+                // An earlier attempt of this request may have created the key that has the name.
+                (None, Err(refusal)) => CommandResult::Request(self.cx.repeated(&context)?.ok_or(refusal)?),
             };
             step_ended("commit");
             failpoints::point("create.committed").await;
@@ -84,6 +89,10 @@ impl Objects {
                     step_ended("finalize");
                     failpoints::point("create.finalized").await;
                     let ids = self.created(state)?;
+                    if to.protected || matches!(to.origin, Origin::Kept) {
+                        // The next check of names must find them, and nobody has waited for a public key's index.
+                        self.quorum.catch_up(limits::FIND_WAIT).await;
+                    }
                     for warning in ids.iter().flat_map(|id| self.exclusion_warnings(*id)) {
                         tracing::warn!(code = Event::KeyNotOnAllMembers.code(), "{warning}");
                     }
@@ -98,8 +107,12 @@ impl Objects {
         Err(ApiError::new(FailureKind::Busy, "the group's SMK keeps changing: try again"))
     }
 
-    /// Generates the objects in the token, and encrypts them.
-    async fn new_objects(&self, source: &ObjectSource, permit: &Permit<'_>) -> ApiResult<Vec<NewObject>> {
+    /// Generates the objects in the token, and encrypts them. Also returns whether they may have their names.
+    async fn new_objects(
+        &self,
+        source: &ObjectSource,
+        &Destination { permit, origin, .. }: &Destination<'_>,
+    ) -> ApiResult<(Vec<NewObject>, ApiResult<()>)> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
         if source.needs_token() {
@@ -118,6 +131,10 @@ impl Objects {
                 }
             }
         }
+        let mut names = Ok(());
+        for content in &created {
+            names = names.and(self.check_names(content, origin, permit).await);
+        }
         self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
         let sealed = ids.iter().zip(&mut created).map(|(id, content)| {
@@ -129,7 +146,7 @@ impl Objects {
             let name = ContentKey { object: *id, version: FIRST_VERSION, generation };
             self.seal(name, content, &excluded)
         });
-        sealed.collect()
+        Ok((sealed.collect::<ApiResult<_>>()?, names))
     }
 
     /// Refuses new or longer objects once the group has reached its limits.

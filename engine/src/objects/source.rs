@@ -6,7 +6,8 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
     Generation, KeyAlgorithm, Mechanism, ObjectId,
 };
-use keyraft_protocol::CreateMethod;
+use keyraft_policy::names::Origin;
+use keyraft_protocol::{CreateMethod, KeyRef};
 use keyraft_token::UsedKey;
 use zeroize::Zeroizing;
 
@@ -154,5 +155,17 @@ pub(super) fn templates_of(by: &CreateMethod) -> Vec<&Attributes> {
         | CreateMethod::Encapsulate { template, .. }
         | CreateMethod::Decapsulate { template, .. } => vec![template],
         CreateMethod::Batch(_) => Vec::new(),
+    }
+}
+
+/// How the objects of a request come into being, whichever member's token makes them.
+pub(crate) fn origin_of(by: &CreateMethod) -> Origin<'static> {
+    match by {
+        CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => Origin::Generated,
+        CreateMethod::Batch(batch) if batch.parts.iter().all(|part| part.mechanism().is_some()) => {
+            Origin::Generated
+        }
+        CreateMethod::Copy { of: KeyRef::Object(original), .. } => Origin::CopyOf(*original),
+        _ => Origin::Elsewhere,
     }
 }

@@ -8,7 +8,7 @@ use super::OwnSlot;
 use crate::context::internal;
 use crate::keyring::may_pass_by_value;
 use crate::local_changes::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
-use crate::objects::{SlotError, SlotResult, is_change, set_token_attributes, to_slot_result};
+use crate::objects::{SlotError, SlotResult, is_change, origin_of, set_token_attributes, to_slot_result};
 use crate::virtual_slot::{mechanisms, template, visible, visible_to_creator};
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
@@ -19,6 +19,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{KeyUsage, may_see, may_touch};
+use keyraft_policy::names::Origin;
 use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, Persistence, SlotAnswer,
@@ -286,9 +287,12 @@ impl OwnSlot {
             self.serving.check_lease()?;
             self.with_local_keys(request)?;
             ids = list.next_ids(contents.len() as u64).map_err(ApiError::from)?;
+            let origin =
+                if let SlotRequest::Create { by, .. } = request { origin_of(by) } else { Origin::Elsewhere };
             let mut new_objects = Vec::new();
             for (object, mut content) in ids.iter().zip(contents) {
                 self.objects.check_lock(permit.partition(), generation, &content)?;
+                self.objects.check_known_names(&content, origin, permit)?;
                 set_token_attributes(&mut content.record, *object);
                 let content_key = ContentKey { object: *object, version: FIRST_VERSION, generation };
                 new_objects.push(self.seal_direct(content_key, &content, change.request)?);
@@ -349,6 +353,7 @@ impl OwnSlot {
         let changed =
             self.objects.change_local_object(&opened.content, record, old.generation, old.generation);
         let body = self.cx.run_until(until, Box::pin(changed)).await?;
+        self.objects.check_known_names(&body, Origin::Changed(&opened.content.record), permit)?;
         let next = ContentKey { version: Version(old.version.0 + 1), ..old };
         let request = check_not_adopted(list.object(object).ok_or_else(not_found)?)?.request;
         list.put(vec![self.seal_direct(next, &body, request)?])?;

@@ -1,6 +1,7 @@
 //! Records the requests of applications and operators, and hands them to their features.
 
 use super::Dispatcher;
+use crate::approvals::Unfinished;
 use crate::audit::AuditedRequest;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
@@ -74,6 +75,7 @@ impl Dispatcher {
         self.audit.add_approval(client, &request, audited, noted);
         let unfinished = begun?;
         let answer = self.route_request(request.with_id(id), by).await?;
+        client.check_revealed(&answer, unfinished.as_ref().map_or(&[], Unfinished::objects))?;
         let is_incomplete = matches!(&answer, Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::SendSealed(_)));
         if let Some(step) = unfinished.filter(|_| !is_incomplete) {
             self.approvals.finish(step).await?;
@@ -212,7 +214,7 @@ impl Dispatcher {
                 self.primary.wait_until_final(removed).await
             }
             ClientRequest::Management(request) => {
-                self.objects.prevent_fallback_by_move(&request).boxed().await?;
+                let _names = self.objects.prepare_move(&request).boxed().await?;
                 self.access.execute_management(*request, id).await
             }
             ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,

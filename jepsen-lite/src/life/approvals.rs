@@ -10,14 +10,15 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair
 use keyraft_client::objects::ObjectClient;
 use keyraft_core::domain::{
     Approval, ApprovalId, ApprovalRequest, Certification, ClusterEpoch, Feature, Fingerprint, ObjectId,
+    Revision,
 };
 use keyraft_engine::transport::pki;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::Requests;
-use keyraft_protocol::{ApiError, FailureKind, typed};
+use keyraft_protocol::{ApiError, Consistency, FailureKind, ListedValue, SecretBytes, typed};
 use serde_json::Value;
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 
 /// Every rule demands two of them. The first two approve, and the third is the one that gets suspended.
 const NAMES: [&str; 3] = ["ann", "bob", "eve"];
@@ -32,6 +33,8 @@ pub struct Approvers {
     keys: OnceCell<[RefCell<Vec<u8>>; 3]>,
     /// What each key has made of the block, so that not every check needs approvals.
     ciphertexts: futures::lock::Mutex<BTreeMap<Fingerprint, Vec<u8>>>,
+    /// The same for what each value contains. After a rollback a revision is used again, so each put ends this.
+    pub contents: futures::lock::Mutex<BTreeMap<(ObjectId, Revision), Option<SecretBytes>>>,
 }
 
 /// What the operator knows about its requests.
@@ -119,16 +122,44 @@ impl Approvers {
             .value()
             .map_err(|why| ApiError::new(FailureKind::Refused, why))?;
         let mut known = self.ciphertexts.lock().await;
-        while !known.contains_key(&fingerprint) {
-            match encrypt(objects, key).await {
+        if let Entry::Vacant(new) = known.entry(fingerprint) {
+            new.insert(self.approved(objects, async || encrypt(objects, key).await).await?);
+        }
+        Ok(known[&fingerprint].clone())
+    }
+
+    /// Adds its content to a value that was listed under a rule.
+    pub async fn complete(
+        &self,
+        objects: &ObjectClient<Requests<'_>>,
+        value: &mut ListedValue,
+    ) -> Result<(), ApiError> {
+        let (mut known, listed) = (self.contents.lock().await, (value.object, value.revision));
+        if let Entry::Vacant(new) = known.entry(listed) {
+            let get = async || Ok(objects.get_value(&value.name, Consistency::Linearizable).await?);
+            let got = self.approved(objects, get).await?.filter(|got| (got.object, got.revision) == listed);
+            let got = got
+                .ok_or_else(|| ApiError::new(FailureKind::Busy, "the value has changed since its listing"))?;
+            new.insert(Some(got.data));
+        }
+        value.data.clone_from(&known[&listed]);
+        Ok(())
+    }
+
+    async fn approved<T>(
+        &self,
+        objects: &ObjectClient<Requests<'_>>,
+        call: impl AsyncFn() -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        loop {
+            match call().await {
                 Err(ApiError { approval: Some(id), .. }) => {
                     self.approve(*objects.requests(), id, 0).await?;
                     self.approve(*objects.requests(), id, 1).await?;
                 }
-                result => drop(known.insert(fingerprint, result?)),
+                result => return result,
             }
         }
-        Ok(known[&fingerprint].clone())
     }
 }
 
@@ -140,6 +171,7 @@ impl State {
     /// True if an operator must not make this change alone.
     pub fn demands_approval(&self, change: &Change) -> bool {
         let partition = match change {
+            Change::GetValue(place) => &place.partition,
             _ if self.after(change).as_ref() == Some(self) => return false,
             Change::SetRule(..) | Change::SuspendApprover(false) => return !self.rules.is_empty(),
             Change::Delete { place, .. }
@@ -150,6 +182,7 @@ impl State {
             | Change::Restrict(place)
             | Change::ProtectValue(place, false)
             | Change::MoveValue(place, _) => &place.partition,
+            Change::WriteValue { place, .. } if self.contents.contains_key(place) => &place.partition,
             Change::DeletePartition(name) | Change::KeepDeleted(name, false) => name,
             Change::SetPin(name, _) if self.partitions.get(name).is_some_and(|it| it.pin.is_some()) => name,
             Change::SetRole(name, client, role)

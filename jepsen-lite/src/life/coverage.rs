@@ -47,7 +47,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["backup create", "backup list", "backup restore", "force-quorum", "force-restore"]),
     (Drawn, &["client resume", "operator suspend", "operator resume", "key restrict"]),
     (Drawn, &["recovery-key add", "recovery-key replace", "recovery-key remove"]),
-    (Drawn, &["check", "member can-stop", "value put", "value delete", "apply", "export"]),
+    (Drawn, &["check", "member can-stop", "value get", "value put", "value delete", "apply", "export"]),
     (
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],
@@ -67,7 +67,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["option list", "option get", "operator list", "host-config show", "host-config list"]),
     (READS, &["address list", "domain list", "audit verify", "audit export", "audit find", "audit show"]),
     (Neutral("it only changes what the audit log records"), &["audit set"]),
-    (READS, &["value get", "value list", "value watch"]),
+    (READS, &["value list", "value watch"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
     (USES, &["key csr", "kms-plugin"]),
     (READS, &["key-ring show", "recovery-key list"]),

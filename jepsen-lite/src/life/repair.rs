@@ -6,7 +6,7 @@ use super::model::Outcome;
 use super::revocations::undeclared;
 use super::run::{Check, Checked, Life};
 use super::site::{Action, MACHINES};
-use super::state::{DEFAULT, Key, Place};
+use super::state::{Change, DEFAULT, Key, Place};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -225,10 +225,15 @@ impl Life<'_> {
                 self.hold_ceremony(at, "lock")?;
                 self.bring_to_ok(1)?;
             }
-            let key = Key { place: Place { partition: DEFAULT.into(), ..key.place }, ..key };
-            if self.restore_object(at, object, key, true, "--partition default --allow-duplicate")?
-                == Outcome::Done
+            let mut place = Place { partition: DEFAULT.into(), ..key.place };
+            if self.model.possible().iter().any(|one| one.state.keys_at(&place).any(|other| other.protected))
             {
+                place.partition = format!("back-{value}");
+                let line = format!("partition create {}", place.partition);
+                self.change(at, &line, &Change::CreatePartition(place.partition.clone()))?;
+            }
+            let options = format!("--partition {} --allow-duplicate", place.partition);
+            if self.restore_object(at, object, Key { place, ..key }, true, &options)? == Outcome::Done {
                 self.count("keys got back");
             }
             self.check()?;

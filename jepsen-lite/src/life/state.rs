@@ -123,7 +123,9 @@ pub enum Change {
     ProtectValue(Place, bool),
     /// To the partition with this name.
     MoveValue(Place, String),
-    /// A get, a listing or a watch in this partition.
+    /// An operator's get of a value that exists.
+    GetValue(Place),
+    /// A get, a listing or a watch in this partition, which under a rule only a user can make.
     ReadValues(String),
     SetQuota(String, Option<u64>),
     CreatePartition(String),
@@ -215,6 +217,11 @@ impl State {
         self.add(key)
     }
 
+    fn add_duplicate(&mut self, key: Key) -> Option<()> {
+        require(self.keys_at(&key.place).all(|other| !other.protected))?;
+        self.add(key)
+    }
+
     fn take(&mut self, place: &Place) -> Option<Key> {
         Some(self.keys.remove(find(&self.keys, place)?))
     }
@@ -245,10 +252,10 @@ impl State {
             }
             Change::Move { from, to } => {
                 let key = self.take(from).filter(|key| !key.protected)?;
-                self.add(Key { place: to.clone(), ..key })?;
+                self.add_duplicate(Key { place: to.clone(), ..key })?;
             }
             Change::Restore(key) if self.values().contains(&key.value) => {}
-            Change::Restore(key) => self.add(key.clone())?,
+            Change::Restore(key) => self.add_duplicate(key.clone())?,
             Change::Use(place) => drop(find(&self.keys, place)?),
             Change::Lock(place) | Change::Restrict(place) => {
                 let is_lock = matches!(change, Change::Lock(_));
@@ -289,7 +296,10 @@ impl State {
                 require(*from == to || !self.protected_contents.contains(from))?;
                 require(self.contents.insert(to, content).is_none())?;
             }
-            Change::ReadValues(name) => require(self.partitions.contains_key(name))?,
+            Change::GetValue(place) => require(self.contents.contains_key(place))?,
+            Change::ReadValues(name) => {
+                require(self.partitions.contains_key(name) && !self.is_guarded(name))?
+            }
             Change::SetQuota(name, max) => self.partitions.get_mut(name)?.objects_max = *max,
             Change::CreatePartition(name) => {
                 let keeps_deleted = self.partitions.get(DEFAULT)?.keeps_deleted;
@@ -346,7 +356,9 @@ impl State {
                 let needed = if is_use { ClientRole::User } else { ClientRole::Officer };
                 let partition = self.partitions.get(partition)?;
                 require(partition.pin == Some(*pin) && partition.roles.get(&Client::User) >= Some(&needed))?;
-                self.apply(change)?;
+                if !matches!(**change, Change::ReadValues(_)) {
+                    self.apply(change)?;
+                }
             }
         }
         Some(())

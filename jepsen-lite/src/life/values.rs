@@ -172,6 +172,7 @@ impl Life<'_> {
         let place = caller.place(name);
         let Some((condition, sent)) = self.condition(caller.at, &place, condition) else { return Ok(()) };
         self.values.has_contents = true;
+        self.values.approvers.contents.get_mut().clear();
         let change = Change::WriteValue { place: place.clone(), content, condition };
         let written = match (pin, content) {
             (Some(_), Some(number)) => {
@@ -244,6 +245,9 @@ impl Life<'_> {
     /// A linearizable get.
     pub fn get_value(&mut self, step: &Step, pin: Option<u32>, name: &str) -> Checked {
         let caller = Caller::of(step, pin);
+        if pin.is_none() && self.may_be_guarded(caller.partition) {
+            return self.get_approved_value(caller.at, &caller.place(name));
+        }
         let get = async |objects: Objects<'_>| objects.get_value(name, Consistency::Linearizable).await;
         match self.predicted_call(caller, Change::ReadValues(caller.partition.into()), get)? {
             Some(value) => self.check_read(
@@ -255,9 +259,28 @@ impl Life<'_> {
         }
     }
 
+    fn may_be_guarded(&self, partition: &str) -> bool {
+        self.model.possible().iter().any(|one| one.state.is_guarded(partition))
+    }
+
+    fn get_approved_value(&mut self, at: usize, place: &Place) -> Checked {
+        let (line, mut data) = (format!("value get {} --partition {}", place.label, place.partition), None);
+        self.value_change(at, &Change::GetValue(place.clone()), |life| {
+            life.command(at, &line).map(|output| data = output["data"].as_str().map(String::from))
+        })?;
+        let Some(data) = data else { return Ok(()) };
+        let data =
+            data_encoding::BASE64.decode(data.as_bytes()).or_else(|error| Check::Effects.fails(error))?;
+        self.check_read(place, Some(content_of(&SecretBytes(data.into()))), self.model.possible())
+    }
+
     /// A local get, which needs no quorum, and must not lack what the member is known to have applied.
     pub fn get_local_value(&mut self, step: &Step, name: &str) -> Checked {
         let caller = Caller::of(step, None);
+        // It would open a request, which needs a quorum.
+        if self.may_be_guarded(caller.partition) {
+            return Ok(());
+        }
         let is_due = self.is_ok
             && self.has_values(caller.at)
             && self.model.permits(&Change::ReadValues(caller.partition.into()));

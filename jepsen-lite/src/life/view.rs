@@ -159,10 +159,13 @@ async fn read_partition(
         objects.deleted(),
         try_role(member, status, row.id)
     )?;
-    let stored = match values.has_contents && status.feature_level.supports(Feature::Values) {
-        true => objects.list_values("", None, true, Consistency::Linearizable).await?.values,
+    let mut stored = match values.has_contents && status.feature_level.supports(Feature::Values) {
+        true => objects.list_values("", None, !is_guarded, Consistency::Linearizable).await?.values,
         false => Vec::new(),
     };
+    for value in stored.iter_mut().filter(|_| is_guarded) {
+        values.approvers.complete(&objects, value).await?;
+    }
     // Any other data object is taken for a key, which then cannot be used.
     listed.retain(|object| stored.iter().all(|value| value.object != object.object));
     let (deleted_contents, deleted): (Vec<_>, Vec<_>) =

@@ -79,6 +79,8 @@ pub enum Feature {
     Formation,
     /// The group records which revocations all members have applied, and keeps deleted keys by default.
     Finality,
+    /// Members reject an operator's put or delete of a value that lacks its approval.
+    GuardedValues,
     /// Answers to Raft requests name their sender's lease.
     Leases,
     /// The group remembers revoked TLS keys, and the labels of keys that have left a partition.
@@ -125,7 +127,7 @@ impl Feature {
             | Self::Tombstones
             | Self::Values
             | Self::Formation => 8,
-            Self::Finality | Self::Leases => 9,
+            Self::Finality | Self::GuardedValues | Self::Leases => 9,
             Self::Retirements | Self::SecretReports => 9,
             Self::SuspendedClients | Self::OwnRevisions => 9,
             Self::KeyUses => 9,

@@ -13,7 +13,8 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_custody::envelope;
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, check_value_name};
+use keyraft_policy::names::value_name;
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::store::Checkpoint;
 use keyraft_state::{DataChange, DataObject, State};
 use std::collections::{BTreeSet, VecDeque};
@@ -43,12 +44,6 @@ impl View {
 /// This member is about to import the generation of an envelope.
 #[derive(Debug)]
 struct NewGeneration;
-
-/// The name of an object that is a value. One with an owner is only for that KMIP client.
-fn name_of(record: &AttributeRecord) -> Option<&str> {
-    let is_value = record.flag(A::PRIVATE) && !record.attributes.contains_key(&A::OWNER);
-    str::from_utf8(record.bytes(A::LABEL)).ok().filter(|name| is_value && check_value_name(name).is_ok())
-}
 
 impl Objects {
     /// Reads the values of a partition together with the state that they belong to, which has all entries that were
@@ -221,7 +216,7 @@ impl Objects {
         let record = self.open_value(&sealed)?;
         let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
         let holder = Holder { object, bytes, sealed: Some(Arc::new(sealed)) };
-        Ok((holder.id(), name_of(&record).map(|name| (name.into(), holder))))
+        Ok((holder.id(), value_name(&record).map(|name| (name.into(), holder))))
     }
 
     fn read_sealed(&self, content: ContentKey) -> ApiResult<Sealed> {
@@ -257,26 +252,10 @@ impl Objects {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::domain::{AttributeValue as V, ObjectClass};
 
     #[test]
     fn unread_object_concerns_only_its_partition() {
         let view = View { unread: [(PartitionId(1), ObjectId(7))].into(), ..View::default() };
         assert_eq!([0, 1, 2].map(|id| view.first_unread(PartitionId(id))), [None, Some(ObjectId(7)), None]);
-    }
-
-    #[test]
-    fn only_private_objects_with_a_name_and_without_an_owner_are_values() {
-        let is_value = |label: &[u8], more: (A, V)| {
-            let attributes = [(A::PRIVATE, V::Bool(true)), (A::LABEL, V::Bytes(label.into())), more].into();
-            name_of(&AttributeRecord { class: ObjectClass::Data, algorithm: None, attributes }).is_some()
-        };
-        let token = || (A::TOKEN, V::Bool(true));
-        assert!(is_value(b"db/password", token()));
-        assert!(!is_value(b"", token()) && !is_value(b"\xff", token()));
-        assert!(!is_value(&[b'a'; limits::VALUE_NAME_MAX_BYTES + 1], token()));
-        assert!(
-            !is_value(b"a", (A::PRIVATE, V::Bool(false))) && !is_value(b"a", (A::OWNER, V::Bytes(vec![1])))
-        );
     }
 }

@@ -10,10 +10,11 @@ mod writes; // put and delete
 
 use super::Objects;
 use cryptoki_sys::CKR_FUNCTION_REJECTED;
+use keyraft_core::domain::{ObjectId, PartitionId};
 use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::key_uses::may_see_private;
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, SlotCall, ValueAnswer, ValueCall};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, SlotCall, ValueAnswer, ValueCall, ValueCondition};
 use parking_lot::Mutex;
 use std::time::Instant;
 
@@ -36,6 +37,24 @@ impl Default for Values {
 }
 
 impl Objects {
+    /// The object that a call would read, replace or delete now. None if there is none, or the call's condition fails.
+    pub async fn affected_value(
+        &self,
+        partition: PartitionId,
+        call: &ValueCall,
+    ) -> ApiResult<Option<ObjectId>> {
+        let (name, condition) = match call {
+            ValueCall::Write { name, condition, .. } => (name, *condition),
+            ValueCall::Get { name, .. } => (name, ValueCondition::Always),
+            ValueCall::List { .. } | ValueCall::Changes { .. } => return Ok(None),
+        };
+        self.read_view(partition, |view, live| {
+            let value = view.index.holders(partition, name).first()?;
+            condition.holds_for(Some(live.state.revision_at(value.object.index))).then(|| value.id())
+        })
+        .await
+    }
+
     /// Executes a request about values. Writes run at the primary.
     pub(super) async fn slot_values(
         &self,

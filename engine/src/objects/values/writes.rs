@@ -1,7 +1,7 @@
 //! Stores and deletes values, each with one log entry. Runs at the primary.
 
 use super::index::Holder;
-use crate::context::{internal, rejection_failure, unexpected};
+use crate::context::{internal, quoted_label, rejection_failure, unexpected};
 use crate::objects::{Objects, set_token_attributes};
 use crate::virtual_slot::template::{self, ImportedObject};
 use futures::FutureExt;
@@ -39,6 +39,18 @@ fn outcome_of(state: &RequestState) -> ApiResult<ValueOutcome> {
         RequestState::Value(outcome) => Ok(*outcome),
         _ => Err(ApiError::new(FailureKind::Expired, "the request id was used for another change")),
     }
+}
+
+/// A delete would either destroy objects that no listing has shown, or leave an earlier content as the value.
+fn several_holders(name: &str, count: usize, value: &Holder, hidden: &Holder) -> ApiError {
+    let text = format!(
+        "nothing was deleted, because {count} data objects have the name {}, and only object {} is the value: delete \
+         the others first, as with 'keyraft key delete id:{}'",
+        quoted_label(name),
+        value.id(),
+        hidden.id()
+    );
+    ApiError::new(FailureKind::Refused, text)
 }
 
 impl Objects {
@@ -100,24 +112,23 @@ impl Objects {
         let current = holders.first().map(|holder| state.revision_at(holder.object.index));
         let defect =
             if write.data.is_some() { Mutant::IgnorePutCondition } else { Mutant::IgnoreDeleteCondition };
-        let action = match write.data {
+        let action = match (write.data, &holders[..]) {
             _ if !write.condition.holds_for(current) && !mutant::is_on(defect) => {
                 ValueAction::Nothing(ValueOutcome::ConditionFailed(current))
             }
-            Some(data) => ValueAction::Put(match holders.first() {
-                Some(holder) => self.next_version(state, holder, data, write.permit, generation)?,
-                None => self.first_version(write.name, data, write.permit, generation).await?,
-            }),
-            None if holders.is_empty() => ValueAction::Nothing(ValueOutcome::Absent),
-            None => {
-                for holder in &holders {
-                    may_touch(
-                        &ObjectFlags::of(&self.record_of(state, holder)?),
-                        A::DESTROYABLE,
-                        write.permit,
-                    )?;
-                }
-                ValueAction::Delete(holders.iter().map(Holder::id).collect(), self.cx.clock.unix())
+            (Some(data), []) => {
+                ValueAction::Put(self.first_version(write.name, data, write.permit, generation).await?)
+            }
+            (Some(data), [holder, ..]) => {
+                ValueAction::Put(self.next_version(state, holder, data, write.permit, generation)?)
+            }
+            (None, []) => ValueAction::Nothing(ValueOutcome::Absent),
+            (None, [holder]) => {
+                may_touch(&ObjectFlags::of(&self.record_of(state, holder)?), A::DESTROYABLE, write.permit)?;
+                ValueAction::Delete(vec![holder.id()], self.cx.clock.unix())
+            }
+            (None, [value, hidden, ..]) => {
+                return Err(several_holders(write.name, holders.len(), value, hidden));
             }
         };
         let is_unconditional_put = write.data.is_some() && write.condition == ValueCondition::Always;
@@ -141,6 +152,7 @@ impl Objects {
         };
         record.attributes.insert(A::VALUE, V::Bytes(data.0.to_vec()));
         self.check_limits()?;
+        self.check_not_named_by_kmip(permit.partition(), name)?;
         let object = self.primary.take_ids(1).await?.pop().ok_or_else(|| internal("no id was reserved"))?;
         set_token_attributes(&mut record, object);
         let content = ContentKey { object, version: FIRST_VERSION, generation };

@@ -3,11 +3,14 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::StepId;
+use crate::command::FIRST_VERSION;
 use crate::{
     ApprovalRejection, Authorship, Command, DeletionKind, LockChange, ObjectChange, PinChange, Rejection,
-    RotationChange, State,
+    RotationChange, State, ValueAction,
 };
-use keyraft_core::domain::{Certification, Fingerprint, GuardedAction as A, Name, OperatorRole, PartitionId};
+use keyraft_core::domain::{
+    Certification, Feature, Fingerprint, GuardedAction as A, Name, OperatorRole, PartitionId,
+};
 
 impl State {
     /// Refuses a command that needs an approval which it does not have.
@@ -62,6 +65,14 @@ impl State {
                     O::Destroy(object, ..) => is_operator.then(|| A::Delete(partition, vec![*object])),
                     O::Replace(object) | O::Restrict { object, .. } | O::RestrictProtected { object, .. } => {
                         is_operator.then_some(A::Modify(partition, object.content.object))
+                    }
+                    O::Value(write) if is_operator && self.supports(Feature::GuardedValues) => {
+                        match &write.action {
+                            ValueAction::Put(new) => (new.content.version != FIRST_VERSION)
+                                .then_some(A::Modify(partition, new.content.object)),
+                            ValueAction::Delete(objects, _) => Some(A::Delete(partition, objects.clone())),
+                            ValueAction::Nothing(_) => None,
+                        }
                     }
                     O::Create { .. } | O::CreateRecorded { .. } | O::Restore { .. } | O::Value(_) => None,
                 }

@@ -111,6 +111,7 @@ macro_rules! released_parts {
             $(if level.supports(Feature::$feature) {
                 $(*$part = $read(parts)?;)+
             })+
+            state.partitions.list_protected();
             Ok(())
         }
     };
@@ -127,7 +128,7 @@ released_parts! {
             changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
         },
         clients: Clients { details, old_keys },
-        partitions: Partitions { all: partitions, last: last_partition, placements, grants },
+        partitions: Partitions { all: partitions, last: last_partition, placements, grants, protected: _ },
         retirements: _,
         pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
     },

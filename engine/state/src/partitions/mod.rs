@@ -10,7 +10,7 @@ mod usage; // how much a partition holds
 
 use crate::apply::malformed;
 use crate::{Grants, PartitionRejection, Phase, Rejection, State};
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{
     ClientRole, ContentKey, Feature, LogIndex, Name, ObjectId, PartitionChange, PartitionId,
     PartitionSettings, Principal, QuotaUsage, Resource, RuleScope, UNLIMITED,
@@ -80,6 +80,16 @@ pub(crate) struct Partitions {
     pub(crate) last: PartitionId,
     pub(crate) placements: OrdMap<ObjectId, Placement>,
     pub(crate) grants: Grants,
+    /// Follows from the placements.
+    pub(crate) protected: OrdSet<(PartitionId, ObjectId)>,
+}
+
+impl Partitions {
+    /// Completes what was read from a checkpoint.
+    pub(crate) fn list_protected(&mut self) {
+        let protected = self.placements.iter().filter(|(_, at)| at.protected);
+        self.protected = protected.map(|(id, at)| (at.partition, *id)).collect();
+    }
 }
 
 impl Default for Partitions {
@@ -90,6 +100,7 @@ impl Default for Partitions {
             last: PartitionId::DEFAULT,
             placements: OrdMap::new(),
             grants: Grants::default(),
+            protected: OrdSet::new(),
         }
     }
 }
@@ -195,10 +206,11 @@ impl State {
         partition: PartitionId,
         last: Option<ObjectId>,
     ) -> impl Iterator<Item = ObjectId> {
-        let later = self.partitions.placements.range(last.unwrap_or_default()..);
+        let later = self.partitions.protected.range((partition, last.unwrap_or_default())..);
         later
-            .filter(move |(id, at)| Some(**id) != last && at.protected && at.partition == partition)
-            .map(|(id, _)| *id)
+            .take_while(move |(of, _)| *of == partition)
+            .map(|(_, id)| *id)
+            .filter(move |id| Some(*id) != last)
     }
 
     /// Checks that an object is no protected one of this partition.
@@ -217,6 +229,7 @@ impl State {
         let before = before.or_else(|| self.object(object).map(|_| Placement::default()));
         self.unplace(object);
         self.partitions.placements.insert(object, at);
+        self.partitions.protected.extend(at.protected.then_some((at.partition, object)));
         self.record_uses_after(object, before);
         if let Some(Partition { placed, .. }) = self.partitions.all.get_mut(&at.partition) {
             placed.objects += 1;
@@ -240,9 +253,11 @@ impl State {
     }
 
     pub(crate) fn unplace(&mut self, object: ObjectId) {
-        if let Some(at) = self.partitions.placements.remove(&object)
-            && let Some(Partition { placed, .. }) = self.partitions.all.get_mut(&at.partition)
-        {
+        let Some(at) = self.partitions.placements.remove(&object) else { return };
+        if at.protected {
+            self.partitions.protected.remove(&(at.partition, object));
+        }
+        if let Some(Partition { placed, .. }) = self.partitions.all.get_mut(&at.partition) {
             placed.objects = placed.objects.saturating_sub(1);
             placed.bytes = placed.bytes.saturating_sub(at.bytes.into());
         }

@@ -7,10 +7,12 @@ use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Feature, Generation, ObjectClass, PartitionId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Feature, Generation, ObjectClass,
+    PartitionChange, PartitionId,
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
+use keyraft_policy::names::version_of;
 use keyraft_protocol::{GrantedPartition, RestoreTarget};
 use keyraft_token::Token;
 use std::fmt::Display;
@@ -92,13 +94,37 @@ struct KeyRestore<'a> {
 
 impl<'a> KeyRestore<'a> {
     async fn restore_all(&mut self, keys: &[Vec<BackupObject>], partition: Option<&Name>) -> Result<()> {
-        for key in keys {
-            // One creation is a single object, or a pair with the same protection.
-            for part in key.chunk_by(|a, b| a.protected == b.protected && !is_certificate(b)) {
-                self.restore(part, partition.unwrap_or(&part[0].partition)).await?;
+        // A protected ring takes no version from a backup, so its versions are protected after the last one.
+        let (mut versions, mut result) = (BTreeMap::<Name, Vec<ObjectId>>::new(), Ok(()));
+        // One creation is a single object, or a pair with the same protection.
+        for part in
+            keys.iter().flat_map(|key| key.chunk_by(|a, b| a.protected == b.protected && !is_certificate(b)))
+        {
+            let (partition, done) = (partition.unwrap_or(&part[0].partition), self.rows.len());
+            result = match part {
+                [version] if version.protected && version_of(&version.content.record).is_some() => {
+                    let result = self
+                        .restore(&[BackupObject { protected: false, ..version.clone() }], partition)
+                        .await;
+                    let new = self.rows[done..].iter().filter(|row| row.restored).map(|row| row.object);
+                    versions.entry(partition.clone()).or_default().extend(new);
+                    result
+                }
+                _ => self.restore(part, partition).await,
+            };
+            if result.is_err() {
+                break;
             }
         }
-        Ok(())
+        for (partition, ids) in &versions {
+            for ids in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+                self.client
+                    .objects()?
+                    .change_partition(partition, PartitionChange::Protect(ids.into()))
+                    .await?;
+            }
+        }
+        result
     }
 
     async fn restore(&mut self, key: &[BackupObject], partition: &Name) -> Result<()> {

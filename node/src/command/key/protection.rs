@@ -3,12 +3,12 @@
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
-use keyraft_core::domain::PartitionChange;
+use keyraft_core::domain::{AttributeType, AttributeValue, PartitionChange, RING_ID_PREFIX, RingVersion};
 
-/// Refuse all changes and deletions of a key
+/// Refuse all changes and deletions of a key, and other keys with its label or id
 #[derive(Debug, Args)]
 pub struct KeyProtect {
-    /// Object id, or a label, which selects a pair with its certificates
+    /// Object id, a label, which selects a pair with its certificates, or key-ring/NAME for all versions of a key ring
     key: String,
 }
 
@@ -24,7 +24,7 @@ impl Action for KeyProtect {
 /// Allow changes and deletions of a key again
 #[derive(Debug, Args)]
 pub struct KeyUnprotect {
-    /// Object id, or a label, which selects a pair with its certificates
+    /// Object id, a label, which selects a pair with its certificates, or key-ring/NAME for all versions of a key ring
     key: String,
 }
 
@@ -37,18 +37,34 @@ impl Action for KeyUnprotect {
     }
 }
 
+/// Empty unless this is the CKA_ID of a key ring.
+async fn versions_of_ring(objects: &Objects<'_>, id: &str) -> Result<Vec<ObjectRow>> {
+    if !id.starts_with(RING_ID_PREFIX) {
+        return Ok(Vec::new());
+    }
+    let template = [(AttributeType::ID, AttributeValue::Bytes(id.into()))].into();
+    let (mut rows, _) = objects.list(&template, usize::MAX).await?;
+    rows.retain(|row| RingVersion::of(row.algorithm, &row.attributes).is_some());
+    Ok(rows)
+}
+
 async fn set_protection(
     objects: &Objects<'_>,
     partition: &Name,
     key: &str,
     protect: bool,
 ) -> Result<CommandOutput> {
-    let rows = KeyLookup::new(objects).find_with_certificates(key).await?;
-    let (change, done) = match protect {
-        true => (PartitionChange::Protect(ids_of(&rows)), "protected"),
-        false => (PartitionChange::Unprotect(ids_of(&rows)), "unprotected"),
+    let mut rows = versions_of_ring(objects, key).await?;
+    if rows.is_empty() {
+        rows = KeyLookup::new(objects).find_with_certificates(key).await?;
+    }
+    let (change, done): (fn(_) -> _, _) = match protect {
+        true => (PartitionChange::Protect, "protected"),
+        false => (PartitionChange::Unprotect, "unprotected"),
     };
-    objects.change_partition(partition, change).await?;
+    for part in rows.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+        objects.change_partition(partition, change(ids_of(part))).await?;
+    }
     Ok(CommandOutput::new(
         format!("{done}:{}", output::describe_objects(&rows)),
         BTreeMap::from([(done, ids_of(&rows))]),

@@ -2,13 +2,14 @@
 
 use super::audit::wait_for_record;
 use super::stolen_operators::shell;
+use keyraft_core::domain::{AttributeType, AttributeValue};
 use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit::{self, Done, NeedsApproval, NotFound, Refused};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{make_primary, run, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::rotation::wait_for_rotation;
-use keyraft_tests::{Group, backups, eventually};
+use keyraft_tests::{Group, backups, eventually, keys};
 use serde_json::{Value, json};
 
 pub(super) const RULE: &str = "approval set --required 2 --approvers ann,bob,eve";
@@ -276,4 +277,38 @@ async fn library_deletes_a_pair_with_one_request() {
     }
     delete().await.expect("is approved");
     assert_eq!(run_json(&group, "key list").await["objects"], json!([]));
+}
+
+#[tokio::test]
+async fn value_is_read_replaced_and_deleted_once_for_each_approval() {
+    let group = form(2).await;
+    write_private(&group.path("new"), "new");
+    run_json(&group, RULE).await;
+    make_primary(&group, 1).await;
+    let free = "value put disk --in domain-secret\nvalue list\nkey show disk";
+    run_all(&group, "", free, Done).await;
+    run(&group, 0, "value put disk --in new --if-absent", Exit::ConditionFailed).await;
+    assert!(run(&group, 0, "value watch", Refused).await.contains("use a client"));
+    for _ in 0..2 {
+        run_approved(&group, "value put disk --in new", "replace its content by 3 bytes").await;
+        run_approved(&group, "value get disk --out got", "read its content").await;
+    }
+    assert_eq!(std::fs::read(group.path("got")).expect("was written"), b"new");
+    let guess = [(AttributeType::VALUE, AttributeValue::Bytes(b"new".into()))].into();
+    let root = keys::objects(&group.members[0].socket, keyraft_tests::STEP_LIMIT);
+    assert_eq!(root.find(&guess, None).await.expect("searches").0, []);
+
+    // An approval holds for one content.
+    let request = ask(&group, "value put disk --in new").await;
+    approve(&group, "bob", &request).await;
+    approve(&group, "eve", &request).await;
+    let other = ask(&group, "value put disk --in domain-secret").await;
+    run_json(&group, &format!("approval cancel {}", other["request"])).await;
+    run_json(&group, "value put disk --in new").await;
+
+    // Otherwise the earlier content would become the value.
+    run_approved(&group, "value delete disk", "can be restored").await;
+    run_json(&group, "value put disk --in domain-secret").await;
+    let refusal = run(&group, 0, "key restore disk --allow-duplicate", Refused).await;
+    assert!(refusal.contains("under an approval rule"), "{refusal}");
 }

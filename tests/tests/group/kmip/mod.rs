@@ -7,6 +7,6 @@ mod locate; // Locate by every attribute
 mod port;
 mod products; // the requests of databases, hypervisors and storage
 pub(crate) mod pykmip; // the KMIP port
-mod script; // runs scripts against KMIP ports
+pub(crate) mod script; // runs scripts against KMIP ports
 mod wrapping; // wrapped keys, and the Digest of sensitive ones
 mod years; // five years of a database

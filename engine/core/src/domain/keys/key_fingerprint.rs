@@ -41,7 +41,7 @@ pub enum NoFingerprint {
     #[display("it contains neither a public key nor a value")]
     NoValue,
     /// See [`KeyFingerprint::ConfirmsGuess`].
-    #[display("it would let a read-only operator test guesses of the secret")]
+    #[display("it would let this operator test guesses of a secret that it may not read")]
     Withheld,
     /// It was deleted or moved after it was listed.
     #[display("it is no longer in the partition")]

@@ -253,7 +253,7 @@ pub(super) async fn has_value(
     const MESSAGE: &[u8] = b"keyraft key import --if-absent";
     let (algorithm, value) = match wanted {
         NewObject::Key(algorithm, value) => (*algorithm, &value.0[..]),
-        NewObject::Data(value) => return Ok(Some(row.bytes(A::VALUE) == Some(&value.0))),
+        NewObject::Data(value) => return Ok(row.bytes(A::VALUE).map(|shown| *shown == **value.0)),
         _ => return Ok(Some(true)),
     };
     let theirs = objects.fingerprints(&[row.object]).await?.pop().and_then(|it| it.value().ok());

@@ -172,6 +172,8 @@ impl Existing {
                     }
                 }
             }
+            // An approval rule withholds it.
+            None if row.class == ObjectClass::Data => row.bytes(A::VALUE).map(|shown| shown == value),
             _ => Some(row.bytes(A::VALUE).unwrap_or_default() == value),
         })
     }
