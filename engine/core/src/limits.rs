@@ -61,7 +61,9 @@ pub const CLIENTS_MAX: usize = 4096;
 /// Results kept for one client above its watermark.
 pub const OUTCOMES_PER_CLIENT_MAX: usize = 1024;
 /// Applications that may have a certificate.
-pub const APPLICATIONS_MAX: usize = 1024;
+pub const APPLICATIONS_MAX: usize = 10_000;
+/// The records of clients in one answer. The longest record has less than 3 KiB.
+pub const CLIENT_RECORDS_PAGE_MAX: u16 = 1000;
 /// The revoked TLS keys that a group remembers.
 pub const RETIRED_TLS_KEYS_MAX: usize = 16_384;
 /// The labels of keys that have left their partitions, as far as a group remembers them.
@@ -115,7 +117,7 @@ pub const QUOTA_OBJECTS_DEFAULT: u64 = 200_000;
 /// The initial quota of bytes.
 pub const QUOTA_DEFAULT_BYTES: u64 = 800 * 1024 * 1024;
 /// Clients that have quotas of their own.
-pub const QUOTA_CLIENTS_MAX: usize = 4096;
+pub const QUOTA_CLIENTS_MAX: usize = APPLICATIONS_MAX + GRANTED_USERS_MAX;
 /// A client that was idle may make the calls of this time at once.
 pub const QUOTA_BURST: Duration = Duration::from_secs(1);
 /// How long a call over its client's quota is delayed at most: half of an attempt.

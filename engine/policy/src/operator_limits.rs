@@ -61,7 +61,9 @@ impl Own<'_> {
                     }
                     EnrollmentPurpose::Renew { .. } => self.has_client(&enrollment.name),
                 },
-                other => matches!(other, M::Partitions | M::ClientDetails | M::Quotas),
+                other => {
+                    matches!(other, M::Partitions | M::ClientDetails | M::ClientRecords { .. } | M::Quotas)
+                }
             },
             R::Approval(call) => !matches!(**call, ApprovalCall::CheckRemoval(_)),
             R::Clients | R::OwnList(OwnListRequest::Clients) | R::Certificates => true,

@@ -7,7 +7,7 @@
 
 use crate::partition_rules::PartitionAccess;
 use crate::{Caller, operator_limits};
-use keyraft_core::domain::{Certification, ManagementChange as C, Name, Principal};
+use keyraft_core::domain::{Certification, KeyIssuer, ManagementChange as C, Name, Principal};
 use keyraft_protocol::{
     ApiError, ApiResult, ApprovalCall, Change, ClientRequest, ConflictRequest, FailureKind,
     ManagementRequest, MemberRequest, Request, Senders,
@@ -42,6 +42,11 @@ impl Admitted<'_> {
     /// The id that came with a change that has none of its own.
     pub fn id(&self) -> Option<Change> {
         self.id
+    }
+
+    /// The client as the issuer of another client's TLS key.
+    pub fn as_issuer(&self) -> KeyIssuer {
+        KeyIssuer { who: self.who.clone(), was_limited: self.limit.is_some() }
     }
 
     /// For what a member does at the request of a peer. Approvers must not take it for a local person's command.

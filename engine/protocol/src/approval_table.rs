@@ -66,7 +66,7 @@ impl ClientRequest {
             Self::Slot(call) => {
                 call.who.is_operator().then(|| guarded_call(call.partition(), &call.request))?
             }
-            Self::Once(_, request) => request.guarded(),
+            Self::Once(_, request) | Self::Issued(.., request) => request.guarded(),
             Self::CompareAndSet(request) => Some(Guarded::CompareAndSet(request)),
             Self::Invite { life_seconds, serving_role } => action(A::Invite(*life_seconds, *serving_role)),
             Self::RemoveMember(member) => action(A::RemoveMember(*member)),
@@ -91,7 +91,7 @@ impl ClientRequest {
                 }
                 M::Enroll(_, enrollment) => Some(Guarded::Enrollment(enrollment)),
                 M::Settings | M::Operators | M::ReadOnlyOperators | M::OperatorRoles | M::Quotas => None,
-                M::Places | M::Partitions | M::ClientDetails | M::Retired => None,
+                M::Places | M::Partitions | M::ClientDetails | M::ClientRecords { .. } | M::Retired => None,
             },
             Self::KeyCopy(step) => match &**step {
                 K::Export { target, objects } => action(A::Copy(objects.clone(), target.group)),

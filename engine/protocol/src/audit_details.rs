@@ -49,6 +49,7 @@ impl ClientRequest {
             Self::AddClient { name, host_config, .. } => {
                 new.with("client", name).with_some("host_config", host_config.as_ref())
             }
+            Self::Issued(.., request) => request.audit_details(),
             Self::RemoveClient(name) => new.with("client", name),
             Self::ChangeAddress(change) => new.address(change),
             Self::RotateSmk { after } => new.with("generation", after),
@@ -121,6 +122,7 @@ impl AuditDetails {
                 .with_some("required", rule.iter().map(|rule| rule.required))
                 .with_some("operators", rule.iter().flat_map(|rule| &rule.operators))
                 .with_some("life_seconds", rule.iter().map(|rule| rule.life_seconds)),
+            C::SetMachine(client, member) => new.with("client", client).with_some("member", *member),
             C::RevokeOldKeys(client) => new.with("client", client),
             C::ResumeClients(client) => new.with_some("principal", client),
             C::Client(client, change) => new.with("client", client).client(change),

@@ -200,6 +200,12 @@ pub enum ClientRequest {
     Once(super::Change, #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>),
     /// Succeeds when the revocations after this entry are final. An error names the members that lack one.
     AwaitFinality(keyraft_core::domain::LogIndex),
+    /// A request that lists a TLS key for a client, with its sender and its id, as a member passes it to the primary.
+    Issued(
+        keyraft_core::domain::KeyIssuer,
+        Option<super::Change>,
+        #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>,
+    ),
 }
 
 impl ClientRequest {
@@ -392,6 +398,8 @@ pub enum Answer {
     Audit(super::AuditAnswer),
     /// The answer to [`ManagementRequest::Retired`].
     Retired(keyraft_core::domain::Retired),
+    /// The answer to [`ManagementRequest::ClientRecords`].
+    ClientRecords(std::collections::BTreeMap<Name, keyraft_core::domain::ClientRecord>),
 }
 
 /// The action of `synchronize` for one object on one member.

@@ -60,6 +60,13 @@ pub enum ManagementRequest {
     OperatorRoles,
     /// The revoked TLS keys, and the labels that keys have left, at the read index.
     Retired,
+    /// A page of the records of clients, by name, at the read index.
+    ClientRecords {
+        /// The lowest name.
+        from: Option<ApplicationName>,
+        /// How many, up to [`keyraft_core::limits::CLIENT_RECORDS_PAGE_MAX`].
+        count: u16,
+    },
 }
 
 /// A client's new certificate.

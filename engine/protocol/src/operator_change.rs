@@ -5,7 +5,8 @@ use crate::{
     ManagementRequest, SlotRequest, unextractable,
 };
 use keyraft_core::domain::{
-    Certification, ClientId, ClientRole, LogIndex, LoginMethod, ManagementChange, PartitionChange, RequestId,
+    Certification, ClientId, ClientRole, KeyIssuer, LogIndex, LoginMethod, ManagementChange, PartitionChange,
+    RequestId,
 };
 
 impl ClientRequest {
@@ -50,6 +51,26 @@ impl ClientRequest {
         let id = *id;
         *self = std::mem::replace(request, Self::Status);
         Some(id)
+    }
+
+    /// True if it lists a TLS key for a client.
+    pub fn issues_client_key(&self) -> bool {
+        use {Certification as C, ManagementRequest as M};
+        match self {
+            Self::Management(request) => matches!(
+                **request,
+                M::Enroll(..) | M::Certify { purpose: C::AddClient { .. } | C::ReplaceClient { .. }, .. }
+            ),
+            other => matches!(other, Self::AddClient { .. }),
+        }
+    }
+
+    /// Takes the issuer off, and leaves the request as it was sent.
+    pub fn take_issuer(&mut self) -> Option<KeyIssuer> {
+        let Self::Issued(issuer, id, request) = self else { return None };
+        let issuer = issuer.clone();
+        *self = std::mem::replace(&mut **request, Self::Status).with_id(*id);
+        Some(issuer)
     }
 
     /// For a request that may take access away: an entry that was applied before it was sent, for

@@ -97,6 +97,11 @@ impl ClientRequest {
             Self::CompareAndSet(_) => row(Base, Primary, Modification),
             // Older members get the request without its id.
             Self::Once(_, request) => request.info(),
+            Self::Issued(_, id, request) => {
+                let info = request.info().sent_by(Senders::Members);
+                let in_doubt = if id.is_some() { Modification } else { info.in_doubt };
+                RequestInfo { feature: ClientOrigins, in_doubt, ..info }
+            }
             Self::AwaitFinality(_) => row(Finality, Primary, Nothing).sent_by(Senders::AllOperators),
 
             Self::Invite { life_seconds, serving_role: ServingRole::Active } => {
@@ -166,6 +171,7 @@ impl ClientRequest {
                     listing(Base)
                 }
                 ManagementRequest::ReadOnlyOperators => listing(ReadOnlyOperators),
+                ManagementRequest::ClientRecords { .. } => listing(ClientOrigins),
                 ManagementRequest::Retired => listing(Retirements),
                 ManagementRequest::OperatorRoles => listing(OperatorRoles),
                 ManagementRequest::Places => diagnostic(Places),

@@ -4,7 +4,7 @@ use super::Access;
 use crate::transport::client_certificate::{describe, issue};
 use crate::transport::pki::{self, PkiError};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ClientChange, ManagementChange};
+use keyraft_core::domain::{ClientChange, KeyIssuer, ManagementChange};
 use keyraft_core::events::Event;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CertificateSource, Change, Enrollment, EnrollmentPurpose, FailureKind,
@@ -12,7 +12,12 @@ use keyraft_protocol::{
 use tracing::info;
 
 impl Access {
-    pub(super) async fn enroll(&self, id: Change, enrollment: Enrollment) -> ApiResult<Answer> {
+    pub(super) async fn enroll(
+        &self,
+        id: Change,
+        enrollment: Enrollment,
+        sender: Option<KeyIssuer>,
+    ) -> ApiResult<Answer> {
         // The change has times, which differ when the request is repeated.
         let request = self.keyring.request_context(id.request, id.watermark, &enrollment)?;
         let Enrollment { name, purpose, source, used_by } = enrollment;
@@ -43,7 +48,7 @@ impl Access {
                 ClientChange::Renew(described, (end > now).then_some(end))
             }
         };
-        self.propose_in_context(request, ManagementChange::Client(name.clone(), change)).await?;
+        self.propose_in_context(request, ManagementChange::Client(name.clone(), change), sender).await?;
         info!(code = Event::ClientCertified.code(), %name, %key, "a client has a certificate");
         Ok(Answer::Certified { certificate, topology: Box::new(self.current_topology(None, None)?) })
     }

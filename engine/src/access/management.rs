@@ -7,8 +7,8 @@ use crate::transport::pki;
 use crate::transport::pki::{OperatorSubject, PkiError};
 use crate::virtual_slot::key_lock;
 use keyraft_core::domain::{
-    ApplicationName, Certification, Fingerprint, GroupId, ManagementChange, Name, ObjectId, PartitionChange,
-    Principal,
+    ApplicationName, Certification, Fingerprint, GroupId, KeyIssuer, ManagementChange, Name, ObjectId,
+    PartitionChange, Principal,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -32,9 +32,12 @@ impl Access {
         &self,
         request: ManagementRequest,
         once: Option<RequestContext>,
+        issuer: Option<KeyIssuer>,
     ) -> ApiResult<Answer> {
         match request {
-            ManagementRequest::Change { id, change } => self.propose_management_change(id, change).await,
+            ManagementRequest::Change { id, change } => {
+                self.propose_management_change(id, change, None).await
+            }
             ManagementRequest::Certify { id, name, signing_request, purpose } => {
                 let (sign, holder): (Sign, _) = match purpose {
                     Certification::AddClient { .. } | Certification::ReplaceClient { .. } => {
@@ -45,16 +48,21 @@ impl Access {
                     }
                 };
                 let (tls, certified) = self.certify_caller(sign, &name, &signing_request)?;
-                self.propose_management_change(id, ManagementChange::Certify(name.clone(), tls, purpose))
-                    .await?;
+                self.propose_management_change(
+                    id,
+                    ManagementChange::Certify(name.clone(), tls, purpose),
+                    issuer,
+                )
+                .await?;
                 info!(code = Event::ClientCertified.code(), %name, "{holder} has a certificate");
                 Ok(certified)
             }
-            ManagementRequest::Enroll(id, enrollment) => Box::pin(self.enroll(id, enrollment)).await,
+            ManagementRequest::Enroll(id, enrollment) => Box::pin(self.enroll(id, enrollment, issuer)).await,
             ManagementRequest::ClientDetails => {
                 self.quorum.wait_read_index_with_retry().await?;
                 Ok(Answer::ClientDetails(self.client_details()))
             }
+            ManagementRequest::ClientRecords { from, count } => self.client_records(from, count).await,
             ManagementRequest::Settings => {
                 self.quorum.wait_read_index_with_retry().await?;
                 Ok(Answer::Settings(Box::new(self.cx.state.read(|state| settings(self.cx.group, state)))))
@@ -106,9 +114,12 @@ impl Access {
         signing_request: &[u8],
         host_config: Option<Name>,
         id: Option<RequestContext>,
+        issuer: Option<KeyIssuer>,
     ) -> ApiResult<Answer> {
         let (tls, certified) = self.certify_caller(pki::sign_application, &name, signing_request)?;
-        self.cx.propose_simple(Command::AddClient { name: name.clone(), tls, host_config }.once(id)).await?;
+        self.cx
+            .propose_simple(Command::AddClient { name: name.clone(), tls, host_config }.issued_by(issuer, id))
+            .await?;
         info!(code = Event::ClientCertified.code(), %name, "a client has a certificate");
         Ok(certified)
     }
@@ -139,7 +150,20 @@ impl Access {
         })
     }
 
-    async fn propose_management_change(&self, id: Change, change: ManagementChange) -> ApiResult<Answer> {
+    async fn client_records(&self, from: Option<Name>, count: u16) -> ApiResult<Answer> {
+        self.quorum.wait_read_index_with_retry().await?;
+        let count = count.min(limits::CLIENT_RECORDS_PAGE_MAX).into();
+        Ok(Answer::ClientRecords(
+            self.cx.state.read(|state| state.client_records(from.as_ref()).take(count).collect()),
+        ))
+    }
+
+    async fn propose_management_change(
+        &self,
+        id: Change,
+        change: ManagementChange,
+        issuer: Option<KeyIssuer>,
+    ) -> ApiResult<Answer> {
         let request = self.keyring.request_context(id.request, id.watermark, &change)?;
         if let ManagementChange::Partition(from, PartitionChange::Move(objects, to)) = &change
             && from != to
@@ -158,7 +182,7 @@ impl Access {
                 self.primary.wait_for_finality(deletion, "nothing was purged, because the deletion").await?;
             }
         }
-        self.propose_in_context(request, change).await
+        self.propose_in_context(request, change, issuer).await
     }
 
     /// The log checks all else about a move, but cannot see whether a key is locked, and below feature level 8 lets a
@@ -189,6 +213,7 @@ impl Access {
         &self,
         request: RequestContext,
         change: ManagementChange,
+        issuer: Option<KeyIssuer>,
     ) -> ApiResult<Answer> {
         // A revoked grant or key, a move and a protection hold at every member that serves, once they are answered.
         let waits = matches!(
@@ -204,7 +229,7 @@ impl Access {
         // A quorum confirms an operator for each request anyway. After a timeout here, an operator that has replaced its
         // own key would have no certificate, and no key with which to ask again.
         let waits = waits && !matches!(change, ManagementChange::Certify(.., Certification::ReplaceOperator));
-        let command = Command::Manage { request, change: Box::new(change) };
+        let command = Command::Manage { request, change: Box::new(change) }.issued_by(issuer, None);
         match self.cx.propose(command).await? {
             CommandResult::Request(RequestState::Applied) if waits => {
                 let index = self.cx.state.read(|state| state.access().changed());

@@ -102,8 +102,13 @@ fn circumstances(state: &State, action: &A) -> Option<String> {
 
 /// One operator may be able to replace a client while others approve its grant.
 fn describe_client(state: &State, name: &Name) -> Option<String> {
-    let (_, key) = state.applications().all().find(|(listed, _)| *listed == name)?;
-    let login = state.access().login_method(&Principal::of_application(name));
+    let (key, login) = match state.requested_client(name) {
+        Some((key, new)) => (key, new.login),
+        None => (
+            state.applications().key_of(name)?,
+            state.access().login_method(&Principal::of_application(name)),
+        ),
+    };
     Some(format!(
         "the client logs in by {login}, with the TLS key {}",
         listed([key].iter().chain(state.old_keys_of(name)))

@@ -6,7 +6,7 @@ use crate::audit::AuditedRequest;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::is_change;
 use futures::FutureExt;
-use keyraft_core::domain::{Fingerprint, Generation, MemberId, Name, PartitionId};
+use keyraft_core::domain::{Feature, Fingerprint, Generation, MemberId, Name, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, Guard, admit};
@@ -53,7 +53,7 @@ impl Dispatcher {
             if self.approvals.may_apply_to(&request) {
                 return self.route_if_approved(client, request, id, audited, by).boxed().await;
             }
-            self.route_request(request.with_id(id), by).await
+            self.route_request(self.with_sender(client, request, id), by).await
         };
         let mut result = self.guard(guard, execute).await;
         if let Ok(answer) = &mut result {
@@ -74,13 +74,26 @@ impl Dispatcher {
         let begun = self.approvals.begin(client.who(), &request, id, &mut noted).await;
         self.audit.add_approval(client, &request, audited, noted);
         let unfinished = begun?;
-        let answer = self.route_request(request.with_id(id), by).await?;
+        let answer = self.route_request(self.with_sender(client, request, id), by).await?;
         client.check_revealed(&answer, unfinished.as_ref().map_or(&[], Unfinished::objects))?;
         let is_incomplete = matches!(&answer, Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::SendSealed(_)));
         if let Some(step) = unfinished.filter(|_| !is_incomplete) {
             self.approvals.finish(step).await?;
         }
         Ok(answer)
+    }
+
+    /// Only this member knows who has sent a request, and the group records who lists a client's TLS key.
+    fn with_sender(
+        &self,
+        client: &Admitted<'_>,
+        request: ClientRequest,
+        id: Option<Change>,
+    ) -> ClientRequest {
+        match request.issues_client_key() && self.cx.supports(Feature::ClientOrigins) {
+            true => ClientRequest::Issued(client.as_issuer(), id, Box::new(request)),
+            false => request.with_id(id),
+        }
     }
 
     async fn route_request(&self, request: ClientRequest, by: &mut MemberId) -> ApiResult<Answer> {
@@ -141,11 +154,14 @@ impl Dispatcher {
 
     /// Executes a request at this member, or returns an error that names the right one.
     pub(super) async fn execute_locally(&self, mut request: ClientRequest) -> ApiResult<Answer> {
+        let issuer = request.take_issuer();
         let id = request.take_id().map(|id| request_context(id, &request));
         let until = self.cx.clock.now() + request.time_left();
         let propose = |command: Command| self.cx.propose_simple(command.once(id));
         match request {
-            ClientRequest::Once(..) => Err(ApiError::new(FailureKind::BadRequest, "a request has one id")),
+            ClientRequest::Once(..) | ClientRequest::Issued(..) => {
+                Err(ApiError::new(FailureKind::BadRequest, "a request has one id"))
+            }
             ClientRequest::AwaitFinality(after) => {
                 if self.primary.await_finality(after).boxed().await? {
                     self.diagnostics.check_no_former_member_runs()?;
@@ -207,7 +223,7 @@ impl Dispatcher {
                 self.primary.wait_until_final(set).await
             }
             ClientRequest::AddClient { name, signing_request, host_config } => {
-                self.access.add_client(name, &signing_request, host_config, id).await
+                self.access.add_client(name, &signing_request, host_config, id, issuer).await
             }
             ClientRequest::RemoveClient(name) => {
                 let removed = propose(Command::RemoveClient { name }).await;
@@ -215,7 +231,7 @@ impl Dispatcher {
             }
             ClientRequest::Management(request) => {
                 let _names = self.objects.prepare_move(&request).boxed().await?;
-                self.access.execute_management(*request, id).await
+                self.access.execute_management(*request, id, issuer).await
             }
             ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,
             ClientRequest::Clients => self.access.clients().await,

@@ -1,6 +1,8 @@
 //! Lists objects and clients from this member's own state while it has no quorum.
 
 use super::Dispatcher;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::ClientDetails;
 use keyraft_protocol::{Answer, ApiResult, OwnList, OwnListRequest};
 
 impl Dispatcher {
@@ -13,9 +15,19 @@ impl Dispatcher {
                 self.diagnostics.own_objects(partition, label, after).await?
             }
             OwnListRequest::Clients => {
-                OwnList::Clients(self.access.client_rows(), self.access.client_details())
+                let (mut details, now) = (self.access.client_details(), self.cx.clock.unix());
+                details.values_mut().for_each(|details| shorten(details, now));
+                OwnList::Clients(self.access.client_rows(), details)
             }
         };
         Ok(Answer::OwnList(Some((self.cx.me, list))))
     }
+}
+
+/// Keeps what a list shows, so that all clients of a full group fit into one answer.
+fn shorten(details: &mut ClientDetails, now: UnixMillis) {
+    let next = details.overlap_end(now);
+    let next = details.overlaps.iter().find(|(_, end)| Some(**end) == next).map(|(tls, end)| (*tls, *end));
+    details.overlaps = next.into_iter().collect();
+    details.certificate.iter_mut().for_each(|certificate| certificate.subject.clear());
 }

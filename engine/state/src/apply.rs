@@ -4,7 +4,9 @@ use super::{
     Author, Authorship, Command, CommandResult, Effects, LeaveReason, ObjectChange, PinChange, Refusal,
     Rejection, RequestContext, RequestState, State,
 };
-use keyraft_core::domain::{ClientRole, GroupOption, LogIndex, OperatorRole, PartitionId, Principal};
+use keyraft_core::domain::{
+    ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal,
+};
 use keyraft_core::limits::TEXT_MAX_BYTES;
 
 /// The result of applying a command: its effects, or a rejection that changed nothing.
@@ -66,6 +68,18 @@ fn execute_once(state: &mut State, index: LogIndex, request: &RequestContext, co
     Ok(Effects { outcome: CommandResult::Request(result), ..effects })
 }
 
+fn execute_issued(
+    state: &mut State,
+    index: LogIndex,
+    issuer: KeyIssuer,
+    request: Option<RequestContext>,
+    command: Command,
+) -> Applied {
+    let before =
+        state.key_before(&command).ok_or_else(|| malformed("this entry lists no key of a client"))?;
+    dispatch(state, index, command.once(request)).inspect(|_| state.record_issuer(before, issuer))
+}
+
 fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
     match command {
         Command::Bootstrap(_) => Err(Rejection::AlreadyBootstrapped),
@@ -80,6 +94,9 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::ConfirmRevocations { members, up_to } => Ok(state.confirm_revocations(&members, up_to)),
         Command::Once(request, command) => execute_once(state, index, &request, *command.0),
+        Command::Issued(issuer, request, command) => {
+            execute_issued(state, index, issuer, request, *command.0)
+        }
         Command::EnterInSync { member } => state.enter_in_sync(index, member),
         Command::ReachInSync { member, reached } => state.reach_in_sync(index, member, reached),
         Command::LeaveInSync { member, reason } => state.leave_in_sync(index, member, reason),

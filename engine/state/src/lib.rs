@@ -216,6 +216,7 @@ pub struct State {
     deleted: objects::deleted::Deleted,
     tombstones: objects::tombstones::Tombstones,
     retirements: retirements::Retirements,
+    origins: access::origins::Origins,
     erasure: Erasure,
     key_uses: std::sync::Arc<smk::key_uses::KeyUses>,
     backups: objects::backups::Backups,

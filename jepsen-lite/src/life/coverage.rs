@@ -118,7 +118,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
     match request {
         R::Slot(call) => of_slot_request(&call.request),
         R::Operator(call) => of_slot_request(&call.request),
-        R::Once(_, request) => of_request(request),
+        R::Once(_, request) | R::Issued(.., request) => of_request(request),
         R::Approval(_) | R::AwaitFinality(_) => Drawn,
         R::Management(request) => of_management(request),
         R::Synchronize
@@ -238,7 +238,7 @@ fn of_management(request: &ManagementRequest) -> Coverage {
         | R::ReadOnlyOperators
         | R::ClientDetails => READS,
         R::AddOperator { .. } | R::Certify { purpose: Certification::ReplaceOperator, .. } => CERTIFIES,
-        R::OperatorRoles | R::Retired => READS,
+        R::OperatorRoles | R::Retired | R::ClientRecords { .. } => READS,
         R::Certify { .. } | R::Enroll(..) => Missing("'client add' is drawn only without options"),
     }
 }
@@ -270,6 +270,7 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
             CERTIFIES
         }
         C::SetOperatorScope(..) => CERTIFIES,
+        C::SetMachine(..) => Missing("the application of a life is on no member's machine"),
         C::SetApprovalRule(..) | C::DeclareMachine(..) | C::ResumeClients(_) => Drawn,
         C::SuspendOperator(_) | C::ResumeOperator(_) => Drawn,
         C::SetQuotas { .. } | C::ResetQuotas(_) => LIMITS,

@@ -332,8 +332,16 @@ impl Installation {
 
     /// The key of the applications' client, if they have one.
     pub fn client_key(&self) -> Option<Fingerprint> {
-        let pem = bounded_read::file(self.path(CLIENT_FOLDER).join(CERTIFICATE), CREDENTIALS_FILE_MAX_BYTES)
-            .ok()?;
+        self.key_in(CLIENT_FOLDER)
+    }
+
+    /// The same for the client that is not installed yet.
+    pub fn staged_client_key(&self) -> Option<Fingerprint> {
+        self.key_in(&format!("{UNFINISHED}/{CLIENT_FOLDER}"))
+    }
+
+    fn key_in(&self, folder: &str) -> Option<Fingerprint> {
+        let pem = bounded_read::file(self.path(folder).join(CERTIFICATE), CREDENTIALS_FILE_MAX_BYTES).ok()?;
         pki::fingerprint(&keyraft_core::text::pem_content(&pem, "CERTIFICATE").ok()?).ok()
     }
 

@@ -7,13 +7,17 @@ use super::processes::StartedMember;
 use super::{repetition, restore};
 use crate::client_folder;
 use crate::command::client::add::add_client;
+use crate::command::credentials::pending_key;
 use crate::command::prelude::*;
 use crate::engine::SocketClient;
 use crate::recovery_key::PrivateKeySource;
-use keyraft_core::domain::machine_client::client_name;
+use keyraft::operations::clients::remove_unrecorded_of_machine;
+use keyraft_core::domain::machine_client::{client_name, owner};
+use keyraft_core::domain::{Feature, ManagementChange};
 use keyraft_core::staged_file::directory_of;
 use keyraft_engine::member::FIRST_MEMBER;
-use keyraft_protocol::LockStatus;
+use keyraft_protocol::{ClientRow, LockStatus};
+use std::collections::BTreeSet;
 
 /// How long a new member may take to get in sync. One with peers waits for them without a limit.
 const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(180);
@@ -50,6 +54,16 @@ fn not_ready(why: &str) -> CommandError {
 /// True if this member has created its group.
 pub(super) fn is_founder(mode: Mode, member: MemberId) -> bool {
     mode == Mode::NewGroup || mode == Mode::Peers && member == FIRST_MEMBER
+}
+
+/// An older group gets the record with its upgrade.
+async fn record_machine(client: Requests<'_>, name: &Name, member: MemberId) -> Result<()> {
+    let is_recorded = client.request(typed::status_at_read_index()).await?.supports(Feature::ClientOrigins);
+    if is_recorded {
+        client.manage(ManagementChange::SetMachine(name.clone(), Some(member))).await
+    } else {
+        Ok(())
+    }
 }
 
 /// What the steps depend on.
@@ -115,29 +129,44 @@ impl Steps<'_> {
     }
 
     async fn add_client(&self, client: Requests<'_>, status: &GroupStatus) -> Result<()> {
-        let (installation, name) = (
-            self.installation,
-            client_name(&self.config.name, status.answered_by).map_err(CommandError::unexpected)?,
-        );
+        let (installation, me) = (self.installation, status.answered_by);
+        let name = self.free_client_name(&client.request(typed::clients()).await?, me)?;
         if self.mode == Some(Mode::Restore) {
             restore::write_folders(client, installation, &name, self.recovery_key.as_ref()).await?;
         }
         let (staged, listed) = (installation.staged_client(), client.request(typed::clients()).await?);
         let installed = installation.client_key();
         // The applications of a machine that joins again keep their client, with its grants.
-        if listed.iter().any(|row| Some(row.tls) == installed && row.name != name) {
-            return Ok(());
+        if let Some(kept) = listed.iter().find(|row| Some(row.tls) == installed && row.name != name) {
+            // Any other client may be shared with other machines.
+            let is_from_setup = owner(&kept.name, &self.config.name).is_some();
+            return if is_from_setup { record_machine(client, &kept.name, me).await } else { Ok(()) };
         }
         if !staged.join(keyraft_client::operator_folder::KEY).exists() {
             let add = async || add_client(client, &name, &staged, None).await;
             restore::run_approved(client, &name, self.recovery_key.as_ref(), add).await?;
         }
+        record_machine(client, &name, me).await?;
         if self.config.rejoins() && self.mode.is_some_and(Mode::has_peers) {
-            keyraft::operations::clients::remove_of_machine(&client, &self.config.name, &status.members)
-                .await?;
+            remove_unrecorded_of_machine(&client, &client.status().await?, &self.config.name).await?;
         }
         let topology = client_folder::committed_topology(client).await?;
         installation.install_client(&topology, &client_folder::kmip_authorities(&client).await?)
+    }
+
+    /// The usual name of the machine's client, or the next one if somebody else has given that to a client.
+    fn free_client_name(&self, listed: &[ClientRow], me: MemberId) -> Result<Name> {
+        let staged = self.installation.staged_client();
+        let own_keys = [self.installation.client_key(), self.installation.staged_client_key()];
+        let is_foreign = |row: &&ClientRow| {
+            !own_keys.contains(&Some(row.tls))
+                && !pending_key(&staged, &format!("client-{}", row.name)).exists()
+        };
+        let taken = BTreeSet::from_iter(listed.iter().filter(is_foreign).map(|row| &row.name));
+        let prefixes = [String::new()].into_iter().chain((2..).map(|number: usize| format!("{number}-")));
+        let mut names = prefixes.map(|prefix| client_name(&(prefix + &self.config.name), me));
+        let free = names.find(|name| !name.as_ref().is_ok_and(|name| taken.contains(name)));
+        free.expect("the names never end").map_err(CommandError::unexpected)
     }
 
     /// The group's PIN may have changed since it was formed. Applications would lock their client with the old one.

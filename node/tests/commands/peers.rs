@@ -82,8 +82,10 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     assert_eq!(peers.machines[2].json("partition show default")["keep_deleted_seconds"], 7 * 86_400);
     assert_eq!([0, 1].map(|at| peers.machines[at].path("so-pin").exists()), [true, false]);
 
-    // After a restore, the id in the name of an old client can be that of another machine.
+    // Only the record says whose a client is, and setup does not take a client of its usual name.
     peers.machines[1].json("client add p0-m2 --out old");
+    peers.machines[1].json("client set p0-m2 --machine p0");
+    peers.machines[1].json("client add p0-m6 --out foreign");
     peers.machines[0].stop();
     peers.machines[0] = Peers::empty_machine();
     peers.start(0, &format!("{options} --label other"));
@@ -93,7 +95,7 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     peers.expect_log(0, "is set up as m4");
     assert!(peers.machines[0].text_of("keyraft.toml").contains("only_join = true"));
     peers.sign_at(0);
-    assert!(peers.clients(0).len() == 3 && peers.clients(0)[0] == "p0-m4");
+    assert!(peers.clients(0).len() == 4 && peers.clients(0)[0] == "p0-m4");
 
     let (job, enroll) =
         (Peers::empty_machine(), format!("--peers {} --join-secret-file in/secret", peers.addresses[0]));
@@ -112,7 +114,7 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
         left["clients"] == json!(["p0-m4"]) && left["warnings"].to_string().contains("join secret"),
         "{left}"
     );
-    assert_eq!((peers.clients(1).len(), peers.machines[0].stop()), (2, Some(0)));
+    assert_eq!((peers.clients(1).len(), peers.machines[0].stop()), (3, Some(0)));
     let files =
         |dir| Vec::from_iter(fs::read_dir(dir).expect("lists").map(|file| file.expect("lists").file_name()));
     let mut stayed = files(peers.machines[0].path("data"));
@@ -135,7 +137,9 @@ fn peers_form_one_group_replace_their_founder_leave_and_return() {
     fs::remove_dir_all(peers.machines[0].path("data")).expect("deletes");
     peers.start(0, options);
     peers.expect_log(0, "is set up as m6");
-    assert!(peers.clients(0).len() == 3 && peers.clients(0)[0] == "p0-m6");
+    assert!(peers.clients(0).len() == 4 && peers.clients(0)[0] == "2-p0-m6");
+    let machine_of = |name| peers.machines[0].json(&format!("client show {name}"))["machine"].take();
+    assert_eq!(["2-p0-m6", "p0-m6"].map(machine_of), [json!("m6"), json!(null)]);
     assert!(!peers.machines[0].path("user-pin").exists(), "applications would read an old PIN");
     peers.machines[0].sign_as("client", &peers.machines[1].text_of("token-pin")).expect("signs");
 }

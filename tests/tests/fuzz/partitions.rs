@@ -84,6 +84,11 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         .chain(crate::approvals::management_changes())
         .chain([None, Some(Principal::of_user(33))].map(ManagementChange::ResumeClients))
         .chain([ManagementChange::SuspendOperator(name()), ManagementChange::ResumeOperator(name())])
+        .chain([ManagementChange::SetMachine(name(), Some(keyraft_core::domain::MemberId(2)))])
+}
+
+pub fn issuer() -> keyraft_core::domain::KeyIssuer {
+    keyraft_core::domain::KeyIssuer { who: Principal::of_operator(&name()), was_limited: true }
 }
 
 pub fn requests() -> Vec<ClientRequest> {
@@ -137,6 +142,11 @@ pub fn requests() -> Vec<ClientRequest> {
     }
     requests.push(ClientRequest::Management(ManagementRequest::ClientDetails.into()));
     requests.push(ClientRequest::Management(ManagementRequest::Retired.into()));
+    requests.push(ClientRequest::Management(
+        ManagementRequest::ClientRecords { from: Some(name()), count: 9 }.into(),
+    ));
+    let add = ClientRequest::AddClient { name: name(), signing_request: vec![0x30; 9], host_config: None };
+    requests.push(ClientRequest::Issued(issuer(), Some(change), add.into()));
     requests
 }
 
@@ -199,7 +209,10 @@ pub fn answers() -> Vec<Answer> {
         connected_with: Some(TLS),
         key_changed: LogIndex(9),
     };
+    let mut record = keyraft_core::domain::ClientRecord::from(details.clone());
+    record.origin.issuers.insert(TLS, issuer());
     let mut answers = vec![Answer::Partitions(vec![row]), Answer::ClientDetails([(name(), details)].into())];
+    answers.push(Answer::ClientRecords([(name(), record)].into()));
     answers.extend(of_slot.map(|answer| Answer::Slot(Box::new(SlotReply::new(LogIndex(9), answer)))));
     answers.extend(backup_answers().map(Answer::Backup));
     answers.push(Answer::Backup(BackupAnswer::Found(vec![Some((OBJECT, CA)), None])));

@@ -70,7 +70,7 @@ pub fn responses() -> [Response; 5] {
     ]
 }
 
-pub fn commands() -> [Command; 7] {
+pub fn commands() -> [Command; 8] {
     use keyraft_core::domain::{Fingerprint, LabelDigest, ObjectId, PartitionId};
     let labels = vec![(LabelDigest(Fingerprint([6; 32])), ObjectId(7))];
     [
@@ -83,6 +83,12 @@ pub fn commands() -> [Command; 7] {
             parameters: [7; 16],
             generation: Generation(0),
         })),
+        Command::AddClient {
+            name: "web".parse().expect("is a name"),
+            tls: Fingerprint([5; 32]),
+            host_config: None,
+        }
+        .issued_by(Some(crate::partitions::issuer()), None),
         Command::MarkFormed,
         Command::MarkTerm([7; 16]),
         Command::LeaveInSync { member: MEMBER, reason: LeaveReason::HistoryDiffers },

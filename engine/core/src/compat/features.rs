@@ -99,6 +99,8 @@ pub enum Feature {
     ProtectedRestrictions,
     /// Members answer KMIP's Locate from their index.
     KmipSearches,
+    /// The group records where its clients come from, takes more of them, and lists their records in pages.
+    ClientOrigins,
 }
 
 impl Feature {
@@ -132,6 +134,7 @@ impl Feature {
             Self::SuspendedClients | Self::OwnRevisions => 9,
             Self::KeyUses => 9,
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
+            Self::ClientOrigins => 9,
         })
     }
 }

@@ -125,6 +125,7 @@ impl ManagementChange {
             Self::SetOperatorScope(..) => Feature::OperatorRoles,
             Self::SetApprovalRule(..) => Feature::Approvals,
             Self::Client(..) => Feature::ClientRecords,
+            Self::SetMachine(..) => Feature::ClientOrigins,
             Self::ResumeClients(_) => Feature::SuspendedClients,
             Self::SuspendOperator(_) | Self::ResumeOperator(_) => Feature::SuspendedOperators,
         }

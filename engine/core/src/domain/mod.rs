@@ -82,6 +82,7 @@ pub use options::{
     DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
     WeakKeys,
 };
+pub use origin::{ClientOrigin, ClientRecord, KeyIssuer};
 pub use partition::{ClientRole, PartitionChange, PartitionId, PartitionSettings};
 pub use places::{Place, Places};
 pub use quota::{QuotaUsage, Resource, UNLIMITED};

@@ -2,10 +2,17 @@
 
 use super::request;
 use super::requests::request_if_allowed;
-use keyraft_client::domain::{CertificateUse, ClientRole, Name, PartitionChange, Principal, machine_client};
+use keyraft_client::domain::{
+    CertificateUse, ClientRecord, ClientRole, Feature, MemberId, Name, PartitionChange, Principal,
+    machine_client,
+};
+use keyraft_client::limits::CLIENT_RECORDS_PAGE_MAX;
 use keyraft_client::objects::{ObjectClient, SendRequest};
-use keyraft_client::protocol::{ApiError, ClientRequest, MemberStatus, PartitionRow, QuotaRow, typed};
+use keyraft_client::protocol::{ApiError, ClientRequest, GroupStatus, PartitionRow, QuotaRow, typed};
 use std::collections::BTreeMap;
+
+/// The records of clients, by their names.
+pub type Records = BTreeMap<Name, ClientRecord>;
 
 /// Gives a client a role in a partition, or ends its role there.
 pub async fn set_role(
@@ -26,24 +33,60 @@ pub async fn remove(group: &impl SendRequest, name: &Name) -> Result<(), ApiErro
     request(group, typed::change(ClientRequest::RemoveClient(name.clone()))).await
 }
 
-/// The clients of the machines of all members that have had this name, except for those of `staying`.
-pub async fn of_machine(
-    group: &impl SendRequest,
-    member_name: &str,
-    staying: &[MemberStatus],
-) -> Result<Vec<Name>, ApiError> {
-    let staying = || staying.iter().map(|row| (row.member, row.name.as_str()));
-    let clients = request(group, typed::clients()).await?.into_iter().map(|row| row.name);
-    Ok(clients.filter(|client| machine_client::ends_with_member(client, member_name, staying())).collect())
+/// The records of all clients. An older group has fewer facts in them, or has none.
+pub async fn records(group: &impl SendRequest, status: &GroupStatus) -> Result<Records, ApiError> {
+    if !status.supports(Feature::ClientOrigins) {
+        let details = request_if_allowed(group, status, typed::client_details()).await?.unwrap_or_default();
+        return Ok(details.into_iter().map(|(name, details)| (name, details.into())).collect());
+    }
+    let mut all = Records::new();
+    loop {
+        let from = all.last_key_value().map(|(name, _)| name.clone());
+        let page = request(group, typed::client_records(from, CLIENT_RECORDS_PAGE_MAX)).await?;
+        let is_last = page.len() < CLIENT_RECORDS_PAGE_MAX.into();
+        all.extend(page);
+        if is_last {
+            return Ok(all);
+        }
+    }
 }
 
-/// Removes these clients, and returns their names.
-pub async fn remove_of_machine(
+/// The record of one client.
+pub async fn record(
     group: &impl SendRequest,
-    member_name: &str,
-    staying: &[MemberStatus],
+    status: &GroupStatus,
+    name: &Name,
+) -> Result<Option<ClientRecord>, ApiError> {
+    let mut found = match status.supports(Feature::ClientOrigins) {
+        true => request(group, typed::client_records(Some(name.clone()), 1)).await?,
+        false => records(group, status).await?,
+    };
+    Ok(found.remove(name))
+}
+
+/// The clients that the group ends with this member.
+pub async fn of_machine(
+    group: &impl SendRequest,
+    status: &GroupStatus,
+    member: MemberId,
 ) -> Result<Vec<Name>, ApiError> {
-    let clients = of_machine(group, member_name, staying).await?;
+    let all = records(group, status).await?.into_iter();
+    Ok(all.filter(|(_, record)| record.origin.machine == Some(member)).map(|(name, _)| name).collect())
+}
+
+/// During an upgrade, a group neither records nor ends the clients of machines. This removes those that are named after
+/// a member which is not in `status`, and returns their names.
+pub async fn remove_unrecorded_of_machine(
+    group: &impl SendRequest,
+    status: &GroupStatus,
+    member_name: &str,
+) -> Result<Vec<Name>, ApiError> {
+    if status.supports(Feature::ClientOrigins) {
+        return Ok(Vec::new());
+    }
+    let staying = || status.members.iter().map(|row| (row.member, row.name.as_str()));
+    let mut clients = Vec::from_iter(request(group, typed::clients()).await?.into_iter().map(|row| row.name));
+    clients.retain(|client| machine_client::ends_with_member(client, member_name, staying()));
     for client in &clients {
         remove(group, client).await?;
     }
@@ -60,10 +103,8 @@ pub async fn partitions_of(group: &impl SendRequest, name: &Name) -> Result<Vec<
 /// True if a client has only KMIP's files, so that a folder for the module would be of no use to it.
 pub async fn is_kmip_client(group: &impl SendRequest, name: &Name) -> Result<bool, ApiError> {
     let status = request(group, typed::status()).await?;
-    let all = request_if_allowed(group, &status, typed::client_details()).await?;
-    Ok(all
-        .and_then(|mut all| all.remove(name)?.certificate)
-        .is_some_and(|it| it.used_by == CertificateUse::Kmip))
+    let certificate = record(group, &status, name).await?.and_then(|record| record.details.certificate);
+    Ok(certificate.is_some_and(|it| it.used_by == CertificateUse::Kmip))
 }
 
 /// The roles of each client, with the names of their partitions.

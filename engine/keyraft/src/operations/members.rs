@@ -136,13 +136,13 @@ pub async fn remove(
     let mut addresses = request(client, typed::addresses()).await?;
     addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
     let clients = match &name {
-        Some(name) if group.supports(Feature::Finality) => {
-            clients::of_machine(client, name, &group.members).await?
+        Some(_) if group.supports(Feature::ClientOrigins) => {
+            clients::of_machine(client, &group, member).await?
         }
         // During an upgrade, the group does not end them by itself.
         Some(name) if group.primary != Some(member) => {
             request_if_allowed(client, &group, typed::check_removal(member)).await?;
-            clients::remove_of_machine(client, name, &group.members).await?
+            clients::remove_unrecorded_of_machine(client, &group, name).await?
         }
         _ => Vec::new(),
     };

@@ -57,6 +57,7 @@ fn of_client(answer: &Answer) -> Feature {
         A::Partitions(_) => Partitions,
         A::ClientDetails(_) => ClientRecords,
         A::Retired(_) => Retirements,
+        A::ClientRecords(_) => ClientOrigins,
         A::Certificates(_) | A::KmipAuthorities(_) => KmipAuthority,
         A::OwnList(_) | A::FailedLookups(_) | A::Standing(_) => MemberReports,
         A::ConflictReport(_) => Histories,

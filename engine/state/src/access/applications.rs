@@ -5,8 +5,8 @@ use crate::apply::Applied;
 use crate::{Effects, Rejection, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{ApplicationName, Fingerprint};
-use keyraft_core::limits::APPLICATIONS_MAX;
 use serde::{Deserialize, Serialize};
+use std::ops::Bound;
 
 /// The list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,8 +42,12 @@ impl Applications {
         self.0.iter().map(|(name, tls)| (name, *tls))
     }
 
+    pub(crate) fn names_from(&self, from: Bound<ApplicationName>) -> impl Iterator<Item = &ApplicationName> {
+        self.0.range((from, Bound::Unbounded)).map(|(name, _)| name)
+    }
+
     /// Adds an application. Repeating the same entry is not an error, because its answer may have been lost.
-    pub(crate) fn add(&mut self, name: ApplicationName, tls: Fingerprint) -> Applied {
+    pub(crate) fn add(&mut self, name: ApplicationName, tls: Fingerprint, max: usize) -> Applied {
         if self.has(&name, tls) {
             return Ok(Effects::default());
         }
@@ -53,7 +57,7 @@ impl Applications {
         if let Some((other, _)) = self.all().find(|(_, listed)| *listed == tls) {
             return Err(Rejection::ClientExists(other.clone()));
         }
-        if self.0.len() >= APPLICATIONS_MAX {
+        if self.0.len() >= max {
             return Err(Rejection::TooManyClients);
         }
         self.0.insert(name, tls);
@@ -72,6 +76,8 @@ impl Applications {
 mod tests {
     use super::*;
 
+    const MAX: usize = 5;
+
     fn name(text: &str) -> ApplicationName {
         text.parse().expect("a name")
     }
@@ -81,16 +87,16 @@ mod tests {
         let (first, second) = (Fingerprint([1; 32]), Fingerprint([2; 32]));
         let mut applications = Applications::default();
         for _ in 0..2 {
-            assert_eq!(applications.add(name("web"), first), Ok(Effects::default()));
+            assert_eq!(applications.add(name("web"), first, MAX), Ok(Effects::default()));
         }
         assert!(applications.has(&name("web"), first));
         assert!(!applications.has(&name("web"), second) && !applications.has(&name("db"), first));
-        assert_eq!(applications.add(name("web"), second), Err(Rejection::ClientExists(name("web"))));
-        assert_eq!(applications.add(name("db"), first), Err(Rejection::ClientExists(name("web"))));
+        assert_eq!(applications.add(name("web"), second, MAX), Err(Rejection::ClientExists(name("web"))));
+        assert_eq!(applications.add(name("db"), first, MAX), Err(Rejection::ClientExists(name("web"))));
         assert_eq!(applications.remove(name("web")), Ok(Effects::default()));
         assert!(!applications.has(&name("web"), first));
         assert_eq!(applications.remove(name("web")), Err(Rejection::NoSuchClient(name("web"))));
-        assert_eq!(applications.add(name("web"), second), Ok(Effects::default()));
+        assert_eq!(applications.add(name("web"), second, MAX), Ok(Effects::default()));
     }
 
     #[test]
@@ -101,10 +107,10 @@ mod tests {
             bytes[..8].copy_from_slice(&number.to_be_bytes());
             Fingerprint(bytes)
         };
-        for number in 0..APPLICATIONS_MAX {
-            listed.add(name(&format!("a{number}")), key(number)).expect("has space");
+        for number in 0..MAX {
+            listed.add(name(&format!("a{number}")), key(number), MAX).expect("has space");
         }
-        assert_eq!(listed.add(name("more"), key(APPLICATIONS_MAX)), Err(Rejection::TooManyClients));
-        assert_eq!(listed.add(name("a0"), key(0)), Ok(Effects::default()), "known already");
+        assert_eq!(listed.add(name("more"), key(MAX), MAX), Err(Rejection::TooManyClients));
+        assert_eq!(listed.add(name("a0"), key(0), MAX), Ok(Effects::default()), "known already");
     }
 }

@@ -93,7 +93,7 @@ impl State {
         }
         let mut applications = self.applications.clone();
         applications.remove(name.clone())?;
-        applications.add(name.clone(), tls)?;
+        applications.add(name.clone(), tls, self.clients_max())?;
         self.applications = applications;
         let old = self
             .clients

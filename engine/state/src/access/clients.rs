@@ -97,7 +97,7 @@ impl State {
     /// Adds a client to the list. Repeating that changes nothing.
     pub(crate) fn list_client(&mut self, name: ApplicationName, tls: Fingerprint) -> Applied {
         let is_new = !self.applications.contains(&name);
-        let effects = self.applications.add(name.clone(), tls)?;
+        let effects = self.applications.add(name.clone(), tls, self.clients_max())?;
         if is_new {
             self.record_admission(Principal::of_application(&name));
         }
@@ -109,6 +109,7 @@ impl State {
 
     /// Restores the invariant after a client's TLS keys have changed.
     pub(crate) fn forget_unlisted_keys(&mut self, name: &ApplicationName) {
+        self.forget_issuers_of_unlisted_keys(name);
         let Some(mut details) = self.clients.details.get(name).cloned() else { return };
         details
             .overlaps

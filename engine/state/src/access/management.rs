@@ -57,6 +57,7 @@ impl State {
         self.clients.old_keys.remove(&name);
         self.forget_suspended_client(&name);
         self.clients.details.remove(&name);
+        self.origins.forget(&name);
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
@@ -79,12 +80,13 @@ impl State {
             ManagementChange::Client(name, change) => self.change_client(index, name, change),
             ManagementChange::RevokeOldKeys(name) => self.revoke_old_keys(name),
             ManagementChange::ResumeClients(client) => self.resume_clients(client),
+            ManagementChange::SetMachine(client, member) => self.set_machine(client, member),
             ManagementChange::DeleteHostConfig(name) => self.delete_host_config(&name),
             ManagementChange::BindClient { client, host_config } => self.bind_client(client, host_config),
             ManagementChange::SetLogin { client, method } => self.set_login_method(client, method),
             ManagementChange::SetQuotas { client, quotas } => {
                 self.check_client(client.as_ref())?;
-                self.quotas.set(client, quotas)
+                self.quotas.set(client, quotas, self.quota_clients_max())
             }
             ManagementChange::ResetQuotas(client) => {
                 self.check_client(client.as_ref())?;

@@ -9,6 +9,7 @@ pub(crate) mod kmip_authority; // the CA of the KMIP ports
 pub(crate) mod management; // host configurations and bindings
 pub(crate) mod management_rejection; // why such a change is rejected
 pub(crate) mod operators; // operators and their roles
+pub(crate) mod origins; // who has added a client, and whose machine it belongs to
 pub(crate) mod partition_pins; // the PINs of all partitions, and old PINs
 pub(crate) mod pins; // PINs, and counters of wrong ones
 pub(crate) mod suspension; // the clients and operators that are refused for the time being

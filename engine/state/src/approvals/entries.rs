@@ -124,7 +124,7 @@ impl State {
             C::RecordBackup(_) | C::RecordOrigins(_) | C::RemoveClient { .. } | C::Approval(..) => None,
             C::ReplaceAuthority(_) | C::ChangeKmipAuthority(_) | C::ConfirmRevocations { .. } => None,
             // The command within it is checked by itself.
-            C::Once(..) => None,
+            C::Once(..) | C::Issued(..) => None,
         }
     }
 }

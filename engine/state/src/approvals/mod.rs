@@ -18,7 +18,7 @@ use aws_lc_rs::signature::{
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     Approval, ApprovalChange, ApprovalId, ApprovalRequest, ApprovalRules, ApprovalStatus, ApprovalStep,
-    ClientId, Fingerprint, GuardedAction, Name, Principal, RuleProgress,
+    ClientId, Feature, Fingerprint, GuardedAction, Name, NewClient, PartitionChange, Principal, RuleProgress,
 };
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_core::{codec, limits};
@@ -74,6 +74,18 @@ impl State {
                 && !self.status_of(open).is_approved())
             .then_some(id)
         })
+    }
+
+    /// The newest request to add a client that does not exist yet. Its further grants can be approved beside it.
+    pub fn requested_client(&self, client: &Name) -> Option<(Fingerprint, &NewClient)> {
+        if !self.supports(Feature::ClientOrigins) || self.applications.contains(client) {
+            return None;
+        }
+        let additions = self.steps().filter_map(|(_, _, step, _)| match &step.action {
+            GuardedAction::AddClient(name, key, new) if name == client => Some((*key, new)),
+            _ => None,
+        });
+        additions.last()
     }
 
     fn status_of(&self, open: &OpenRequest) -> ApprovalStatus {
@@ -197,7 +209,15 @@ impl State {
                 require(&|object| self.content_in(partition, object).is_some())
             }
             A::Copy(..) => require(&|object| self.object(object).is_some()),
-            A::Partition(name, change) => copy.change_partition(index, name, change),
+            A::Partition(name, change) => {
+                if let PartitionChange::Grant(client, _) = &change
+                    && let Some(client) = client.application()
+                    && let Some((key, new)) = self.requested_client(&client)
+                {
+                    copy.add_new_client(index, &client, key, new.clone())?;
+                }
+                copy.change_partition(index, name, change)
+            }
             A::AddClient(name, key, new) => copy.add_new_client(index, &name, key, new),
             A::ReplaceClient(name, _) | A::LoginByCertificate(name) | A::ReadableKeys(name) => {
                 self.check_client(Some(&Principal::of_application(&name)))

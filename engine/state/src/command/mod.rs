@@ -238,6 +238,9 @@ pub enum Command {
     },
     /// Applies a command without a result of its own once for each request.
     Once(RequestContext, Inner),
+    /// Applies a command that lists a TLS key for a client, and records the key's issuer. With a request, it is also
+    /// a [`Command::Once`].
+    Issued(keyraft_core::domain::KeyIssuer, Option<RequestContext>, Inner),
     /// Changes the requests that wait for approval, at this time by the primary's clock.
     Approval(UnixMillis, Box<keyraft_core::domain::ApprovalChange>),
     /// Changes a PIN, or the counters of wrong ones.
@@ -260,7 +263,7 @@ pub enum Command {
     Lock(Box<crate::LockChange>),
 }
 
-/// The command within [`Command::Once`], which is never such a command itself.
+/// The command within [`Command::Once`] or [`Command::Issued`], which is never such a command itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inner(#[serde(deserialize_with = "keyraft_core::codec::not_nested")] pub Box<Command>);
 
@@ -379,6 +382,19 @@ impl Command {
         match request {
             Some(request) => Self::Once(request, Inner(Box::new(self))),
             None => self,
+        }
+    }
+
+    /// The same for a change that lists a TLS key for a client.
+    #[must_use]
+    pub fn issued_by(
+        self,
+        issuer: Option<keyraft_core::domain::KeyIssuer>,
+        request: Option<RequestContext>,
+    ) -> Self {
+        match issuer {
+            Some(issuer) => Self::Issued(issuer, request, Inner(Box::new(self))),
+            None => self.once(request),
         }
     }
 

@@ -96,7 +96,7 @@ pub enum Rejection {
     #[error("there is no client '{0}': see 'keyraft client list'")]
     NoSuchClient(ApplicationName),
     /// There are too many clients.
-    #[error("{max} clients have certificates, which is the maximum: remove one that is no longer used", max = keyraft_core::limits::APPLICATIONS_MAX)]
+    #[error("the group has as many clients as it takes, which is {max} once all members are upgraded: remove one that is no longer used", max = keyraft_core::limits::APPLICATIONS_MAX)]
     TooManyClients,
     /// The last active member cannot become a standby member.
     #[error(

@@ -18,6 +18,7 @@ impl fmt::Display for Command {
             Self::ConfirmRevocations { members, up_to } => {
                 write!(f, "{entry} up to {up_to} by {}", members.len())
             }
+            Self::Issued(issuer, _, command) => write!(f, "{} by {}", command.0, issuer.who),
             Self::Once(request, command) => write!(f, "{} for {}", command.0, request.id),
             Self::EnterInSync { member } => write!(f, "EnterInSync {member}"),
             Self::ReachInSync { member, reached } => write!(f, "ReachInSync {member} {reached}"),

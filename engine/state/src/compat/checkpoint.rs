@@ -32,6 +32,7 @@ struct NewerParts {
     key_uses: std::sync::Arc<crate::smk::key_uses::KeyUses>,
     tombstones: Tombstones,
     retirements: crate::retirements::Retirements,
+    origins: crate::access::origins::Origins,
     values: Values,
     recovery: RecoveryChanges,
     is_marked_formed: bool,
@@ -43,7 +44,7 @@ keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
-    15 => admissions, 16 => key_uses, 17 => suspended_operators
+    15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins
 });
 
 impl NewerParts {
@@ -61,6 +62,7 @@ impl NewerParts {
             key_uses: state.key_uses.clone(),
             tombstones: state.tombstones.clone(),
             retirements: state.retirements.clone(),
+            origins: state.origins.clone(),
             values: state.values.clone(),
             recovery: state.recovery.clone(),
             is_marked_formed: state.is_marked_formed,
@@ -84,6 +86,7 @@ impl NewerParts {
             key_uses: state.key_uses,
             tombstones: state.tombstones,
             retirements: state.retirements,
+            origins: state.origins,
             values: state.values,
             recovery: state.recovery,
             is_marked_formed: state.is_marked_formed,
@@ -129,7 +132,7 @@ released_parts! {
         },
         clients: Clients { details, old_keys },
         partitions: Partitions { all: partitions, last: last_partition, placements, grants, protected: _ },
-        retirements: _,
+        retirements: _, origins: _,
         pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
     },
     Base: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),

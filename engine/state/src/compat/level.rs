@@ -59,6 +59,9 @@ impl State {
         if !self.supports(Feature::Finality) && level.supports(Feature::Finality) {
             self.keep_deleted_by_default();
         }
+        if !self.supports(Feature::ClientOrigins) && level.supports(Feature::ClientOrigins) {
+            self.record_presumed_machines();
+        }
         self.feature_level = level;
     }
 

@@ -163,6 +163,7 @@ log_format! {
     46 EndMembership { member, has_stopped, join_secret } needs Finality;
     47 ConfirmRevocations { members, up_to } needs Finality;
     48 Once(request, command) needs Finality;
+    49 Issued(issuer, request, command) needs ClientOrigins;
 }
 
 keyraft_core::released_variants! {

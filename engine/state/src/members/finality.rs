@@ -14,8 +14,8 @@ use crate::apply::Applied;
 use crate::{Authorship, Command, Effects, ObjectChange, PinChange, Rejection, State, SyncState};
 use keyraft_core::domain::{
     AbsentMachine, Certification, ClientChange, Feature, Fingerprint, JoinSecretCheck, LogIndex, LoginMethod,
-    MachineState, ManagementChange, MemberId, MemberInfo, PartitionChange, PartitionId, Principal,
-    Revocation, Role, machine_client,
+    MachineState, ManagementChange, MemberId, MemberInfo, Name, PartitionChange, PartitionId, Principal,
+    Revocation, Role,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -212,13 +212,14 @@ impl State {
         join_secret: Option<JoinSecretCheck>,
     ) -> Applied {
         let (row, is_fenced) = (self.member(member).cloned(), self.is_fenced(member));
+        let clients = self.clients_of_machine(member);
         let effects = self.remove_member(member)?;
         let Some(row) = row.filter(|_| self.supports(Feature::Finality)) else { return Ok(effects) };
         let mut info = row.info;
         // A member that has never run has reported nothing.
         let secrets = &mut info.profile.machine_secrets;
         secrets.join_secret = secrets.join_secret.or(join_secret);
-        self.retire_machine(member, &info, is_fenced, true);
+        self.retire_machine(member, &info, is_fenced, (member, clients));
         let lacking = &mut Arc::make_mut(&mut self.finality).lacking;
         match row.sync_state {
             SyncState::OutOfSync(reason) if has_stopped || reason.is_none() => drop(lacking.remove(&member)),
@@ -227,19 +228,19 @@ impl State {
         Ok(effects)
     }
 
-    /// Ends the clients of a machine whose member has left the list, and records which secrets it knew. Without
-    /// `others_stay`, no listed member is on a machine from before.
-    fn retire_machine(&mut self, member: MemberId, info: &MemberInfo, is_fenced: bool, others_stay: bool) {
+    /// Ends the clients of a machine whose member has left the list, and records under the id `member` which secrets it
+    /// knew. `former` is the id that its member had.
+    fn retire_machine(
+        &mut self,
+        member: MemberId,
+        info: &MemberInfo,
+        is_fenced: bool,
+        (former, clients): (MemberId, Vec<Name>),
+    ) {
         let (name, reported) = (&info.name, &info.profile.machine_secrets);
-        let staying = || self.members().filter(|_| others_stay).map(|(id, row)| (id, row.info.name.as_str()));
-        let clients = self.applications.all().map(|(client, _)| client.clone());
-        let clients = Vec::from_iter(
-            clients.filter(|client| machine_client::ends_with_member(client, name, staying())),
-        );
         // Even if it has not reported that, setup has given it the user's PIN with its client, and the first machine the
         // security officer's too.
-        let is_first =
-            clients.iter().any(|client| machine_client::owner(client, name) == Some(super::FIRST_MEMBER));
+        let is_first = former == super::FIRST_MEMBER && !clients.is_empty();
         let pins = [(Role::User, !clients.is_empty()), (Role::SecurityOfficer, is_first)];
         let pins = pins.into_iter().filter(|(role, knew)| {
             (*knew || reported.pins.contains(role)) && self.pins().pin(*role).hash.is_some()
@@ -294,11 +295,12 @@ impl State {
         *finality = Finality { removed: std::mem::take(&mut finality.removed), ..Finality::default() };
         self.begin_keeping(None);
         for (member, row) in before.members() {
+            let clients = (member, before.clients_of_machine(member));
             match self.member(member) {
-                None => self.retire_machine(member, &row.info, false, !is_from_backup),
+                None => self.retire_machine(member, &row.info, false, clients),
                 // The new epoch skips this id.
                 Some(_) if is_from_backup => {
-                    self.retire_machine(before.next_member_id(), &row.info, false, false)
+                    self.retire_machine(before.next_member_id(), &row.info, false, clients)
                 }
                 Some(_) => {}
             }

@@ -7,7 +7,7 @@ use crate::apply::malformed;
 use crate::{NewObject, Rejection, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{ObjectId, Principal, QuotaUsage, Resource};
-use keyraft_core::limits::{QUOTA_CLIENTS_MAX, TEXT_MAX_BYTES};
+use keyraft_core::limits::TEXT_MAX_BYTES;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,6 +130,7 @@ impl Quotas {
         &mut self,
         client: Option<Principal>,
         quotas: BTreeMap<Resource, u64>,
+        clients_max: usize,
     ) -> Result<(), Rejection> {
         if quotas.iter().any(|(resource, quota)| !resource.valid_quotas().contains(quota)) {
             return Err(malformed("a quota is out of range: see 'keyraft client quota set --help'"));
@@ -141,7 +142,7 @@ impl Quotas {
         if Principal::parse_client(&client.0).as_ref() != Some(&client) {
             return Err(malformed("a client is named uid:N or client:NAME"));
         }
-        if self.clients.len() >= QUOTA_CLIENTS_MAX && !self.clients.contains_key(&client) {
+        if self.clients.len() >= clients_max && !self.clients.contains_key(&client) {
             return Err(malformed(
                 "too many clients have quotas: remove some with 'keyraft client quota reset'",
             ));
@@ -183,7 +184,7 @@ mod tests {
     #[test]
     fn usage_follows_creations_changes_and_deletions() {
         let mut quotas = Quotas::default();
-        quotas.set(None, [(Resource::Objects, 2), (Resource::Bytes, 100)].into()).expect("is valid");
+        quotas.set(None, [(Resource::Objects, 2), (Resource::Bytes, 100)].into(), 9).expect("is valid");
         let empty = quotas.clone();
         assert_eq!(put(&mut quotas, 1, Some(1), 60), Ok(()));
         assert_eq!(put(&mut quotas, 2, Some(1), 41), Err(Resource::Bytes));
@@ -204,14 +205,14 @@ mod tests {
     #[test]
     fn own_quotas_override_the_defaults_until_they_are_reset() {
         let mut quotas = Quotas::default();
-        quotas.set(Some(user(1)), [(Resource::Calls, 9)].into()).expect("is valid");
-        quotas.set(None, [(Resource::Calls, 5), (Resource::Objects, 0)].into()).expect("is valid");
+        quotas.set(Some(user(1)), [(Resource::Calls, 9)].into(), 9).expect("is valid");
+        quotas.set(None, [(Resource::Calls, 5), (Resource::Objects, 0)].into(), 9).expect("is valid");
         assert_eq!([Resource::Calls, Resource::Objects].map(|of| quotas.quota(&user(1), of)), [9, 0]);
         quotas.reset(Some(&user(1)));
         assert_eq!(quotas.quota(&user(1), Resource::Calls), 5);
         quotas.reset(None);
-        assert!(quotas.set(None, [(Resource::Objects, 1), (Resource::Calls, 0)].into()).is_err());
-        assert!(quotas.set(Some(Principal::operator()), [(Resource::Calls, 1)].into()).is_err());
+        assert!(quotas.set(None, [(Resource::Objects, 1), (Resource::Calls, 0)].into(), 9).is_err());
+        assert!(quotas.set(Some(Principal::operator()), [(Resource::Calls, 1)].into(), 9).is_err());
         assert_eq!(quotas, Quotas::default());
     }
 }

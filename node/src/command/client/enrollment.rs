@@ -7,6 +7,7 @@ use crate::encoding::to_pem;
 use crate::output::name_value_table;
 use crate::secret;
 use keyraft::operations::client_folder::{CONFIG, kmip_authorities};
+use keyraft::operations::clients::record;
 use keyraft::operations::files::{NewFile, prepare_folder};
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
@@ -71,11 +72,11 @@ impl Folder<'_> {
         let password = password.transpose()?;
         let members = client.objects()?.settings().await?.members;
         let members: Vec<String> = members.into_values().map(|member| member.address).collect();
-        if let Err(missing) = client.status().await?.require(Feature::ClientRecords) {
+        let status = client.status().await?;
+        if let Err(missing) = status.require(Feature::ClientRecords) {
             return Err(CommandError::refused(format!("this needs {missing}"), "upgrade all members"));
         }
-        let previous =
-            client.request(typed::client_details()).await?.remove(name).and_then(|it| it.certificate);
+        let previous = record(&client, &status, name).await?.and_then(|it| it.details.certificate);
         let used_by = self.used_by(&purpose, previous.as_ref());
         let kmip_servers = client.request(typed::certificates()).await?.ports;
         let (source, key) = self.source(previous)?;
@@ -86,7 +87,7 @@ impl Folder<'_> {
             (answer, _) => answer?,
         };
         let finish = async {
-            let details = client.request(typed::client_details()).await?.remove(name).unwrap_or_default();
+            let details = record(&client, &status, name).await?.unwrap_or_default().details;
             let authorities = kmip_authorities(&client).await?;
             let mut files = vec![NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate))];
             if used_by == CertificateUse::Kmip && !out.join(CONFIG).exists() {

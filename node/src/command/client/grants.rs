@@ -7,18 +7,22 @@ use crate::command::partition::{Roles, roles_json, roles_text};
 use crate::command::prelude::*;
 use crate::output::name_value_table;
 use keyraft::operations::clients::{self, quotas_of, roles_by_client};
-use keyraft_core::domain::{ClientDetails, ClientRole, PartitionId, Principal, Resource};
+use keyraft_core::domain::{ClientRecord, ClientRole, PartitionId, Principal, Resource};
 use keyraft_protocol::{ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 
 pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
     let status = client.status().await?;
     let usual = async {
         let clients = client.request(typed::clients()).await?;
-        Ok((clients, client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default()))
+        Ok((clients, clients::records(&client, &status).await?))
     };
     let (source, list) = own_lists::usual_or_own(client, OwnListRequest::Clients, usual).await?;
-    let (Listed::Usual((clients, details)) | Listed::Own(OwnList::Clients(clients, details))) = list else {
-        return Err(ApiError::unexpected_answer().into());
+    let (clients, details) = match list {
+        Listed::Usual(all) => all,
+        Listed::Own(OwnList::Clients(clients, details)) => {
+            (clients, details.into_iter().map(|(name, details)| (name, details.into())).collect())
+        }
+        Listed::Own(_) => return Err(ApiError::unexpected_answer().into()),
     };
     let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
     Ok(source.describe(list_clients(&clients, &details, partitions.as_deref(), &status.suspended_clients)))
@@ -33,9 +37,11 @@ pub(crate) async fn show_one(client: Requests<'_>, who: &Principal) -> Result<Co
     }
     let status = client.status().await?;
     let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
-    let details = client.request_if_allowed(&status, typed::client_details()).await?.unwrap_or_default();
-    let details = row.and_then(|row| details.get(&row.name));
-    Ok(show_client(who, row, details, partitions.as_deref(), &client.request(typed::quotas()).await?))
+    let record = match row {
+        Some(row) => clients::record(&client, &status, &row.name).await?,
+        None => None,
+    };
+    Ok(show_client(who, row, record.as_ref(), partitions.as_deref(), &client.request(typed::quotas()).await?))
 }
 
 /// `client grant`, or without a role `client revoke`.
@@ -83,7 +89,7 @@ fn changed_grants(
 /// `client list`. A group below feature level 4 has no `partitions`.
 fn list_clients(
     clients: &[ClientRow],
-    details: &BTreeMap<Name, ClientDetails>,
+    details: &clients::Records,
     partitions: Option<&[PartitionRow]>,
     suspended: &[Principal],
 ) -> CommandOutput {
@@ -124,7 +130,7 @@ fn list_clients(
 fn show_client(
     who: &Principal,
     row: Option<&ClientRow>,
-    details: Option<&ClientDetails>,
+    details: Option<&ClientRecord>,
     partitions: Option<&[PartitionRow]>,
     all_quotas: &[QuotaRow],
 ) -> CommandOutput {
@@ -137,8 +143,19 @@ fn show_client(
     add_fields(&mut json, Oldest { oldest_grant: oldest.map(|partition| partition.name.clone()) });
     let line = |name: &str| [name.replace('_', " "), json[name].as_str().unwrap_or("-").into()];
     let mut lines = Vec::from(
-        ["client", "key", "expires", "overlap_ends", "login", "keys", "host_config", "oldest_grant"]
-            .map(line),
+        [
+            "client",
+            "key",
+            "expires",
+            "overlap_ends",
+            "login",
+            "keys",
+            "host_config",
+            "added_by",
+            "machine",
+            "oldest_grant",
+        ]
+        .map(line),
     );
     let roles = roles.as_ref().map_or("default (officer), unless that was revoked".into(), roles_text);
     lines.push(["partitions".into(), roles]);
@@ -161,12 +178,14 @@ fields! {
     struct Oldest { oldest_grant: Option<Name> }
     struct OwnQuotas { quotas: QuotaFields }
     struct Clients { clients: Vec<Client>, socket_users: Vec<Grants> }
-    struct Client(name: String, row: Option<&ClientRow>, details: Option<&ClientDetails>, roles: Option<&Roles>) {
+    struct Client(name: String, row: Option<&ClientRow>, details: Option<&ClientRecord>, roles: Option<&Roles>) {
         client: String = name,
         key: Option<String> = row.map(|row| hex(&row.tls.0)),
         login: String = row.map_or("pin".into(), |row| row.login.to_string()),
         host_config: Option<Name> = row.and_then(|row| row.host_config.clone()),
         grants: Option<BTreeMap<String, String>> = roles.map(roles_json),
-        #[serde(flatten)] details: DetailFields = DetailFields::new(details),
+        #[serde(flatten)] details: DetailFields = DetailFields::new(details.map(|it| &it.details)),
+        added_by: Option<String> = details.and_then(|it| it.origin.added_by.as_ref()).map(Principal::to_string),
+        machine: Option<String> = details.and_then(|it| it.origin.machine).map(|member| member.to_string()),
     }
 }

@@ -94,6 +94,13 @@ pub enum ClientCommand {
         /// 'keyraft setup --restore'
         #[arg(long, group = "binding")]
         revoke_old_keys: bool,
+        /// The client belongs to the machine of this member, by name or id. It ends with that member, and 'keyraft apply
+        /// --prune' leaves it alone
+        #[arg(long, value_name = "MEMBER", group = "binding")]
+        machine: Option<String>,
+        /// The client belongs to no member's machine
+        #[arg(long, group = "binding")]
+        no_machine: bool,
     },
     /// Print the current authority.pem, for applications that cannot keep a cache of the list of members
     Authority {
@@ -135,7 +142,7 @@ pub(crate) fn parse_login(text: &str) -> Result<LoginMethod, &'static str> {
     all.into_iter().find(|method| method.to_string() == text).ok_or("expected pin or certificate")
 }
 
-fn parse_overlap(text: &str) -> Result<u32, &'static str> {
+pub(crate) fn parse_overlap(text: &str) -> Result<u32, &'static str> {
     // Beside --days, a number without a unit would be taken for days.
     let seconds = keyraft_core::duration::parse(text).ok().and_then(|time| time.as_secs().try_into().ok());
     seconds.ok_or("use a number with a unit, such as 0s, 12h or 30d")
@@ -207,6 +214,9 @@ impl Action for ClientCommand {
                 client.manage(ManagementChange::RevokeOldKeys(name.clone())).await?;
                 Ok(CommandOutput::done(format!("members accept only the newest folder of the client {name}")))
             }
+            Self::Set { name, machine, no_machine, .. } if machine.is_some() || *no_machine => {
+                set_machine(client, name, machine.as_deref()).await
+            }
             Self::Set { name, login: Some(method), .. } => {
                 let change = ManagementChange::SetLogin { client: name.clone(), method: *method };
                 client.manage(change).await?;
@@ -240,6 +250,18 @@ impl Action for ClientCommand {
             Self::Config { .. } => Err(needs_no_member()),
         }
     }
+}
+
+async fn set_machine(client: Requests<'_>, name: &Name, member: Option<&str>) -> Result<CommandOutput> {
+    let settings = client.objects()?.settings().await?;
+    let member = member.map(|member| settings.find_member(member)).transpose()?;
+    client.manage(ManagementChange::SetMachine(name.clone(), member)).await?;
+    Ok(CommandOutput::done(match member {
+        Some(member) => {
+            format!("the client {name} belongs to the machine of {member}, and ends with that member")
+        }
+        None => format!("the client {name} belongs to no member's machine"),
+    }))
 }
 
 async fn resume(client: Requests<'_>, who: Option<&Principal>) -> Result<CommandOutput> {

@@ -73,7 +73,7 @@ impl Leave {
                 left.clients.extend(removed.clients);
                 left.members.push(member.to_string());
             } else {
-                left.clients.extend(clients::remove_of_machine(&client, &name, &group.members).await?);
+                left.clients.extend(clients::remove_unrecorded_of_machine(&client, &group, &name).await?);
             }
         }
         let mut lines: Vec<_> =

@@ -44,13 +44,16 @@ async fn removal_ends_the_machines_client_and_needs_a_statement_about_a_silent_m
     write_private(&group.path("new-pin"), "another-user-pin");
     run_json(&group, &format!("pin set --role user --pin-file {}", group.path("new-pin").display())).await;
     add_client(&group, "c-m3").await;
+    add_client(&group, "of-c").await;
+    run_json(&group, "client set of-c --machine c").await;
     group.pause(2);
     group.wait_members_report(&[0, 1], 2).await;
 
     for _ in 0..2 {
         assert!(run(&group, 0, "member remove c", Exit::NotFinal).await.contains("--machine off"));
     }
-    assert!(!run(&group, 0, "client list", Exit::Done).await.contains("c-m3"));
+    let clients = run(&group, 0, "client list", Exit::Done).await;
+    assert!(clients.contains("c-m3") && !clients.contains("of-c"), "{clients}");
     assert!(
         run(&group, 0, "status", Exit::Degraded)
             .await

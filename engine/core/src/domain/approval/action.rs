@@ -95,6 +95,7 @@ impl GuardedAction {
             | M::ResetQuotas(_)
             | M::ForgetMember(_)
             | M::SuspendOperator(_)
+            | M::SetMachine(..)
             | M::RevokeOldKeys(_) => return None,
         })
     }

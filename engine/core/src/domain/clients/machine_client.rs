@@ -1,4 +1,5 @@
-//! The client that setup adds for the applications on a member's machine. Its name says whose it is.
+//! The name of the client that setup adds for the applications on a member's machine. Anybody can choose such a name, so
+//! it counts only for the clients of earlier releases, which have recorded nothing else.
 
 use crate::domain::{ApplicationName, BadName, MemberId};
 use crate::limits::APPLICATION_NAME_MAX_BYTES;
@@ -21,8 +22,16 @@ pub fn owner(client: &ApplicationName, member_name: &str) -> Option<MemberId> {
     client_name(member_name, id).is_ok_and(|name| name == *client).then_some(id)
 }
 
-/// True if a client ends when a member with this name goes, and the members in `staying` remain. The id alone says
-/// nothing, because a restore gives that of the backup's writer to any machine.
+/// True if `setup` could have given this name to the client of some member.
+pub fn has_machine_name(client: &ApplicationName) -> bool {
+    let name = client.to_string();
+    let id = name.rsplit('-').next().and_then(|last| last.strip_prefix('m'));
+    id.is_some_and(|id| id.parse::<u64>().is_ok())
+}
+
+/// For a group that has no records of machines yet: true if a client ends when a member with this name goes, and the
+/// members in `staying` remain. The id alone says nothing, because a restore gives that of the backup's writer to any
+/// machine.
 pub fn ends_with_member<'a>(
     client: &ApplicationName,
     member_name: &str,

@@ -86,6 +86,8 @@ pub enum ManagementChange {
     SuspendOperator(Name),
     /// Ends that.
     ResumeOperator(Name),
+    /// Records to which member's machine a client belongs, or with None that it belongs to none.
+    SetMachine(ApplicationName, Option<MemberId>),
 }
 
 /// What a new TLS key is for. The order of the variants is the log format.
@@ -146,6 +148,7 @@ impl ManagementChange {
             Self::ResumeClients(_) => "client resume",
             Self::SuspendOperator(_) => "operator suspend",
             Self::ResumeOperator(_) => "operator resume",
+            Self::SetMachine(..) => "client set --machine",
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod login; // roles and users of a login
 pub mod machine_client; // the client of a member's machine
 pub mod management; // changes to host configurations, bindings and operators
 pub mod operator; // the roles of operators
+pub mod origin; // who has added a client
 pub mod partition; // partitions, and the roles of their clients
 pub mod quota; // how much one client may use
 pub mod virtual_address; // IP addresses that move between members

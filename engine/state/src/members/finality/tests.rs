@@ -64,6 +64,9 @@ fn group() -> State {
     run(&mut state, Command::EnterInSync { member: M3 });
     run(&mut state, Command::LeaveInSync { member: M3, reason: LeaveReason::Unreachable });
     ["one-m1", "n1-m3", "web"].into_iter().for_each(|client| add_client(&mut state, client));
+    for (client, member) in [("one-m1", M1), ("n1-m3", M3)] {
+        manage(&mut state, ManagementChange::SetMachine(name(client), Some(member)));
+    }
     let pin = set_pin(&state, "first");
     run(&mut state, pin);
     confirm(&mut state, &[M1, M2, M3]);

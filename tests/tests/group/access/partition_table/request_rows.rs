@@ -128,6 +128,8 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::SetOption(_) => [(R::SetOption(GroupOption::AuditUses(false)), MANAGES)];
         R::RotateSmk { .. } => [(R::RotateSmk { after: Generation(0) }, MANAGES)];
         R::Once(..) => [(R::RemoveMember(member).with_new_id(setup.status.applied, u64::MAX), TRIES)];
+        R::Issued(..) =>
+            [(R::Issued(KeyIssuer { who: Principal::of_user(0), was_limited: false }, None, R::Clients.into()), NOBODY)];
         R::AwaitFinality(_) => [(R::AwaitFinality(setup.status.applied), LISTS)];
         R::RemoveMember(_) => [(R::RemoveMember(member), TRIES)];
         R::RecoverMember(_) => [(R::RecoverMember(member), TRIES)];
@@ -189,6 +191,7 @@ fn management(setup: &Setup) -> Vec<(M, Row)> {
         M::Settings => [(M::Settings, LISTS)];
         M::Operators => [(M::Operators, LISTS)];
         M::ReadOnlyOperators => [(M::ReadOnlyOperators, LISTS)];
+        M::ClientRecords { .. } => [(M::ClientRecords { from: None, count: 9 }, LISTS)];
         M::Retired => [(M::Retired, LISTS)];
         M::OperatorRoles => [(M::OperatorRoles, LISTS)];
         M::Quotas => [(M::Quotas, LISTS)];
@@ -234,6 +237,7 @@ fn changes() -> Vec<(C, Row)> {
         C::Certify(..) => [(C::Certify(none(), Fingerprint([0; 32]), Certification::ReplaceOperator), TRIES)];
         C::Client(..) => [(C::Client(none(), ClientChange::SetKeys(KeyDefaults::Readable)), TRIES)];
         C::RevokeOldKeys(_) => [(C::RevokeOldKeys(none()), TRIES)];
+        C::SetMachine(..) => [(C::SetMachine(none(), None), TRIES)];
         C::ResumeClients(_) => [(C::ResumeClients(None), MANAGES)];
         C::ForgetMember(_) => [(C::ForgetMember(MemberId(99)), TRIES)];
         C::DeclareMachine(..) => [(C::DeclareMachine(MemberId(99), MachineState::Off), TRIES)];
