@@ -8,7 +8,7 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::Requests;
 use crate::text_file::{Access, replace_file};
 pub(crate) use keyraft::operations::client_folder::{CONFIG, kmip_authorities};
-use keyraft_client::config::{ClientFile, with_members};
+use keyraft_client::config::{ClientFile, read_text, with_members};
 use keyraft_client::operator_folder::AUTHORITY;
 use keyraft_core::bounded_read;
 use keyraft_core::events::Event;
@@ -92,7 +92,7 @@ async fn update(folder: &Path, client: Requests<'_>) -> Result<()> {
 /// The files that differ from a topology, with their new content. The keys of members come before their addresses.
 fn outdated_files(folder: &Path, topology: &Topology, kmip: &[Vec<u8>]) -> Result<Vec<(PathBuf, String)>> {
     let (config_path, authority_path) = (folder.join(CONFIG), folder.join(AUTHORITY));
-    let config = match bounded_read::text(&config_path, CREDENTIALS_FILE_MAX_BYTES) {
+    let config = match read_text(&config_path) {
         // Setup adds the client after the member has started.
         Err(error) if error.kind() == io::ErrorKind::NotFound && folder.is_dir() => return Ok(Vec::new()),
         read => read.map_err(|e| CommandError::io(format_args!("reading {}", config_path.display()), &e))?,
@@ -107,7 +107,7 @@ fn outdated_files(folder: &Path, topology: &Topology, kmip: &[Vec<u8>]) -> Resul
     // A file with clusters has no such list: its owner chooses the members.
     files.extend(
         with_members(&config, &addresses(topology))
-            .filter(|new| *new != *config)
+            .filter(|new| *new != config)
             .map(|new| (config_path, new)),
     );
     Ok(files)

@@ -21,6 +21,7 @@ pub mod stream; // operations that are too long for one call
 pub mod tcp; // socket options
 pub mod tls; // TLS configurations
 pub mod tls_pipe; // TLS over a blocking socket
+pub mod toml_file; // reads the TOML files that people write
 pub mod topology; // host configurations that the group publishes
 pub mod trust; // which servers a client accepts as members
 

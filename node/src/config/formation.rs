@@ -1,7 +1,7 @@
 //! The section for a group that forms itself.
 
 use super::file::FormationFile;
-use super::{config_error, secret_source};
+use super::{Checked, config_error, secret_source};
 use crate::exit::Result;
 use crate::secret::SecretSource;
 use keyraft_core::domain::Name;
@@ -22,25 +22,18 @@ pub struct FormationSection {
 
 impl FormationSection {
     /// None if the section has no key.
-    pub(super) fn check(
-        path: &Path,
-        dir: &Path,
-        file: FormationFile,
-        advertise: &str,
-    ) -> Result<Option<Self>> {
+    pub(super) fn check(dir: &Path, file: FormationFile, advertise: &str) -> Checked<Option<Self>> {
         if file == FormationFile::default() {
             return Ok(None);
         }
         let peers = check_peers(&file.peers, advertise).map_err(|why| {
             config_error(
-                path,
                 "formation.peers",
                 why,
                 "list the member.advertise of every member, also of this one",
             )
         })?;
         let secret = secret_source(
-            path,
             dir,
             "formation.secret",
             file.secret_file,
@@ -48,15 +41,14 @@ impl FormationSection {
             file.secret_credential,
         )?;
         let operators = file.operators.iter().map(|name| {
-            name.parse()
-                .map_err(|why| config_error(path, "formation.operators", format!("has '{name}'"), why))
+            name.parse().map_err(|why| config_error("formation.operators", format!("has '{name}'"), why))
         });
         Ok(Some(Self {
             peers,
             secret,
             rejoin: file.rejoin,
             only_join: file.only_join,
-            operators: operators.collect::<Result<_>>()?,
+            operators: operators.collect::<Checked<_>>()?,
         }))
     }
 

@@ -1,13 +1,11 @@
 //! All keys of the configuration file with their types, descriptions and examples. This table is used to
 //! check a file, to print the example, and to generate docs/reference/configuration.md.
 
-use super::config_error;
 use super::value_kind::ValueKind;
-use crate::exit::Result;
+use super::{Checked, config_error};
 use keyraft_core::limits::{ON_DEMAND_KEYS_MAX, ON_DEMAND_KEYS_MIN};
 use keyraft_token::TokenSettings;
 use std::ops::RangeInclusive;
-use std::path::Path;
 use toml::{Table, Value};
 
 /// A key of the configuration file.
@@ -529,14 +527,13 @@ fn key_names(section: &str) -> String {
 }
 
 /// Checks that all keys of a file are known and have the right type, and that none is missing.
-pub(super) fn check(path: &Path, file: &Table) -> Result<()> {
+pub(super) fn check(file: &Table) -> Checked<()> {
     let dialect =
         file.get("token").and_then(|token| token.get("dialect")).map(|value| ("token.dialect", value));
     for (section, value) in file.iter().map(|(section, value)| (section.as_str(), value)).chain(dialect) {
         if !SECTIONS.iter().any(|(name, _)| *name == section) {
             let names: Vec<&str> = SECTIONS.iter().map(|(name, _)| *name).collect();
             return Err(config_error(
-                path,
                 section,
                 "is unknown",
                 format!("remove it. The sections are {}", names.join(", ")),
@@ -544,7 +541,6 @@ pub(super) fn check(path: &Path, file: &Table) -> Result<()> {
         }
         let Value::Table(table) = value else {
             return Err(config_error(
-                path,
                 section,
                 "is not a section",
                 format!("use [{section}], followed by its keys"),
@@ -555,23 +551,18 @@ pub(super) fn check(path: &Path, file: &Table) -> Result<()> {
             let full = format!("{section}.{name}");
             let Some(key) = KEYS.iter().find(|k| k.section == section && k.name == name) else {
                 let remedy = format!("remove it. The keys of [{section}] are {}", key_names(section));
-                return Err(config_error(path, &full, "is unknown", remedy));
+                return Err(config_error(&full, "is unknown", remedy));
             };
             if !key.kind.accepts(value) {
                 let remedy = format!("use {}, for example {name} = {}", key.kind.description(), key.example);
-                return Err(config_error(
-                    path,
-                    &full,
-                    format!("cannot be {}", describe_value(value)),
-                    remedy,
-                ));
+                return Err(config_error(&full, format!("cannot be {}", describe_value(value)), remedy));
             }
         }
     }
     for key in KEYS.iter().filter(|k| k.required) {
         if file.get(key.section).and_then(|s| s.get(key.name)).is_none() {
             let remedy = format!("add {} = {} to [{}]", key.name, key.example, key.section);
-            return Err(config_error(path, &format!("{}.{}", key.section, key.name), "is missing", remedy));
+            return Err(config_error(&format!("{}.{}", key.section, key.name), "is missing", remedy));
         }
     }
     Ok(())

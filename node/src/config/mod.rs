@@ -17,6 +17,7 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::pin_key::PinKey;
 use crate::secret::SecretSource;
 use file::{DomainFile, File, LogFile, TimingsFile, TokenFile};
+use keyraft_client::toml_file::{self, Lines, TomlError};
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
 use keyraft_engine::raft::{Timings, TimingsError, check_timings};
@@ -24,6 +25,7 @@ use keyraft_engine::transport::KmipConfig;
 use keyraft_token::{KeyUri, OaepHash, TokenSettings};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -100,9 +102,17 @@ pub struct LogSection {
     pub filter: String,
 }
 
-/// An error with the file, the key and the solution.
-fn config_error(path: &Path, key: &str, why: impl fmt::Display, remedy: impl fmt::Display) -> CommandError {
-    CommandError::new(Exit::Config, format!("{}: key '{key}' {why}", path.display()), remedy)
+/// A key of the file is wrong.
+struct KeyError {
+    key: String,
+    why: String,
+    remedy: String,
+}
+
+type Checked<T> = Result<T, KeyError>;
+
+fn config_error(key: &str, why: impl fmt::Display, remedy: impl fmt::Display) -> KeyError {
+    KeyError { key: key.into(), why: why.to_string(), remedy: remedy.to_string() }
 }
 
 impl Config {
@@ -113,13 +123,15 @@ impl Config {
 
     /// The absolute path of a file, and its content.
     pub(crate) fn read(path: &Path) -> Result<(PathBuf, String)> {
-        let text = std::fs::read_to_string(path).map_err(|e| {
-            CommandError::new(
-                Exit::Config,
-                format!("cannot read the configuration {}: {e}", path.display()),
-                "create it with 'keyraft setup', or specify another with --config or KEYRAFT_MEMBER_CONFIG. \
+        let read = |file| toml_file::read(file, limits::CONFIG_FILE_MAX_BYTES);
+        let text = std::fs::File::open(path).and_then(read).map_err(|e| {
+            let help = match e.kind() {
+                ErrorKind::InvalidData => "",
+                ErrorKind::FileTooLarge => "check that it is the right file",
+                _ => "create it with 'keyraft setup', or specify another with --config or KEYRAFT_MEMBER_CONFIG. \
                  'keyraft config example' prints an example",
-            )
+            };
+            CommandError::new(Exit::Config, format!("cannot read the configuration {}: {e}", path.display()), help)
         })?;
         let absolute =
             std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))?;
@@ -128,16 +140,22 @@ impl Config {
 
     /// Parses and checks the content of the file `path`.
     pub fn parse(path: &Path, text: &str) -> Result<Self> {
-        let syntax = |e: toml::de::Error| {
-            let line = e.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-            let what = format!("{}: line {line} is not TOML: {}", path.display(), e.message());
-            let help = "correct the line. 'keyraft config example' shows the format";
+        let syntax = |TomlError { line, why, hint }: TomlError| {
+            let what = format!("{}: line {line} is not TOML: {why}", path.display());
+            let help =
+                hint.unwrap_or_else(|| "correct the line. 'keyraft config example' shows the format".into());
             CommandError::new(Exit::Config, what, help)
         };
-        let table: toml::Table = text.parse().map_err(syntax)?;
-        keys::check(path, &table)?;
-        let file: File = toml::from_str(text).map_err(syntax)?;
-        Self::from_file(path, file)
+        let locate = |KeyError { key, why, remedy }: KeyError| {
+            let line = Lines::of(text).find(key.split('.'));
+            CommandError::new(
+                Exit::Config,
+                format!("{}: line {line}: key '{key}' {why}", path.display()),
+                remedy,
+            )
+        };
+        keys::check(&toml_file::parse(text).map_err(syntax)?).map_err(locate)?;
+        Self::from_file(path, toml_file::parse(text).map_err(syntax)?).map_err(locate)
     }
 
     /// The peers with their secret.
@@ -150,17 +168,17 @@ impl Config {
         self.formation.as_ref().is_some_and(|formation| formation.rejoin)
     }
 
-    fn from_file(path: &Path, mut file: File) -> Result<Self> {
+    fn from_file(path: &Path, mut file: File) -> Checked<Self> {
         let dir = path.parent().unwrap_or(Path::new("/"));
         let member = file.member;
-        check_text(path, "member.name", &member.name, limits::TEXT_MAX_BYTES)?;
-        check_text(path, "domain.name", &file.domain.name, limits::TEXT_MAX_BYTES)?;
+        check_text("member.name", &member.name, limits::TEXT_MAX_BYTES)?;
+        check_text("domain.name", &file.domain.name, limits::TEXT_MAX_BYTES)?;
         let listen: SocketAddr = member.listen.parse().map_err(|_| {
             let why = format!("is '{}', which is not an IP address with a port", member.listen);
-            config_error(path, "member.listen", why, "write it like 0.0.0.0:7400 or [::]:7400")
+            config_error("member.listen", why, "write it like 0.0.0.0:7400 or [::]:7400")
         })?;
-        let kmip = kmip::port(path, dir, &member)?;
-        let metrics = member.metrics.map(|text| metrics_address(path, &text)).transpose()?;
+        let kmip = kmip::port(dir, &member)?;
+        let metrics = member.metrics.map(|text| metrics_address(&text)).transpose()?;
         let data = dir.join(member.data);
         let socket = member.socket.map_or_else(|| data.join("keyraft.sock"), |s| dir.join(s));
         if socket.as_os_str().len() > SOCKET_PATH_MAX_BYTES {
@@ -168,17 +186,12 @@ impl Config {
                 "results in {}, but the path of a socket can have at most {SOCKET_PATH_MAX_BYTES} bytes",
                 socket.display()
             );
-            return Err(config_error(
-                path,
-                "member.socket",
-                why,
-                "choose a shorter path, for example below /run",
-            ));
+            return Err(config_error("member.socket", why, "choose a shorter path, for example below /run"));
         }
-        let advertise = advertise_address(path, member.advertise, listen)?;
-        let (pin, domain_secret) = match sealed_source(path, dir, &data, &file.token, &file.domain)? {
+        let advertise = advertise_address(member.advertise, listen)?;
+        let (pin, domain_secret) = match sealed_source(dir, &data, &file.token, &file.domain)? {
             Some(sealed) => (Some(sealed.clone()), sealed),
-            None => (token_pin(path, dir, &mut file.token)?, domain_secret(path, dir, &mut file.domain)?),
+            None => (token_pin(dir, &mut file.token)?, domain_secret(dir, &mut file.domain)?),
         };
         let module = match file.token.module.as_str() {
             "embedded" => None,
@@ -186,19 +199,17 @@ impl Config {
         };
         if file.token.label.is_some() && file.token.serial.is_some() {
             return Err(config_error(
-                path,
                 "token.serial",
                 "cannot be combined with token.label",
                 "use only one of them",
             ));
         }
         if let Some(label) = &file.token.label {
-            check_text(path, "token.label", label, TOKEN_LABEL_MAX_BYTES)?;
+            check_text("token.label", label, TOKEN_LABEL_MAX_BYTES)?;
         }
         for name in file.token.environment.keys() {
             if name.is_empty() || name.contains(['=', '\0']) {
                 return Err(config_error(
-                    path,
                     "token.environment",
                     format!("has a variable with the invalid name '{name}'"),
                     "write NAME = \"value\"",
@@ -206,7 +217,7 @@ impl Config {
             }
         }
         Ok(Self {
-            formation: FormationSection::check(path, dir, file.formation, &advertise)?,
+            formation: FormationSection::check(dir, file.formation, &advertise)?,
             name: member.name,
             data,
             listen,
@@ -218,7 +229,7 @@ impl Config {
             client_folder: member.client_folder.map(|folder| dir.join(folder)),
             monitored_interfaces: member.monitored_interfaces,
             token: TokenSection {
-                settings: token_settings(path, &file.token)?,
+                settings: token_settings(&file.token)?,
                 slot: file.token.slot,
                 residency: residency(&file.token),
                 fips: file.token.fips.filter(|mode| mode != "auto").map(|mode| mode == "on"),
@@ -230,8 +241,8 @@ impl Config {
             },
             domain: file.domain.name,
             domain_secret,
-            log: log_section(path, file.log)?,
-            timings: timings(path, &file.timings)?,
+            log: log_section(file.log)?,
+            timings: timings(&file.timings)?,
             path: path.to_path_buf(),
         })
     }
@@ -254,14 +265,14 @@ fn residency(token: &TokenFile) -> Option<Residency> {
     })
 }
 
-fn token_settings(path: &Path, token: &TokenFile) -> Result<TokenSettings> {
+fn token_settings(token: &TokenFile) -> Checked<TokenSettings> {
     if token.slot.is_some() && (token.label.is_some() || token.serial.is_some()) {
         let why = "cannot be combined with token.label or token.serial";
-        return Err(config_error(path, "token.slot", why, "use only one of them"));
+        return Err(config_error("token.slot", why, "use only one of them"));
     }
     if token.module == "embedded" && (token.slot.is_some() || token.initialize_args.is_some()) {
         let key = if token.slot.is_some() { "token.slot" } else { "token.initialize_args" };
-        return Err(config_error(path, key, "does not apply to the embedded token", "remove it"));
+        return Err(config_error(key, "does not apply to the embedded token", "remove it"));
     }
     let (mut settings, dialect) = (TokenSettings::default(), &token.dialect);
     // `keys::check` has refused other names.
@@ -285,7 +296,7 @@ fn token_settings(path: &Path, token: &TokenFile) -> Result<TokenSettings> {
     settings.dialect.always = adaptations(&dialect.always);
     settings.dialect.never = adaptations(&dialect.never);
     settings.check().map_err(|(name, valid)| {
-        config_error(path, &format!("token.{name}"), "is not valid", format!("use {valid}"))
+        config_error(&format!("token.{name}"), "is not valid", format!("use {valid}"))
     })?;
     Ok(settings)
 }
@@ -294,27 +305,26 @@ fn duration_or(millis: Option<u64>, default: Duration) -> Duration {
     millis.map_or(default, Duration::from_millis)
 }
 
-fn check_text(path: &Path, key: &str, text: &str, max: usize) -> Result<()> {
+fn check_text(key: &str, text: &str, max: usize) -> Checked<()> {
     if text.len() > max || text.chars().any(char::is_control) {
         let why = format!("is longer than {max} bytes or contains control characters");
-        return Err(config_error(path, key, why, "use a shorter text without control characters"));
+        return Err(config_error(key, why, "use a shorter text without control characters"));
     }
     Ok(())
 }
 
-fn metrics_address(path: &Path, text: &str) -> Result<SocketAddr> {
+fn metrics_address(text: &str) -> Checked<SocketAddr> {
     text.parse().map_err(|_| {
         let why = format!("is '{text}', which is not an IP address with a port");
-        config_error(path, "member.metrics", why, "write it like 127.0.0.1:9464 or [::1]:9464")
+        config_error("member.metrics", why, "write it like 127.0.0.1:9464 or [::1]:9464")
     })
 }
 
-fn advertise_address(path: &Path, configured: Option<String>, listen: SocketAddr) -> Result<String> {
+fn advertise_address(configured: Option<String>, listen: SocketAddr) -> Checked<String> {
     let Some(address) = configured else {
         if listen.ip().is_unspecified() {
             let why = format!("is missing, but other members cannot connect to the listen address {listen}");
             return Err(config_error(
-                path,
                 "member.advertise",
                 why,
                 "add advertise = \"host:port\", the address that other members use for this one",
@@ -327,7 +337,6 @@ fn advertise_address(path: &Path, configured: Option<String>, listen: SocketAddr
         .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0));
     if !is_address || address.len() > limits::TEXT_MAX_BYTES || address.contains(char::is_whitespace) {
         return Err(config_error(
-            path,
             "member.advertise",
             "is not an address of the form host:port",
             "write it like 192.0.2.7:7400",
@@ -343,7 +352,7 @@ fn advertise_address(path: &Path, configured: Option<String>, listen: SocketAddr
         return Ok(address);
     };
     let remedy = "use the host name or address that the other members use for this machine";
-    Err(config_error(path, "member.advertise", format!("is '{address}', {problem}"), remedy))
+    Err(config_error("member.advertise", format!("is '{address}', {problem}"), remedy))
 }
 
 /// Domain names that never refer to a machine (RFC 2606, RFC 6761): a file that contains one was not edited
@@ -357,15 +366,14 @@ fn is_reserved_for_examples(host: &str) -> bool {
 }
 
 /// The source of the token's PIN. None if the token has a protected authentication path.
-fn token_pin(path: &Path, dir: &Path, token: &mut TokenFile) -> Result<Option<SecretSource>> {
+fn token_pin(dir: &Path, token: &mut TokenFile) -> Checked<Option<SecretSource>> {
     let sources = (token.pin_file.take(), token.pin_env.take(), token.pin_credential.take());
     if token.login.as_deref() != Some("protected") {
-        return secret_source(path, dir, "token.pin", sources.0, sources.1, sources.2).map(Some);
+        return secret_source(dir, "token.pin", sources.0, sources.1, sources.2).map(Some);
     }
     if token.module == "embedded" {
         let remedy = "remove it and configure a PIN, or use the PKCS#11 library of a token that supports it";
         return Err(config_error(
-            path,
             "token.login",
             "is \"protected\", which the embedded token does not support",
             remedy,
@@ -374,7 +382,6 @@ fn token_pin(path: &Path, dir: &Path, token: &mut TokenFile) -> Result<Option<Se
     match sources {
         (None, None, None) => Ok(None),
         _ => Err(config_error(
-            path,
             "token.login",
             "is \"protected\", but a PIN is configured too",
             "remove pin_file, pin_env and pin_credential, because the token asks for the PIN itself. Or \
@@ -383,21 +390,20 @@ fn token_pin(path: &Path, dir: &Path, token: &mut TokenFile) -> Result<Option<Se
     }
 }
 
-fn domain_secret(path: &Path, dir: &Path, domain: &mut DomainFile) -> Result<SecretSource> {
+fn domain_secret(dir: &Path, domain: &mut DomainFile) -> Checked<SecretSource> {
     let sources = (domain.secret_file.take(), domain.secret_env.take(), domain.secret_credential.take());
-    secret_source(path, dir, "domain.secret", sources.0, sources.1, sources.2)
+    secret_source(dir, "domain.secret", sources.0, sources.1, sources.2)
 }
 
 /// The source of both the token's PIN and the domain's secret, if `token.pin_key` is set.
 fn sealed_source(
-    path: &Path,
     dir: &Path,
     data: &Path,
     token: &TokenFile,
     domain: &DomainFile,
-) -> Result<Option<SecretSource>> {
+) -> Checked<Option<SecretSource>> {
     let Some(uri) = &token.pin_key else { return Ok(None) };
-    let error = |why: &str, remedy: &str| config_error(path, "token.pin_key", why, remedy);
+    let error = |why: &str, remedy: &str| config_error("token.pin_key", why, remedy);
     if token.module != "embedded" || token.login.as_deref() == Some("protected") {
         return Err(error("is only for the PIN of the embedded token", "remove it"));
     }
@@ -412,7 +418,7 @@ fn sealed_source(
         "write it like pkcs11:token=tpm;object=keyraft?module-path=/usr/lib/device.so&pin-source=file:pin";
     let uri = KeyUri::parse(uri).map_err(|why| error(&why, example))?;
     let device_pin = uri.pin_source.as_deref().map(|text| {
-        let source = pin_source(dir, text).and_then(|source| check_source(path, "token.pin", source).ok());
+        let source = pin_source(dir, text).and_then(|source| check_source("token.pin", source).ok());
         source
             .map(Box::new)
             .ok_or_else(|| error("has an invalid pin-source", "use file:PATH, env:NAME or credential:NAME"))
@@ -435,13 +441,12 @@ pub(crate) fn pin_source(dir: &Path, text: &str) -> Option<SecretSource> {
 }
 
 fn secret_source(
-    path: &Path,
     dir: &Path,
     key: &str,
     file: Option<PathBuf>,
     environment: Option<String>,
     credential: Option<String>,
-) -> Result<SecretSource> {
+) -> Checked<SecretSource> {
     let mut sources: Vec<SecretSource> = file
         .map(|f| SecretSource::File(dir.join(f)))
         .into_iter()
@@ -449,26 +454,24 @@ fn secret_source(
         .chain(credential.map(SecretSource::Credential))
         .collect();
     match (sources.pop(), sources.is_empty()) {
-        (Some(source), true) => check_source(path, key, source),
+        (Some(source), true) => check_source(key, source),
         (found, _) => {
             let why = if found.is_none() { "has no source" } else { "has more than one source" };
             let remedy = format!("use exactly one of {key}_file, {key}_env and {key}_credential");
-            Err(config_error(path, &format!("{key}_file"), why, remedy))
+            Err(config_error(&format!("{key}_file"), why, remedy))
         }
     }
 }
 
-fn check_source(path: &Path, key: &str, source: SecretSource) -> Result<SecretSource> {
+fn check_source(key: &str, source: SecretSource) -> Checked<SecretSource> {
     match &source {
         SecretSource::Environment(name) if name.contains(['=', '\0']) => Err(config_error(
-            path,
             &format!("{key}_env"),
             "is not a valid name of an environment variable",
             "use a name like KEYRAFT_PIN",
         )),
         SecretSource::Credential(name) if name.contains('/') || name == ".." || name == "." => {
             Err(config_error(
-                path,
                 &format!("{key}_credential"),
                 "is not a valid name of a credential",
                 "use a name like pin",
@@ -478,7 +481,7 @@ fn check_source(path: &Path, key: &str, source: SecretSource) -> Result<SecretSo
     }
 }
 
-fn log_section(path: &Path, file: LogFile) -> Result<LogSection> {
+fn log_section(file: LogFile) -> Checked<LogSection> {
     let filter = file.filter.unwrap_or_else(|| DEFAULT_FILTER.into());
     let problem = match tracing_subscriber::EnvFilter::try_new(&filter) {
         Err(error) => Some(format!("is not a valid filter: {error}")),
@@ -492,7 +495,6 @@ fn log_section(path: &Path, file: LogFile) -> Result<LogSection> {
     };
     if let Some(why) = problem {
         return Err(config_error(
-            path,
             "log.filter",
             why,
             "use a level (error, warn, info, debug, trace) or module=level",
@@ -506,7 +508,7 @@ fn has_level(directive: &str) -> bool {
     directive.is_empty() || directive.contains('=') || directive.parse::<LevelFilter>().is_ok()
 }
 
-fn timings(path: &Path, file: &TimingsFile) -> Result<Timings> {
+fn timings(file: &TimingsFile) -> Checked<Timings> {
     let timings = Timings {
         heartbeat: duration_or(file.heartbeat_ms, limits::RAFT_HEARTBEAT),
         election_min: duration_or(file.election_min_ms, limits::ELECTION_MIN),
@@ -525,7 +527,7 @@ fn timings(path: &Path, file: &TimingsFile) -> Result<Timings> {
                 timings.election_min.as_millis() + 1,
             ),
         };
-        config_error(path, key, why, format!("set it to {least} or more"))
+        config_error(key, why, format!("set it to {least} or more"))
     })?;
     Ok(timings)
 }

@@ -8,6 +8,7 @@ pub use file::{ClientFile, with_members};
 
 use crate::balance::{Clusters, Ranking};
 use crate::failover::ClientOptions;
+use crate::toml_file::{self, Lines};
 use crate::topology::{ClientFiles, Overrides, Subscription};
 use crate::trust::KnownMembers;
 use crate::{Credentials, MemberAddress};
@@ -149,10 +150,11 @@ const MEMBERS_MAX: usize = limits::MEMBERS_MAX;
 const SLOTS_PER_GROUP: u64 = 64;
 /// Minimum and maximum of timeout_ms.
 const TIMEOUT_MS: std::ops::RangeInclusive<u64> = 100..=600_000;
+
 /// Reads a file. An error contains the file, the key, and what to do.
 pub fn load(path: &Path) -> Result<Config, String> {
     let file_error = |what: &dyn std::fmt::Display| format!("{}: {what}", path.display());
-    let text = String::from_utf8(read(path)?.to_vec()).map_err(|e| file_error(&e))?;
+    let text = read_text(path).map_err(|e| unreadable(path, &e))?;
     // A file name without a directory refers to the current directory.
     let mut config = parse(&text, path.parent().unwrap_or(Path::new(""))).map_err(|e| file_error(&e))?;
     for remote in config.groups.iter_mut().filter_map(|group| group.remote.as_mut()) {
@@ -190,18 +192,29 @@ pub fn permission_advice(path: &Path) -> String {
     )
 }
 
+/// The text of a client.toml.
+///
+/// # Errors
+/// Those of [`toml_file::read`].
+pub fn read_text(path: &Path) -> std::io::Result<String> {
+    toml_file::read(std::fs::File::open(path)?, limits::CONFIG_FILE_MAX_BYTES)
+}
+
 /// Reads a file, which may contain a private key.
 fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
-    let file_error = |error: &std::io::Error| match error.kind() {
+    bounded_read::file(path, CREDENTIALS_FILE_MAX_BYTES).map_err(|e| unreadable(path, &e))
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> String {
+    match error.kind() {
         std::io::ErrorKind::PermissionDenied => permission_advice(path),
         _ => format!("{}: {error}", path.display()),
-    };
-    bounded_read::file(path, CREDENTIALS_FILE_MAX_BYTES).map_err(|e| file_error(&e))
+    }
 }
 
 /// Checks the text of a file in `dir`, and reads the credentials that it names.
 pub fn parse(text: &str, dir: &Path) -> Result<Config, String> {
-    let file: ClientFile = toml::from_str(text).map_err(|e| e.to_string())?;
+    let file: ClientFile = toml_file::parse(text).map_err(|e| e.to_string())?;
     if file.group.is_empty() || file.group.len() > GROUPS_MAX {
         return Err(format!(
             "group: name 1 to {GROUPS_MAX} groups, each as a [[group]] with its sockets or members"
@@ -209,71 +222,92 @@ pub fn parse(text: &str, dir: &Path) -> Result<Config, String> {
     }
     let mut groups: Vec<GroupConfig> = Vec::new();
     let configured_slots: Vec<u64> = file.group.iter().filter_map(|table| table.slot).collect();
-    for mut table in file.group {
-        let clusters = clusters(&mut table)?;
-        let count = table.sockets.len() + table.members.len();
-        if count == 0 || count > MEMBERS_MAX {
-            return Err(format!(
-                "group.sockets, group.members: name 1 to {MEMBERS_MAX} members, by their sockets on this \
-                 machine or as host:port"
-            ));
-        }
-        if let Some(relative) = table.sockets.iter().find(|path| !path.is_absolute()) {
-            return Err(format!("group.sockets: {} is not an absolute path", relative.display()));
-        }
-        let timeout_ms = table.timeout_ms.unwrap_or(20_000);
-        if !TIMEOUT_MS.contains(&timeout_ms) {
-            let (min, max) = TIMEOUT_MS.into_inner();
-            return Err(format!("group.timeout_ms: {timeout_ms} is not within {min} to {max}"));
-        }
-        let is_taken = |slot| groups.iter().any(|group| group.slot == slot);
-        let slot = match table.slot {
-            Some(slot) if is_taken(slot) => {
-                return Err(format!(
-                    "group.slot: {slot} is used twice: give one of the groups another number"
-                ));
-            }
-            Some(slot) => slot,
-            // Several groups may start with the same member.
-            None => (default_slot_id(&table)..)
-                .step_by(SLOTS_PER_GROUP as usize)
-                .find(|slot| !is_taken(*slot) && !configured_slots.contains(slot))
-                .ok_or("group.slot: no numbers are left")?,
-        };
-        let remote = remote(&table, &clusters, dir)?;
-        let timeout = Duration::from_millis(timeout_ms);
-        let ranking = ranking(table.ranking.as_deref())?;
-        let replay_bytes_max = replay_bytes_max(table.replay_bytes_max)?;
-        let ha_only = table.ha_only.unwrap_or(true);
-        let (sockets, weights) = (table.sockets, table.weights);
-        let group = GroupConfig {
-            sockets,
-            remote,
-            slot,
-            timeout,
-            ranking,
-            clusters,
-            weights,
-            replay_bytes_max,
-            ha_only,
-            generate_ivs: table.generate_ivs.unwrap_or(false),
-            list_rsa_and_ec_only: table.list_rsa_and_ec_only.unwrap_or(false),
-            token_labels: token_labels(table.token_labels)?,
-        };
-        check_weights(&group)?;
+    for (index, table) in file.group.into_iter().enumerate() {
+        let group = group_config(table, dir, &groups, &configured_slots).map_err(|(key, why)| {
+            format!("line {}: {why}", Lines::of(text).find(["group", &index.to_string(), key]))
+        })?;
         groups.push(group);
     }
     let members = member_slots(&groups)?;
     Ok(Config { groups, members, path: None })
 }
 
-fn token_labels(labels: BTreeMap<String, String>) -> Result<Arc<BTreeMap<String, String>>, String> {
+/// The key of a group's table that is wrong, and the message.
+type Invalid = (&'static str, String);
+
+/// `groups` are those before this one.
+fn group_config(
+    mut table: GroupTable,
+    dir: &Path,
+    groups: &[GroupConfig],
+    configured_slots: &[u64],
+) -> Result<GroupConfig, Invalid> {
+    let clusters = clusters(&mut table)?;
+    let count = table.sockets.len() + table.members.len();
+    if count == 0 || count > MEMBERS_MAX {
+        return Err((
+            "sockets",
+            format!(
+                "group.sockets, group.members: name 1 to {MEMBERS_MAX} members, by their sockets on this \
+                 machine or as host:port"
+            ),
+        ));
+    }
+    if let Some(relative) = table.sockets.iter().find(|path| !path.is_absolute()) {
+        return Err(("sockets", format!("group.sockets: {} is not an absolute path", relative.display())));
+    }
+    let timeout_ms = table.timeout_ms.unwrap_or(20_000);
+    if !TIMEOUT_MS.contains(&timeout_ms) {
+        let (min, max) = TIMEOUT_MS.into_inner();
+        return Err(("timeout_ms", format!("group.timeout_ms: {timeout_ms} is not within {min} to {max}")));
+    }
+    let is_taken = |slot| groups.iter().any(|group| group.slot == slot);
+    let slot = match table.slot {
+        Some(slot) if is_taken(slot) => {
+            return Err((
+                "slot",
+                format!("group.slot: {slot} is used twice: give one of the groups another number"),
+            ));
+        }
+        Some(slot) => slot,
+        // Several groups may start with the same member.
+        None => (default_slot_id(&table)..)
+            .step_by(SLOTS_PER_GROUP as usize)
+            .find(|slot| !is_taken(*slot) && !configured_slots.contains(slot))
+            .ok_or_else(|| ("slot", "group.slot: no numbers are left".to_string()))?,
+    };
+    let remote = remote(&table, &clusters, dir)?;
+    let timeout = Duration::from_millis(timeout_ms);
+    let ranking = ranking(table.ranking.as_deref())?;
+    let replay_bytes_max = replay_bytes_max(table.replay_bytes_max)?;
+    let ha_only = table.ha_only.unwrap_or(true);
+    let (sockets, weights) = (table.sockets, table.weights);
+    let group = GroupConfig {
+        sockets,
+        remote,
+        slot,
+        timeout,
+        ranking,
+        clusters,
+        weights,
+        replay_bytes_max,
+        ha_only,
+        generate_ivs: table.generate_ivs.unwrap_or(false),
+        list_rsa_and_ec_only: table.list_rsa_and_ec_only.unwrap_or(false),
+        token_labels: token_labels(table.token_labels)?,
+    };
+    check_weights(&group)?;
+    Ok(group)
+}
+
+fn token_labels(labels: BTreeMap<String, String>) -> Result<Arc<BTreeMap<String, String>>, Invalid> {
     let (mut seen, max) = (BTreeSet::new(), limits::PARTITION_NAME_MAX_BYTES);
     // PKCS#11 pads labels with blanks.
     for label in labels.values().map(|label| label.trim_end_matches(' ')) {
         if !(1..=max).contains(&label.len()) || !seen.insert(label) {
-            return Err(format!(
-                "group.token_labels: {label:?} must have 1 to {max} bytes, and be used only once"
+            return Err((
+                "token_labels",
+                format!("group.token_labels: {label:?} must have 1 to {max} bytes, and be used only once"),
             ));
         }
     }
@@ -318,31 +352,41 @@ fn member_slots(groups: &[GroupConfig]) -> Result<Vec<MemberConfig>, String> {
 }
 
 /// The clusters of a group, whose members are added to those of the table.
-fn clusters(table: &mut GroupTable) -> Result<Clusters, String> {
+fn clusters(table: &mut GroupTable) -> Result<Clusters, Invalid> {
     let failover_threshold = table.failover_threshold.unwrap_or(0);
     if failover_threshold > 100 {
-        return Err(format!(
-            "group.failover_threshold: {failover_threshold} is not a percentage from 0 to 100"
+        return Err((
+            "failover_threshold",
+            format!("group.failover_threshold: {failover_threshold} is not a percentage from 0 to 100"),
         ));
     }
     if table.cluster.is_empty() {
         // With a certificate, the clusters may come from a host configuration.
         if table.failover_threshold.is_some() && !table.sockets.is_empty() {
-            return Err("group.failover_threshold requires clusters: name the members of each as a \
+            return Err((
+                "failover_threshold",
+                "group.failover_threshold requires clusters: name the members of each as a \
                         [[group.cluster]]"
-                .into());
+                    .into(),
+            ));
         }
         let (local, all) = (table.sockets.len(), table.sockets.len() + table.members.len());
         // Members on other machines know the application by another name, for which it is not logged in.
         return Ok(Clusters::with_preferred(if local == 0 { all } else { local }, all));
     }
     if !(table.sockets.is_empty() && table.members.is_empty()) {
-        return Err("group.cluster: a group has either clusters, or sockets and members of its own".into());
+        return Err((
+            "cluster",
+            "group.cluster: a group has either clusters, or sockets and members of its own".into(),
+        ));
     }
     let mut of_members = Vec::new();
     for (number, cluster) in table.cluster.iter().enumerate() {
         if cluster.sockets.is_empty() && cluster.members.is_empty() {
-            return Err(format!("group.cluster: cluster {} has no sockets and no members", number + 1));
+            return Err((
+                "cluster",
+                format!("group.cluster: cluster {} has no sockets and no members", number + 1),
+            ));
         }
         of_members.resize(of_members.len() + cluster.sockets.len() + cluster.members.len(), number);
         table.sockets.extend_from_slice(&cluster.sockets);
@@ -351,74 +395,91 @@ fn clusters(table: &mut GroupTable) -> Result<Clusters, String> {
     let names = table.sockets.iter().map(|path| path.as_os_str().as_encoded_bytes());
     let names: BTreeSet<_> = names.chain(table.members.iter().map(String::as_bytes)).collect();
     if names.len() < of_members.len() {
-        return Err("group.cluster: a member belongs to two clusters, or is named twice".into());
+        return Err(("cluster", "group.cluster: a member belongs to two clusters, or is named twice".into()));
     }
     // Members know an application by its user id on a socket, and by its certificate otherwise. A login is valid for one
     // of these names.
     if !(table.sockets.is_empty() || table.members.is_empty()) {
-        return Err("group.cluster: name either the sockets or the members of all clusters, not both".into());
+        return Err((
+            "cluster",
+            "group.cluster: name either the sockets or the members of all clusters, not both".into(),
+        ));
     }
     Ok(Clusters::new(of_members, failover_threshold))
 }
 
-fn ranking(name: Option<&str>) -> Result<Ranking, String> {
+fn ranking(name: Option<&str>) -> Result<Ranking, Invalid> {
     let Some(name) = name else { return Ok(Ranking::default()) };
     let known = Ranking::NAMES.into_iter().find(|(known, _)| *known == name);
     known.map(|(_, ranking)| ranking).ok_or_else(|| {
         let names = Ranking::NAMES.map(|(known, _)| known).join(", ");
-        format!("group.ranking: '{name}' is none of {names}")
+        ("ranking", format!("group.ranking: '{name}' is none of {names}"))
     })
 }
 
-fn replay_bytes_max(bytes: Option<usize>) -> Result<usize, String> {
+fn replay_bytes_max(bytes: Option<usize>) -> Result<usize, Invalid> {
     let max = limits::REPLAY_MAX_BYTES;
     match bytes.unwrap_or(limits::OPERATION_DATA_MAX_BYTES) {
         bytes if bytes <= max => Ok(bytes),
-        bytes => Err(format!("group.replay_bytes_max: {bytes} is not within 0 to {max}")),
+        bytes => {
+            Err(("replay_bytes_max", format!("group.replay_bytes_max: {bytes} is not within 0 to {max}")))
+        }
     }
 }
 
-fn check_weights(group: &GroupConfig) -> Result<(), String> {
+fn check_weights(group: &GroupConfig) -> Result<(), Invalid> {
     let names: Vec<String> = group.member_names().collect();
     for (name, weight) in &group.weights {
         if !names.contains(name) {
-            return Err(format!("group.weights: '{name}' is none of the group's sockets and members"));
+            return Err((
+                "weights",
+                format!("group.weights: '{name}' is none of the group's sockets and members"),
+            ));
         }
         if *weight > limits::WEIGHT_MAX {
             let max = limits::WEIGHT_MAX;
-            return Err(format!("group.weights: {weight} of '{name}' is not within 0 to {max}"));
+            return Err(("weights", format!("group.weights: {weight} of '{name}' is not within 0 to {max}")));
         }
     }
     if group.weights().iter().all(|weight| *weight == 0) {
-        return Err("group.weights: give at least one member a weight above 0".into());
+        return Err(("weights", "group.weights: give at least one member a weight above 0".into()));
     }
     Ok(())
 }
 
-fn remote(table: &GroupTable, clusters: &Clusters, dir: &Path) -> Result<Option<Remote>, String> {
+fn remote(table: &GroupTable, clusters: &Clusters, dir: &Path) -> Result<Option<Remote>, Invalid> {
     if table.host_config.is_some() && !table.sockets.is_empty() {
-        return Err("group.host_config cannot be used with sockets, which belong to one machine: create a \
+        return Err((
+            "host_config",
+            "group.host_config cannot be used with sockets, which belong to one machine: create a \
                     certificate with 'keyraft client add'"
-            .into());
+                .into(),
+        ));
     }
     let is_address = |text: &str| {
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
     };
     if let Some(invalid) = table.members.iter().find(|address| !is_address(address)) {
-        return Err(format!("group.members: '{invalid}' is not an address of the form host:port"));
+        return Err((
+            "members",
+            format!("group.members: '{invalid}' is not an address of the form host:port"),
+        ));
     }
     if table.members.is_empty() {
         return match (&table.certificate, &table.key, &table.authority) {
             (None, None, None) => Ok(None),
-            _ => Err("group.members is missing: certificate, key and authority require it".into()),
+            _ => {
+                Err(("members", "group.members is missing: certificate, key and authority require it".into()))
+            }
         };
     }
-    let file = |key: &str, path: &Option<PathBuf>| {
-        let missing =
-            || format!("group.{key}: members need it; 'keyraft client add' creates all that is needed");
+    let file = |key: &'static str, path: &Option<PathBuf>| {
+        let missing = || {
+            (key, format!("group.{key}: members need it; 'keyraft client add' creates all that is needed"))
+        };
         path.as_ref().map(|path| dir.join(path)).ok_or_else(missing)
     };
-    let key_error = |key: &str, why: String| format!("group.{key}: {why}");
+    let key_error = |key: &'static str, why: String| (key, format!("group.{key}: {why}"));
     let key = file("key", &table.key)?;
     check_private(&key).map_err(|e| key_error("key", e))?;
     let key = read(&key).map_err(|e| key_error("key", e))?;

@@ -142,6 +142,6 @@ fn token_labels_fit_a_token_and_differ() {
         |labels: &str| read_text(&format!("[[group]]\nsockets = ['/run/a']\ntoken_labels = {{ {labels} }}"));
     assert_eq!(read("ca = 'My Token 1'").expect("good").groups[0].token_labels["ca"], "My Token 1");
     for labels in ["ca = ' '", "ca = 'A', dns = 'A '", &format!("ca = '{}'", "ä".repeat(17))] {
-        assert!(read(labels).expect_err(labels).starts_with("group.token_labels"));
+        assert!(read(labels).expect_err(labels).starts_with("line 3: group.token_labels"));
     }
 }
