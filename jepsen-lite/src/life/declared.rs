@@ -6,6 +6,11 @@ use super::run::{Check, Checked, Life};
 use super::state::{Change, Client, DEFAULT, Key, Permissions, Place, State};
 use keyraft_node::exit::Exit;
 
+/// A file whose key is refused still creates its partition, which the model does not expect.
+fn refusal_flag(state: &State, partition: &str) -> &'static str {
+    if state.partitions.contains_key(partition) { "" } else { "--dry-run" }
+}
+
 impl Life<'_> {
     /// Declares a partition, which may exist, with a new key.
     pub fn apply(&mut self, at: usize, partition: &str, value: u32, protected: bool) -> Checked {
@@ -17,7 +22,10 @@ impl Life<'_> {
         );
         let file = self.new_file();
         self.write(&file, format!("{text}\ngenerate = false").as_bytes());
-        match self.is_ok.then(|| self.command(at, &format!("apply {file}"))) {
+        match self
+            .is_ok
+            .then(|| self.command(at, &format!("apply {file} {}", refusal_flag(&state, partition))))
+        {
             Some(Ok(_)) => return Check::Effects.fails(format!("'apply' succeeds without {place:?}")),
             Some(Err(error)) if error.message.contains("lacks this key") => self.count("keys not generated"),
             _ => {}
@@ -36,7 +44,7 @@ impl Life<'_> {
         let Some(Place { partition, label }) = last.filter(|_| self.is_ok).cloned() else { return Ok(()) };
         let file = self.new_file();
         self.write(&file, format!("[partitions.{partition}.keys.{label}]\ntype = 'aes:256'").as_bytes());
-        match self.command(at, &format!("apply {file}")) {
+        match self.command(at, &format!("apply {file} {}", refusal_flag(state, &partition))) {
             Ok(_) => {
                 return Check::Effects.fails(format!("'apply' replaces the deleted key {partition}/{label}"));
             }

@@ -2,15 +2,12 @@
 
 use super::execute::{ClientFiles, Executor};
 use super::file::{Declared, Source};
-use super::plan::{Change, Context, Plan, Verb, plan};
-use super::present::Present;
+use super::plan::{Change, Verb};
+use super::run::{Remainder, Run, is_temporary};
 use crate::command::prelude::*;
 use crate::command::streams;
-
-/// Room for about 100,000 keys.
-const FILE_MAX_BYTES: usize = 16 << 20;
-/// How often a plan may be no shorter than an earlier one, before the command gives way to whatever undoes its changes.
-const SETBACKS_MAX: usize = 3;
+use keyraft_core::domain::ApprovalId;
+use std::collections::BTreeSet;
 
 /// Make partitions, keys, clients, grants, quotas, options and host configurations match a file. No key is ever deleted
 /// or replaced
@@ -34,12 +31,8 @@ impl Action for Apply {
     const EXAMPLES: &[&str] = &["apply group.toml --dry-run", "apply group.toml --prune --out clients/"];
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let bytes =
-            streams::read_or_advise(Some(&self.file), FILE_MAX_BYTES, "leave out keys: they stay anyway")?;
-        let source = Source::new(
-            streams::file(Some(&self.file)).unwrap_or("standard input".as_ref()).display(),
-            &bytes,
-        );
+        let (from, name) = streams::open(Some(&self.file))?;
+        let source = Source::read(name, from)?;
         let file = source.parse()?;
         if self.prune && file == Declared::default() {
             let what = "the file declares nothing, so --prune would remove all that it can";
@@ -50,110 +43,103 @@ impl Action for Apply {
         }
         let executor =
             Executor::new(client, global, self.file.parent().unwrap_or(Path::new("")), self.out.as_deref());
-        let report = Report { dry_run: self.dry_run, ..Report::default() };
-        let mut run = Run { source, file, prune: self.prune, executor, report };
-        let plan = run.compare().await?;
-        run.report.differs = !plan.steps.is_empty();
-        let problem = if self.dry_run {
-            run.report.changes.extend(plan.steps.into_iter().map(|step| step.change));
+        let mut run = Run::new(&source, &file, self.prune, executor);
+        run.compare().await?;
+        let differs = !run.plan.steps.is_empty() || !run.plan.faults.is_empty();
+        let mut stop = None;
+        if self.dry_run {
+            run.changes.extend(run.plan.steps.drain(..).map(|step| step.change));
             let help = "without --dry-run, the command makes these changes";
-            run.report
-                .differs
-                .then(|| CommandError::new(Exit::Differs, "the group differs from the file", help))
-        } else {
-            match run.converge(plan, self.prune && global.should_ask()).await {
-                Err(error) if run.report.changes.is_empty() && run.executor.files.is_empty() => {
-                    return Err(error);
-                }
-                result => result.err().map(|error| error.about("the file was applied only in part")),
-            }
+            stop = (differs && run.plan.faults.is_empty())
+                .then(|| CommandError::new(Exit::Differs, "the group differs from the file", help));
+        } else if let Err(error) = run.converge(self.prune && global.should_ask()).await {
+            stop = Some(error);
+        }
+        let remainders = run.take_remainders();
+        let mut report = Report {
+            dry_run: self.dry_run,
+            differs,
+            changes: run.changes,
+            remaining: remainders.iter().map(Remaining::new).collect(),
+            prunable: run.plan.prunable,
+            clients: run.executor.files,
+            warnings: run.warnings.into_iter().chain(run.executor.warnings).collect(),
         };
-        run.report.clients = run.executor.files;
-        run.report.warnings.extend(run.executor.warnings);
-        let text = run.report.text(problem.is_none(), self.out.as_deref());
-        with_problem(CommandOutput::new(text, run.report), problem, global.json)
-    }
-}
-
-struct Run<'a> {
-    source: Source,
-    file: Declared,
-    prune: bool,
-    executor: Executor<'a>,
-    report: Report,
-}
-
-impl Run<'_> {
-    async fn compare(&mut self) -> Result<Plan> {
-        let group =
-            Present::read(self.executor.client, Some(&self.file)).await.map_err(CommandError::of_query)?;
-        let unfinished =
-            group.clients.keys().filter(|name| self.executor.is_unfinished(name)).cloned().collect();
-        let context = Context { prune: self.prune, now: Clock.unix(), unfinished };
-        let mut plan = plan(&self.file, &group, &context).map_err(|fault| self.source.locate(fault))?;
-        plan.warnings.retain(|warning| !self.report.warnings.contains(warning));
-        self.report.warnings.append(&mut plan.warnings);
-        self.report.prunable = std::mem::take(&mut plan.prunable);
-        Ok(plan)
-    }
-
-    async fn converge(&mut self, mut plan: Plan, should_ask: bool) -> Result<()> {
-        let (mut shortest, mut setbacks) = (usize::MAX, 0);
-        while let Some(first) = plan.steps.first() {
-            setbacks += usize::from(plan.steps.len() >= shortest);
-            shortest = shortest.min(plan.steps.len());
-            if setbacks > SETBACKS_MAX {
-                let what = format!("the group keeps changing, and still needs this: {}", first.change);
-                return Err(CommandError::new(
-                    Exit::TryAgain,
-                    what,
-                    "check whether another file is applied too",
-                ));
+        let mut problem = summary(stop, &remainders);
+        if problem.is_some() && !self.dry_run && !(report.changes.is_empty() && report.clients.is_empty()) {
+            // An unavailable group would only delay the error.
+            if !problem.as_ref().is_some_and(is_temporary) {
+                report.warnings.extend(client.confirm_final().await.err().map(|error| error.message));
             }
-            for step in &plan.steps {
-                self.executor.prepare(&step.request).map_err(|fault| self.source.locate(fault))?;
-            }
-            if should_ask && plan.steps.iter().any(|step| step.change.action != Verb::Create) {
-                plan.steps.iter().for_each(|step| eprintln!("{}", step.change));
-                confirm("This makes the changes above. A removal cannot be undone.")?;
-            }
-            plan = self.execute(plan).await?;
+            problem = problem.map(|error| error.about("the file was applied only in part"));
         }
-        Ok(())
-    }
-
-    /// Returns what remains to be done.
-    async fn execute(&mut self, plan: Plan) -> Result<Plan> {
-        for step in plan.steps {
-            let Err(error) = self.executor.execute(&step.request).await else {
-                self.report.changes.push(step.change);
-                continue;
-            };
-            // The group also refuses a change that a simultaneous run has just made.
-            if matches!(error.exit, Exit::Refused | Exit::NotFound)
-                && let Ok(rest) = self.compare().await
-                && rest.steps.iter().all(|other| other.change != step.change)
-            {
-                return Ok(rest);
-            }
-            let Change { action, kind, name, .. } = step.change;
-            // A member says that of its one request, but a reader would take it for the whole file.
-            let why = error.message.replace(". Nothing was changed", "").replace(". Nothing was created", "");
-            return Err(CommandError { message: format!("cannot {action} {kind} {name}: {why}"), ..error });
+        let mut view = CommandOutput::new(report.text(problem.is_none(), self.out.as_deref()), report);
+        show_requests(client, &approvals(&remainders), &mut view, global.json).await;
+        match problem {
+            Some(problem) if view.text.is_empty() && !global.json => Err(problem),
+            problem => with_problem(view, problem, global.json),
         }
-        self.compare().await
     }
 }
+
+fn approvals(remainders: &[Remainder]) -> BTreeSet<ApprovalId> {
+    remainders.iter().filter_map(|it| it.approval).collect()
+}
+
+/// Shows the requests as other commands show their only one. The JSON gets the fields of the first.
+async fn show_requests(
+    client: Requests<'_>,
+    ids: &BTreeSet<ApprovalId>,
+    view: &mut CommandOutput,
+    json: bool,
+) {
+    for id in ids.iter().take(if json { 1 } else { usize::MAX }) {
+        let Ok(row) = client.approval(*id).await else { continue };
+        let request = output::approval::request(&row);
+        if json { add_fields(&mut view.json, request.json) } else { eprintln!("{}", request.text) }
+    }
+}
+
+/// One error that lists all that remains. It begins with the one that decides the exit code: what a repetition may mend
+/// comes first, and the wait for approval last, so that the code 16 means that nothing else is wrong.
+fn summary(stop: Option<CommandError>, remainders: &[Remainder]) -> Option<CommandError> {
+    let errors = stop.iter().chain(remainders.iter().filter_map(|it| it.error.as_ref()));
+    let first =
+        errors.clone().min_by_key(|error| (!is_temporary(error), error.exit == Exit::NeedsApproval))?;
+    let mut problem = first.clone();
+    let others = errors.filter(|error| !std::ptr::eq(*error, first)).map(|error| match error.help.as_str() {
+        help if help.is_empty() || help == first.help => error.message.clone(),
+        help => format!("{} ({help})", error.message),
+    });
+    let untried = remainders.iter().filter(|it| it.error.is_none()).filter_map(|it| it.change.as_ref());
+    let untried = untried.map(|change| format!("{change} ({NOT_TRIED})"));
+    problem.message.extend(others.chain(untried).map(|line| format!("\n  also remains: {line}")));
+    if problem.exit == Exit::NeedsApproval {
+        problem.help = format!(
+            "each approver runs 'keyraft --operator FOLDER approval approve NUMBER' for {}, also you if you are one. \
+             Then run this command again",
+            keyraft_core::domain::listed(approvals(remainders))
+        );
+    }
+    Some(problem)
+}
+
+const NOT_TRIED: &str = "it waits for an earlier change";
 
 fields! {
-    #[derive(Default)]
     struct Report {
         dry_run: bool,
         differs: bool,
         changes: Vec<Change>,
+        remaining: Vec<Remaining>,
         prunable: Vec<Change>,
         clients: ClientFiles,
         warnings: Vec<String>,
+    }
+    struct Remaining(it: &Remainder) {
+        change: Option<Change> = it.change.clone(),
+        reason: String = it.error.as_ref().map_or(NOT_TRIED.into(), |error| error.message.clone()),
+        request: Option<u64> = it.approval.map(|id| id.0),
     }
 }
 

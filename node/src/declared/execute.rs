@@ -16,7 +16,7 @@ use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft::operations::{clients, partitions};
 use keyraft_client::objects::NewObject;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
-use keyraft_core::domain::CertificateUse;
+use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange};
 use keyraft_protocol::{Enrollment, EnrollmentPurpose, SecretBytes};
 
 /// The public files of the clients that have their own TLS keys, by their names.
@@ -64,6 +64,11 @@ impl Executor<'_> {
         let client = self.client;
         match request {
             Request::SetOption(option) => client.change(ClientRequest::SetOption(*option)).await?,
+            Request::Manage(change @ ManagementChange::Partition(_, PartitionChange::Revoke(_))) => {
+                // The group does not show whether a user of sockets still has its first role.
+                let revoked = client.manage(change.clone()).await;
+                revoked.or_else(|error| if error.exit == Exit::NotFound { Ok(()) } else { Err(error) })?;
+            }
             Request::Manage(change) => client.manage(change.clone()).await?,
             Request::SetPin { partition, role, file, .. } => {
                 partitions::set_pin(&client, partition.clone(), *role, self.pin(file)?, Duration::ZERO)

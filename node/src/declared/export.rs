@@ -70,9 +70,9 @@ fn quotas(quotas: &BTreeMap<Resource, u64>) -> Scalars {
     quotas.iter().map(|(resource, quota)| (resource.to_string(), value(*quota))).collect()
 }
 
-/// False for a text that the output would escape, or that `apply` would refuse.
+/// False for a text that the output would escape.
 fn is_plain(text: &str) -> bool {
-    printable(text) == text && decoded(text).is_ok()
+    printable(text) == text
 }
 
 fn host_config(group: &Present, config: &HostConfig) -> HostConfigTable {
@@ -177,7 +177,7 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
 /// None for the client of a member's machine, which `setup` adds under a name that no file can know.
 fn client(group: &Present, who: &Principal) -> Option<ClientTable> {
     let row = who.application().and_then(|name| group.clients.get(&name));
-    let details = row.and_then(|row| group.details.get(&row.name));
+    let details = row.and_then(|row| group.records.get(&row.name)).map(|record| &record.details);
     let grants = group
         .grants_of(who)
         .into_iter()

@@ -2,12 +2,14 @@
 
 use crate::exit::{CommandError, Exit, Result};
 use crate::output::printable;
+use keyraft_client::toml_file::{self, Lines, TomlError};
 use keyraft_core::domain::Name;
+use keyraft_core::limits::DECLARED_FILE_MAX_BYTES;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::io::Read;
 use std::path::PathBuf;
-use toml::de::{DeTable, DeValue};
 
 /// Declares tables that refuse unknown keys, and in which each key may be missing.
 macro_rules! tables {
@@ -81,7 +83,9 @@ tables! {
     ClientTable {
         csr: Option<String>,
         certificate: Option<String>,
+        tls_key: Option<String>,
         replaces: Option<String>,
+        overlap: Option<String>,
         kmip: bool,
         login: Option<String>,
         keys: Option<String>,
@@ -151,7 +155,7 @@ impl KeyPath {
     }
 }
 
-/// Why a file is not applied.
+/// Why a file, or a part of it, is not applied.
 #[derive(Debug)]
 pub struct Fault {
     pub(super) at: KeyPath,
@@ -165,53 +169,33 @@ pub struct Source {
 }
 
 impl Source {
-    /// Accepts the encodings and the line ends that editors write.
-    pub fn new(name: impl Display, bytes: &[u8]) -> Self {
-        let text = keyraft_core::text::decode(bytes);
-        let lines = text.split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'));
-        Self { name: name.to_string(), text: Vec::from_iter(lines).join("\n") }
+    /// Reads a file, which `name` stands for in messages.
+    pub fn read(name: impl Display, from: impl Read) -> Result<Self> {
+        let unreadable = |error| CommandError::usage(format!("cannot read {name}: {error}"), "");
+        let text = toml_file::read(from, DECLARED_FILE_MAX_BYTES).map_err(unreadable)?;
+        Ok(Self { name: name.to_string(), text })
     }
 
-    /// An error does not quote its line, into which someone may have pasted a PIN or a private key.
+    /// Its tables.
     pub fn parse(&self) -> Result<Declared> {
-        toml::from_str(&self.text).map_err(|error| {
-            let span = error.span().unwrap_or_default();
-            let rest = self.text.get(span.start..).and_then(|rest| rest.lines().next()).unwrap_or_default();
-            let help = match rest.chars().find(|c| !c.is_ascii() && !c.is_alphanumeric()) {
-                Some(c) => {
-                    format!("the line has the character U+{:04X}: use plain quotes and spaces", u32::from(c))
-                }
-                None => "'keyraft export' prints a valid file".into(),
-            };
-            self.at_line(span.start, CommandError::new(Exit::Usage, error.message(), help))
+        toml_file::parse(&self.text).map_err(|TomlError { line, why, hint }| {
+            let help = hint.unwrap_or_else(|| "'keyraft export' prints a valid file".into());
+            self.at_line(line, CommandError::new(Exit::Usage, why, help))
         })
     }
 
-    /// The error with the line of its value, or else of the table that lacks the value.
-    pub fn locate(&self, Fault { at, error }: Fault) -> CommandError {
-        let root = DeValue::Table(DeTable::parse_recoverable(&self.text).0.into_inner());
-        let (mut value, mut offset) = (&root, 0);
-        for key in &at.0 {
-            let element = || value.get(key.parse::<usize>().ok()?);
-            let Some(next) = value.get(key.as_str()).or_else(element) else { break };
-            (value, offset) = (next.get_ref(), next.span().start);
+    /// Gives each fault the line of its value, or else of the table that lacks the value.
+    pub fn locator(&self) -> impl Fn(Fault) -> CommandError {
+        let lines = std::sync::LazyLock::new(|| Lines::of(&self.text));
+        move |Fault { at, error }: Fault| {
+            self.at_line(lines.find(at.0.iter().map(String::as_str)), error.about(at.0.join(".")))
         }
-        self.at_line(offset, error.about(at.0.join(".")))
     }
 
-    fn at_line(&self, offset: usize, error: CommandError) -> CommandError {
-        let line = 1 + self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    fn at_line(&self, line: usize, error: CommandError) -> CommandError {
         CommandError {
             message: printable(&format!("{}, line {line}: {}", self.name, error.message)),
             ..error
         }
-    }
-}
-
-/// Refuses a text with bytes that could not be decoded. As a label, it would name another key.
-pub(super) fn decoded(text: &str) -> Result<String, &'static str> {
-    match text.contains(char::REPLACEMENT_CHARACTER) {
-        true => Err("this text is neither UTF-8 nor UTF-16: save the file as UTF-8"),
-        false => Ok(text.into()),
     }
 }

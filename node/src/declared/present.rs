@@ -5,12 +5,12 @@ use crate::command::diagnose::audit::uses::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
 use crate::command::key::fingerprint;
 use crate::command::prelude::*;
-use keyraft::operations::clients::quotas_of;
+use keyraft::operations::clients::{Records, records};
 use keyraft::operations::key_rings::{ID_PREFIX, version_of};
 use keyraft_core::domain::machine_client;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ClientDetails, ClientRole, Feature, KeyFingerprint,
-    NoFingerprint, ObjectClass, Principal, Resource, Retired,
+    ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, KeyFingerprint, ObjectClass,
+    OperatorRole, Principal, Resource, Retired, RuleScope,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;
@@ -21,11 +21,16 @@ pub struct Present {
     pub(super) settings: GroupSettings,
     pub(super) partitions: BTreeMap<Name, Partition>,
     pub(super) clients: BTreeMap<Name, ClientRow>,
-    pub(super) details: BTreeMap<Name, ClientDetails>,
-    pub(super) quotas: Vec<QuotaRow>,
+    pub(super) records: Records,
+    /// The roles of each client, its oldest grant first.
+    pub(super) grants: BTreeMap<Principal, Vec<(Name, ClientRole)>>,
+    /// By client, and under None the defaults.
+    pub(super) quotas: BTreeMap<Option<Principal>, QuotaRow>,
     pub(super) is_locked: bool,
-    /// Only for a file.
+    /// This and the following are read only for a file.
     pub(super) retired: Retired,
+    pub(super) operators: BTreeMap<Name, OperatorRole>,
+    pub(super) rules: ApprovalRules,
 }
 
 pub(super) struct Partition {
@@ -52,17 +57,28 @@ impl Present {
     /// A group that has only these partitions, which are empty.
     pub fn new(status: GroupStatus, settings: GroupSettings, rows: Vec<PartitionRow>) -> Self {
         let empty = |row: PartitionRow| (row.name.clone(), Partition { row, contents: Contents::default() });
-        let (partitions, (clients, details, quotas)) =
-            (rows.into_iter().map(empty).collect(), Default::default());
+        let mut grants = BTreeMap::<_, Vec<_>>::new();
+        for row in &rows {
+            let oldest = BTreeSet::from_iter(&row.oldest_grant_of);
+            for (who, role) in &row.grants {
+                let roles = grants.entry(who.clone()).or_default();
+                roles.insert(if oldest.contains(who) { 0 } else { roles.len() }, (row.name.clone(), *role));
+            }
+        }
+        let partitions = rows.into_iter().map(empty).collect();
+        let (clients, records, quotas, retired, operators, rules) = Default::default();
         Self {
             status,
             settings,
             partitions,
             clients,
-            details,
+            records,
+            grants,
             quotas,
             is_locked: false,
-            retired: Retired::default(),
+            retired,
+            operators,
+            rules,
         }
     }
 
@@ -77,8 +93,8 @@ impl Present {
         let clients = client.request(typed::clients()).await?;
         let mut present = Self {
             clients: clients.into_iter().map(|row| (row.name.clone(), row)).collect(),
-            details: client.request(typed::client_details()).await?,
-            quotas,
+            records: records(&client, &status).await?,
+            quotas: by_client(quotas),
             is_locked: group.locks(&[]).await?.is_some(),
             ..Self::new(status, group.settings().await?, client.request(typed::partitions()).await?)
         };
@@ -97,6 +113,14 @@ impl Present {
         }
         // This comes last, so that it has every key and client that has left before it was looked for.
         if file.is_some() {
+            present.operators = client
+                .request_if_allowed(&present.status, typed::operator_roles())
+                .await?
+                .unwrap_or_default();
+            present.rules = client
+                .request_if_allowed(&present.status, typed::approval_rules())
+                .await?
+                .unwrap_or_default();
             present.retired =
                 client.request_if_allowed(&present.status, typed::retired()).await?.unwrap_or_default();
         }
@@ -105,27 +129,36 @@ impl Present {
 
     /// The applications, and the users of sockets that have grants, quotas or objects.
     pub(super) fn principals(&self) -> BTreeSet<Principal> {
-        let granted = self.partitions.values().flat_map(|it| &it.row.grants).map(|(who, _)| who);
-        let limited = self.quotas.iter().filter_map(|row| Some(&row.client.as_ref()?.0));
-        let users = granted.chain(limited).filter(|who| who.0.starts_with("uid:")).cloned();
+        let known = self.grants.keys().chain(self.quotas.keys().flatten());
+        let users = known.filter(|who| who.0.starts_with("uid:")).cloned();
         users.chain(self.clients.keys().map(Principal::of_application)).collect()
     }
 
     /// A client's roles, its oldest grant first.
     pub(super) fn grants_of(&self, who: &Principal) -> Vec<(Name, ClientRole)> {
-        let mut grants = Vec::new();
-        for Partition { row, .. } in self.partitions.values() {
-            if let Some((_, role)) = row.grants.iter().find(|(granted, _)| granted == who) {
-                let position = if row.oldest_grant_of.contains(who) { 0 } else { grants.len() };
-                grants.insert(position, (row.name.clone(), *role));
-            }
-        }
-        grants
+        self.grants.get(who).cloned().unwrap_or_default()
+    }
+
+    /// True if an approval rule holds for a partition.
+    pub(super) fn is_guarded(&self, partition: &Name) -> bool {
+        [RuleScope::Group, RuleScope::Partition(partition.clone())]
+            .iter()
+            .any(|it| self.rules.active.contains_key(it))
+    }
+
+    /// True if a client owns objects.
+    pub(super) fn owns_objects(&self, who: &Principal) -> bool {
+        let own = self.quotas.get(&Some(who.clone())).and_then(|row| row.client.as_ref());
+        own.is_some_and(|(_, usage)| usage.objects > 0)
     }
 
     /// The quota that applies to a client, or the default.
     pub(super) fn quota(&self, who: Option<&Principal>, resource: Resource) -> u64 {
-        let quota = quotas_of(&self.quotas, who).and_then(|row| row.quotas.get(&resource));
+        let quota = self
+            .quotas
+            .get(&who.cloned())
+            .or_else(|| self.quotas.get(&None))
+            .and_then(|row| row.quotas.get(&resource));
         quota.copied().unwrap_or(resource.initial_quota())
     }
 
@@ -137,10 +170,21 @@ impl Present {
         all.filter(|(resource, quota)| *quota != inherited(*resource)).collect()
     }
 
-    /// True for the client that `setup` has added for the machine of a present member.
+    /// True for a client of a member's machine. A group without such records gets them from the names when it is upgraded.
     pub(super) fn is_machine_client(&self, name: &Name) -> bool {
-        self.settings.members.values().any(|member| machine_client::owner(name, &member.name).is_some())
+        match self.status.supports(Feature::ClientOrigins) {
+            true => self.records.get(name).is_some_and(|record| record.origin.machine.is_some()),
+            false => self
+                .settings
+                .members
+                .iter()
+                .any(|(id, it)| machine_client::owner(name, &it.name) == Some(*id)),
+        }
     }
+}
+
+pub(super) fn by_client(rows: Vec<QuotaRow>) -> BTreeMap<Option<Principal>, QuotaRow> {
+    rows.into_iter().map(|row| (row.client.as_ref().map(|(who, _)| who.clone()), row)).collect()
 }
 
 impl Contents {
@@ -168,17 +212,7 @@ impl Contents {
         let pinned = table.keys.iter().filter(|(_, key)| key.fingerprint.is_some());
         let rows = pinned.flat_map(|(label, _)| self.with(A::LABEL, label.as_bytes()));
         let ids = rows.filter(|row| row.class.is_resident()).map(|row| row.object).collect();
-        self.read_fingerprints(objects, ids).await?;
-        // The key may well be the right one, so this is no fault of the file.
-        for (object, fingerprint) in &self.fingerprints {
-            if let Err(why @ (NoFingerprint::Token(_) | NoFingerprint::Gone | NoFingerprint::OlderGroup)) =
-                fingerprint.value()
-            {
-                let what = format!("the fingerprint of object {object} cannot be compared, because {why}");
-                return Err(CommandError::new(Exit::TryAgain, what, "see 'keyraft status', and try again"));
-            }
-        }
-        Ok(())
+        self.read_fingerprints(objects, ids).await
     }
 
     async fn read_fingerprints(&mut self, objects: &Objects<'_>, ids: Vec<ObjectId>) -> Result<()> {

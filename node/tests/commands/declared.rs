@@ -34,9 +34,8 @@ fn file_is_applied_once_and_its_export_builds_an_equal_group() {
     let (before, dry_run) = (export(&member), member.run("--json apply f.toml --prune --dry-run", b""));
     let planned: Value = serde_json::from_slice(&dry_run.stdout).expect("is JSON");
     assert_eq!((dry_run.status.code(), &planned["differs"]), (Some(15), &json!(true)));
-    member.expect_error("apply f.toml", 2, "line 32: clients.db: a new client needs a TLS key");
-    fs::write(member.path("g.toml"), SAMPLE.replace("group-pin", "no-pin")).expect("writes");
-    member.expect_error("apply g.toml --out out", 3, "g.toml, line 18");
+    fs::write(member.path("g.toml"), SAMPLE.replace('"', "'").replace("'user'", "'usr'")).expect("writes");
+    member.expect_error("apply g.toml --out out", 2, "g.toml, line 29");
     assert_eq!(export(&member), before);
 
     assert_eq!(member.json("apply f.toml --prune --out out")["changes"], planned["changes"]);
@@ -88,8 +87,9 @@ fn no_file_replaces_or_loses_a_key() {
     connect(&member, "out/web", "9012-group").generate(KeySpec::aes(128).label("own")).expect("creates");
     for line in [
         "key delete mac --partition tls",
-        "client add a-m1 --out own --host-config shop",
-        "client add gone-m7 --out former",
+        "client add own --out own --host-config shop",
+        "client set own --machine a",
+        "client add a-m1 --out named",
         "host-config create unused",
         "partition create bin --keep-deleted 1d",
         "key create aes:128 --label kept --partition bin",
@@ -105,8 +105,9 @@ fn no_file_replaces_or_loses_a_key() {
         ("web = { type = 'ec:p256', protected = false }", "key unprotect"),
         ("mac.type = 'hmac-sha256'", "key restore"),
     ] {
-        declare(&member, &format!("[partitions.new]\n[partitions.tls.keys]\n{key}"));
-        member.expect_error("apply f.toml --prune", 4, why);
+        declare(&member, &format!("[partitions.tls.keys]\n{key}"));
+        member.expect_error("apply f.toml", 4, why);
+        member.expect_error("apply f.toml --prune --dry-run", 4, why);
     }
     member.expect_error("apply - --prune", 2, "declares nothing");
     declare(&member, "[partitions.default]");
@@ -118,9 +119,10 @@ fn no_file_replaces_or_loses_a_key() {
     let names = |table: &str| json!(Vec::from_iter(left[table].as_object().expect(table).keys()));
     assert_eq!(names("partitions"), json!(["bin", "default", "tls"]));
     assert_eq!(names("host_configs"), json!(["shop"]));
-    assert_eq!(names("clients"), json!(["gone-m7", "uid:33", "web"]));
+    assert_eq!(names("clients"), json!(["uid:33", "web"]));
+    member.expect_error("client show a-m1", 5, "no client");
     assert_eq!(member.json("client show web")["grants"], json!({}));
-    assert_eq!(member.json("client show a-m1")["grants"], json!({"default": "officer"}));
+    assert_eq!(member.json("client show own")["grants"], json!({"default": "officer"}));
     assert_eq!(member.json("key list --partition tls"), keys);
 
     declare(&member, "partitions.tls.keys.own = { type = 'aes:128', protected = true }");
@@ -287,4 +289,233 @@ fn revoked_tls_key_returns_only_if_the_file_names_it_and_only_once() {
     member.json("client add web --out web");
     declare(&member, &format!("{file}replaces = {}", member.json("client show web")["key"]));
     member.expect_error("apply f.toml", 4, "this TLS key was revoked");
+}
+
+/// The exit code, and the only JSON document on standard output.
+fn report(member: &Member, line: &str) -> (Option<i32>, Value) {
+    let output = member.run(&format!("--json {line}"), b"");
+    (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}")))
+}
+
+fn changes(report: &Value) -> Vec<String> {
+    let text = |change: &Value| ["action", "kind", "name"].map(|it| change[it].as_str().expect(it)).join(" ");
+    report["changes"].as_array().expect("is a list").iter().map(text).collect()
+}
+
+fn new_request() -> String {
+    let key = rcgen::KeyPair::generate().expect("generates");
+    to_pem(
+        "CERTIFICATE REQUEST",
+        rcgen::CertificateParams::default().serialize_request(&key).expect("signs").der(),
+    )
+}
+
+fn run_all(member: &Member, lines: &str) {
+    lines.split("; ").for_each(|line| drop(member.json(line)));
+}
+
+#[test]
+fn client_whose_key_a_limited_operator_may_have_gets_no_further_partition() {
+    let member = member_with("");
+    let csr = new_request();
+    fs::write(member.path("own.csr"), &csr).expect("writes");
+    run_all(
+        &member,
+        "partition create shop; partition create pay; operator add team --partition shop --out team; \
+         --operator team client add added --partition shop --out 1; client add taken --partition shop --out 2; \
+         --operator team client add taken --replace --out 3; --operator team client add renewed --partition shop --out 4; \
+         --operator team client renew renewed --csr own.csr --out 5; client add honest --partition shop --out 6; \
+         operator remove team",
+    );
+    assert_eq!(member.json("client show added")["added_by"], "operator:team");
+    let file = |more: [&str; 3]| {
+        let table = |name, more| {
+            format!("[clients.{name}]\ngrants = [{{ partition = 'pay', role = 'user' }}]\n{more}\n")
+        };
+        let renewed = format!("csr = '''{csr}'''\n{}", more[2]);
+        let tables = [("added", more[0]), ("taken", more[1]), ("renewed", &renewed), ("honest", "")];
+        format!(
+            "[partitions.shop]\n[partitions.pay]\n{}",
+            String::from_iter(tables.map(|(name, more)| table(name, more)))
+        )
+    };
+    let is_granted = |name| member.json(&format!("client show {name}"))["grants"] == json!({"pay": "user"});
+    declare(&member, &file([""; 3]));
+    for _ in 0..2 {
+        member.expect_error("apply f.toml --prune --out out", 4, "operator:team of other partitions");
+        assert_eq!(["added", "taken", "renewed", "honest"].map(is_granted), [false, false, false, true]);
+    }
+    let key_of = |name| format!("tls_key = {}", member.json(&format!("client show {name}"))["key"]);
+    declare(&member, &file([&key_of("added"), &key_of("added"), "overlap = '0s'"]));
+    member.expect_error("apply f.toml --prune", 4, "clients.taken.tls_key");
+    assert_eq!(["added", "taken", "renewed"].map(is_granted), [true, false, true]);
+    assert_eq!(member.json("client show renewed")["overlap_ends"], Value::Null);
+}
+
+#[test]
+fn revocations_come_first_and_all_requests_are_opened_together() {
+    let grants = |partitions: &[&str]| {
+        let tables = partitions.iter().map(|it| format!("{{ partition = '{it}', role = 'user' }},"));
+        format!("login = 'certificate'\ngrants = [{}]\n", String::from_iter(tables))
+    };
+    let member = member_with(&format!(
+        "[partitions.ca]\n[partitions.dns]\n[partitions.web]\n[clients.app]\n{}[clients.ocsp]\n{}[clients.old]\n{}\
+         [clients.'uid:7']\ngrants = [{{ partition = 'ca', role = 'user' }}]",
+        grants(&["web"]),
+        grants(&["ca", "dns", "web"]),
+        grants(&["ca"]),
+    ));
+    run_all(
+        &member,
+        "partition create ca; partition create dns; partition create web; client add leaked --partition web --out 1; \
+         client add old --partition web --out 2; operator add ann --out ann; operator add bob --out bob; \
+         approval set --required 1 --approvers ann,bob --partition ca",
+    );
+    let rule = "approval set --required 1 --approvers ann,bob --partition dns";
+    let approve = |id: &Value| member.json(&format!("--operator ann approval approve {id}"));
+    approve(&report(&member, rule).1["request"]);
+    member.json(rule);
+
+    let line = "apply f.toml --prune --out out";
+    let (code, first) = report(&member, line);
+    let made = [
+        "remove grant old",
+        "remove grant uid:7",
+        "remove client leaked",
+        "create client app",
+        "change client old",
+    ];
+    assert_eq!((code, changes(&first)), (Some(16), made.map(String::from).into()));
+    let remaining = first["remaining"].as_array().expect("is a list");
+    let waiting =
+        Vec::from_iter(remaining.iter().map(|it| (it["change"]["name"].clone(), it["request"].is_u64())));
+    let expected = [("ocsp", true), ("ocsp", true), ("ocsp", false), ("old", true), ("uid:7", true)];
+    assert_eq!(waiting, expected.map(|(name, has_request)| (json!(name), has_request)));
+    // A grant that is approved before its client waits for it.
+    approve(&remaining[1]["request"]);
+    member.expect_error(line, 16, "also remains: create grant ocsp: user of dns");
+    [0, 3, 4].into_iter().for_each(|at| drop(approve(&remaining[at]["request"])));
+    assert_eq!(member.json(line)["remaining"], json!([]));
+    assert_eq!(
+        member.json("client show ocsp")["grants"],
+        json!({"ca": "user", "dns": "user", "web": "user"})
+    );
+    assert_eq!(member.json("approval list")["requests"], json!([]));
+}
+
+#[test]
+fn failures_stop_only_the_changes_that_depend_on_them() {
+    let member = member_with(
+        "[partitions.a]\ninitial_pin_file = 'none'\nkeys.twice.type = 'aes:128'\nkeys.new.type = 'aes:128'\n\
+         [partitions.b]\nquotas.bytes = 10\nkeys.k = { type = 'aes:128', audit_uses = true }\n\
+         [partitions.c]\nkeys.k.type = 'aes:128'\n\
+         [clients.web]\ngrants = [{ partition = 'a', role = 'user' }, { partition = 'c', role = 'user' }]",
+    );
+    run_all(
+        &member,
+        "partition create a; client add leaked --out leaked; key create aes:128 --label twice --partition a; \
+         key create aes:128 --label twice --partition a --allow-duplicate",
+    );
+    let (code, run) = report(&member, "apply f.toml --prune");
+    let made = [
+        "remove client leaked",
+        "create key a/new",
+        "create partition b",
+        "create partition c",
+        "create key c/k",
+    ];
+    assert_eq!((code, changes(&run)), (Some(4), made.map(String::from).into()));
+    let reasons = [
+        "line 3: partitions.a.keys.twice: several keys",
+        "line 2: partitions.a.initial_pin_file",
+        "cannot create key b/k",
+        "waits for an earlier change",
+        "line 10: clients.web: a new client needs a TLS key",
+        "waits for an earlier change",
+    ];
+    assert_eq!(run["remaining"].as_array().map(Vec::len), Some(reasons.len()), "{run}");
+    let error = String::from_utf8(member.run("apply f.toml --prune", b"").stderr).expect("is text");
+    for (at, reason) in reasons.into_iter().enumerate() {
+        assert!(
+            run["remaining"][at]["reason"].to_string().contains(reason) && error.contains(reason),
+            "{run}\n{error}"
+        );
+    }
+}
+
+#[test]
+fn file_ends_a_replaced_tls_key_at_once() {
+    let member = member_with("");
+    run_all(&member, "key create aes:128 --label k; client add now --out now; client add later --out later");
+    let table = |name| {
+        let key = member.json(&format!("client show {name}"))["key"].take();
+        let grants = "grants = [{ partition = 'default', role = 'officer' }]";
+        format!(
+            "[clients.{name}]\nlogin = 'certificate'\n{grants}\nreplaces = {key}\ncsr = '''{}'''\n",
+            new_request()
+        )
+    };
+    let works = |folder: &str| {
+        let options =
+            ConnectOptions::from_file(member.path(folder).join("client.toml")).expect("is complete");
+        Group::connect_with(options.timeout(Duration::from_secs(3))).and_then(|group| group.find("k")).is_ok()
+    };
+    let file = format!("{}overlap = '0s'\n{}", table("now"), table("later"));
+    declare(&member, &file);
+    member.json("apply f.toml");
+    assert_eq!(["now", "later"].map(works), [false, true]);
+    declare(&member, &format!("{file}overlap = '0s'"));
+    assert_eq!(changes(&member.json("apply f.toml")), ["change client later"]);
+    assert!(!works("later") && member.json("apply f.toml")["differs"] == false);
+}
+
+#[test]
+fn group_takes_and_lists_more_clients_than_one_answer_has() {
+    let grants = "login = 'certificate'\ngrants = [{ partition = 'default', role = 'user' }]";
+    let table = |number| format!("[clients.c{number}]\n{grants}\ncsr = '''{}'''\n", new_request());
+    let member = member_with(&String::from_iter((0..1030).map(table)));
+    member.json("apply f.toml");
+    let listed = member.json("client list")["clients"].take();
+    let is_complete = |client: &&Value| client["added_by"].is_string() && client["expires"].is_string();
+    assert_eq!(listed.as_array().expect("is a list").iter().filter(is_complete).count(), 1030);
+    let status = String::from_utf8(member.run("status", b"").stdout).expect("is text");
+    assert!(status.lines().count() < 100 && status.contains("1010 certificates of clients"), "{status}");
+}
+
+#[test]
+fn toml_files_are_decoded_alike_and_refused_beyond_their_limits() {
+    let member = member_with("[partitions.default]\nkeep_deleted = '7d'\n");
+    member.json("client add web --out web");
+    let read_client_file = || ConnectOptions::from_file(member.path("web/client.toml")).map(drop);
+    let error_of = |file| match file {
+        "web/client.toml" => read_client_file().err().map(|error| error.to_string()),
+        _ => Some(member.run("apply f.toml", b""))
+            .filter(|output| !output.status.success())
+            .map(|output| String::from_utf8_lossy(&output.stderr).into_owned()),
+    };
+    for file in ["f.toml", "keyraft.toml", "web/client.toml"] {
+        let text = fs::read_to_string(member.path(file)).expect("reads");
+        let utf16 = format!("\u{feff}{}", text.replace('\n', "\r\n"))
+            .encode_utf16()
+            .flat_map(u16::to_be_bytes)
+            .collect();
+        let faulty: [(Vec<u8>, &str); 4] = [
+            ([b"\n# B\xfcro\n", text.as_bytes()].concat(), "line 2 is not valid UTF-8"),
+            (format!("\na =\u{a0}'b'\n{text}").into(), "U+00A0"),
+            (
+                format!("a = [{}]", "{b=1},".repeat(170_000))
+                    .repeat(if file == "f.toml" { 2 } else { 1 })
+                    .into(),
+                "limit",
+            ),
+            (format!("{text}#{}", " ".repeat(16 << 20)).into(), "longer than"),
+        ];
+        for (bytes, why) in faulty {
+            fs::write(member.path(file), bytes).expect("writes");
+            let error = error_of(file).expect(why);
+            assert!(error.contains(why), "{file}: {error}");
+        }
+        fs::write::<_, Vec<u8>>(member.path(file), utf16).expect("writes");
+        assert_eq!(error_of(file), None, "{file}");
+    }
 }

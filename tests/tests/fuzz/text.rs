@@ -40,11 +40,11 @@ fn declared_state() {
     let sample = include_str!("../../../node/tests/commands/declared.toml").replace("[\"a\"]", "['a:1']");
     // This group has neither members nor partitions.
     let sample = sample.replace("\"default\"", "'empty'");
-    plan(&Source::new("f", sample.as_bytes()).parse().expect("is TOML"), &group, &Context::default())
-        .expect("fits");
+    let source = Source::read("f", sample.as_bytes()).expect("is text");
+    plan(&source.parse().expect("is TOML"), &group, &Context::default()).expect("fits");
     fuzz(vec![sample.into()], |bytes| {
-        let source = Source::new("f", bytes);
-        let compare = |file| plan(&file, &group, &Context::default()).map_err(|fault| source.locate(fault));
+        let Ok(source) = Source::read("f", bytes) else { return false };
+        let compare = |file| plan(&file, &group, &Context::default()).map_err(source.locator());
         let result = source.parse().and_then(compare);
         result.inspect_err(|error| assert!(error.message.starts_with("f, line "), "{error}")).is_ok()
     });

@@ -1,52 +1,44 @@
 //! Applications, the users of sockets, and their grants.
 
-use super::{Planned, Planner, Request, Verb, check_count, quotas};
+use super::keys::parse_fingerprint;
+use super::tls_keys::{OwnKey, parse_certificate, parse_request};
+use super::{Planned, Planner, Request, Verb, quotas};
 use crate::cli::global::default_partition;
-use crate::command::client::enrollment::DEFAULT_DAYS;
-use crate::command::client::{files, parse_login};
+use crate::command::client::{parse_login, parse_overlap};
 use crate::command::prelude::*;
 use crate::declared::file::{ClientTable, GrantTable, KeyPath};
-use keyraft::operations::clients::quotas_of;
-use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::machine_client::has_machine_name;
 use keyraft_core::domain::{
-    CertificateUse, ClientChange, ClientRole, Fingerprint, KeyDefaults, LoginMethod, ManagementChange,
-    NewClient, PartitionChange, Principal, Resource, Revoked,
+    ClientChange, ClientRole, Feature, Fingerprint, KeyDefaults, LoginMethod, ManagementChange, NewClient,
+    PartitionChange, Principal, Resource,
 };
-use keyraft_core::key_encoding::PublicKey;
-use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
-use keyraft_protocol::{CertificateSource, ClientRow, Enrollment, EnrollmentPurpose};
+use keyraft_protocol::{ClientRow, EnrollmentPurpose};
 
-/// For how long a client's replaced TLS key works, as with `client renew`.
-const OVERLAP_DAYS: u32 = 30;
-
-type Grants = Vec<(Name, ClientRole)>;
+pub(super) type Grants = Vec<(Name, ClientRole)>;
 
 /// The table of an application, with its values read.
-struct Application<'a> {
-    at: &'a KeyPath,
-    name: Name,
-    table: &'a ClientTable,
+pub(super) struct Application<'a> {
+    pub at: &'a KeyPath,
+    pub name: Name,
+    pub table: &'a ClientTable,
     login: Option<LoginMethod>,
     keys: Option<KeyDefaults>,
-    own_key: Option<OwnKey>,
-}
-
-/// A `csr` or a `certificate`.
-struct OwnKey {
-    tls: Fingerprint,
-    source: CertificateSource,
-    expires: Option<UnixMillis>,
+    pub own_key: Option<OwnKey>,
+    /// In hexadecimal.
+    pub tls_key: Option<String>,
+    /// In seconds.
+    pub overlap: Option<u32>,
 }
 
 impl Planner<'_> {
     pub(super) fn put_clients(&mut self) -> Planned {
         let (file, group) = (self.file, self.group);
         let names = file.clients.keys().filter_map(|name| name.parse::<Name>().ok());
-        check_count("clients", names.chain(group.clients.keys().cloned()), limits::APPLICATIONS_MAX)?;
-        check_count("clients", file.clients.keys(), limits::QUOTA_CLIENTS_MAX)?;
+        let staying = Vec::from_iter(group.clients.keys().filter(|name| !self.is_pruned(name)).cloned());
+        let has_room = self.has_room("clients", names.chain(staying), limits::APPLICATIONS_MAX);
         let mut holders = BTreeMap::from_iter(group.clients.values().map(|row| (row.tls, row.name.clone())));
-        for (name, details) in &group.details {
-            holders.extend(details.overlaps.keys().map(|tls| (*tls, name.clone())));
+        for (name, record) in &group.records {
+            holders.extend(record.old_keys.iter().map(|tls| (*tls, name.clone())));
         }
         for (name, table) in &file.clients {
             let at = KeyPath::of("clients").join(name);
@@ -55,22 +47,28 @@ impl Planner<'_> {
             let who =
                 who.ok_or_else(|| at.invalid("use 1 to 64 characters of a-z, 0-9 and '-', or uid:N"))?;
             let grants = self.parse_grants(&at, table.grants.as_deref().unwrap_or_default())?;
-            let held = group.grants_of(&who);
+            let quotas = quotas::parse(&at.join("quotas"), &table.quotas, &Resource::ALL)?;
             if let Some(name) = who.application() {
-                let client = self.parse_application(&at, name, table, &mut holders)?;
-                if let Some(row) = group.clients.get(&client.name) {
-                    self.update_application(&client, row, held.first());
-                    self.set_grants(&who, held, &grants);
-                    self.widen_access(&client, row)?;
-                } else {
-                    let first = self.add_application(client, grants.first())?;
-                    self.set_grants(&who, vec![first], &grants);
+                let client = self.parse_application(&at, name, table)?;
+                let row = group.clients.get(&client.name);
+                row.into_iter().for_each(|row| self.restrict_application(&client, row, &grants));
+                let is_planned = (row.is_some() || has_room)
+                    && self.attempt(|planner| {
+                        check_own_key(&client, &mut holders)?;
+                        match row {
+                            Some(row) => planner.extend_application(&client, row, &grants),
+                            None => planner.add_application(&client, &grants),
+                        }
+                    })?;
+                if row.is_none() && !is_planned {
+                    continue;
                 }
             } else {
                 check_socket_user(&at, table)?;
-                self.set_grants(&who, held, &grants);
+                self.end_grants(&who, &grants);
+                self.give_grants(&who, &group.grants_of(&who), &grants);
             }
-            self.set_client_quotas(&who, quotas::parse(&at.join("quotas"), &table.quotas, &Resource::ALL)?)?;
+            self.set_client_quotas(&who, quotas)?;
         }
         Ok(())
     }
@@ -106,7 +104,6 @@ impl Planner<'_> {
         at: &'a KeyPath,
         name: Name,
         table: &'a ClientTable,
-        holders: &mut BTreeMap<Fingerprint, Name>,
     ) -> Planned<Application<'a>> {
         if let Some(config) = &table.host_config {
             let is_declared = self.file.host_configs.contains_key(config);
@@ -118,39 +115,37 @@ impl Planner<'_> {
                 exists,
             )?;
         }
-        if table.csr.is_some() && table.certificate.is_some() {
-            return Err(at.invalid("a client has a csr or a certificate: remove one of them"));
+        if [&table.csr, &table.certificate, &table.tls_key].into_iter().flatten().count() > 1 {
+            return Err(
+                at.invalid("a client has only one of csr, certificate and tls_key: remove the others")
+            );
         }
         let own_key = at.parse("csr", &table.csr, parse_request)?;
         let own_key = own_key.or(at.parse("certificate", &table.certificate, parse_certificate)?);
-        let holder = own_key.as_ref().and_then(|key| holders.insert(key.tls, name.clone()));
-        if let Some(other) = holder.filter(|holder| *holder != name) {
-            return Err(
-                at.refused(format!("the client {other} has this TLS key"), "give each client its own key")
-            );
-        }
         let (login, keys) = (
             at.parse("login", &table.login, parse_login)?,
             at.parse("keys", &table.keys, values::parse_keys)?,
         );
-        Ok(Application { at, name, table, login, keys, own_key })
+        let tls_key = at.parse("tls_key", &table.tls_key, parse_fingerprint)?;
+        let overlap = at.parse("overlap", &table.overlap, parse_overlap)?;
+        Ok(Application { at, name, table, login, keys, own_key, tls_key, overlap })
     }
 
-    /// Returns the grant with which it is added.
-    fn add_application(
-        &mut self,
-        client: Application<'_>,
-        first: Option<&(Name, ClientRole)>,
-    ) -> Planned<(Name, ClientRole)> {
-        let Application { at, name, table, .. } = &client;
-        if has_machine_name(name) {
+    fn add_application(&mut self, client: &Application<'_>, grants: &Grants) -> Planned {
+        let Application { at, name, table, .. } = client;
+        let has_origins = self.group.status.supports(Feature::ClientOrigins);
+        if has_machine_name(name) && !has_origins {
             let why =
-                "such names belong to the clients of the members' machines, which --prune never removes";
+                "until all members are upgraded, such names belong to the clients of the members' machines";
             return Err(at.refused(why, "use a name that does not end in a member's id"));
+        }
+        if client.tls_key.is_some() {
+            let why = "the group lacks this client, which the file names by its TLS key";
+            return Err(at.refused(why, "take it out of the file. For a new client, remove tls_key"));
         }
         let help = "add grants = [{ partition = \"default\", role = \"user\" }]";
         let (partition, role) =
-            first.cloned().ok_or_else(|| at.refused("a new client needs a grant", help))?;
+            grants.first().cloned().ok_or_else(|| at.refused("a new client needs a grant", help))?;
         let login =
             client.login.unwrap_or(if table.kmip { LoginMethod::Certificate } else { LoginMethod::Pin });
         let keys =
@@ -164,9 +159,9 @@ impl Planner<'_> {
             login,
             keys,
         };
-        self.check_not_revoked(&client)?;
+        self.check_not_revoked(client)?;
         let request = match &client.own_key {
-            Some(key) => self.enrollment(&client, key, EnrollmentPurpose::Add(new))?,
+            Some(key) => self.enrollment(client, key, EnrollmentPurpose::Add(new))?,
             None => Request::AddClient { name: name.clone(), new, is_for_kmip: table.kmip },
         };
         self.add(Verb::Create.of("client", name, detail), request);
@@ -177,56 +172,19 @@ impl Planner<'_> {
                 "{name} cannot log in, because {partition} has no PIN: add initial_pin_file, or login = \"certificate\""
             ));
         }
-        Ok((partition, role))
-    }
-
-    /// Refuses a TLS key that was revoked, unless the file names it as the one that it replaces. That works only once,
-    /// because the unchanged file would otherwise undo every later revocation too.
-    fn check_not_revoked(&self, client: &Application<'_>) -> Planned {
-        let Some(OwnKey { tls, .. }) = &client.own_key else { return Ok(()) };
-        let (named, is_new) = (hex(&tls.0), !self.group.clients.contains_key(&client.name));
-        let help = "give the client a new key, or take it out of the file";
-        let help = match self.group.retired.tls_keys.get(tls) {
-            None => return Ok(()),
-            Some(Revoked::Once) if is_new && client.table.replaces.as_ref() == Some(&named) => return Ok(()),
-            Some(Revoked::Once) if is_new => {
-                format!("{help}. To admit the key again, add replaces = \"{named}\"")
-            }
-            Some(_) => {
-                format!("{help}. Only 'keyraft client add' and 'keyraft client renew' admit the key again")
-            }
-        };
-        Err(client.at.refused("this TLS key was revoked", help))
-    }
-
-    fn enrollment(
-        &self,
-        client: &Application<'_>,
-        key: &OwnKey,
-        purpose: EnrollmentPurpose,
-    ) -> Planned<Request> {
-        if key.expires.is_some_and(|end| end <= self.context.now) {
-            return Err(client.at.join("certificate").invalid("it has expired: use a new one"));
+        let (group, who, count) = (self.group, Principal::of_application(name), self.plan.steps.len());
+        self.give_grants(&who, &grants[..1], grants);
+        for (step, (partition, _)) in self.plan.steps[count..].iter_mut().zip(&grants[1..]) {
+            step.is_requested_early = has_origins && group.is_guarded(partition);
         }
-        let is_for_kmip = client.table.kmip || client.table.certificate.is_some();
-        let used_by = if is_for_kmip { CertificateUse::Kmip } else { CertificateUse::Both };
-        Ok(Request::Enroll(Enrollment {
-            name: client.name.clone(),
-            purpose,
-            source: key.source.clone(),
-            used_by,
-        }))
+        Ok(())
     }
 
-    fn update_application(
-        &mut self,
-        client: &Application<'_>,
-        row: &ClientRow,
-        oldest: Option<&(Name, ClientRole)>,
-    ) {
-        let (name, old_keys) = (&row.name, self.group.details.get(&row.name).and_then(|it| it.keys));
-        let change = |detail: String| Verb::Change.of("client", name, detail);
-        if let Some(((partition, role), keys)) = oldest.cloned().zip(old_keys)
+    /// The changes that give nobody more access. They are made whatever else is wrong with the client's table.
+    fn restrict_application(&mut self, client: &Application<'_>, row: &ClientRow, grants: &Grants) {
+        let (name, who) = (&row.name, Principal::of_application(&row.name));
+        let old_keys = self.group.records.get(name).and_then(|it| it.details.keys);
+        if let Some(((partition, role), keys)) = self.group.grants_of(&who).first().cloned().zip(old_keys)
             && client.own_key.is_none()
             && self.context.unfinished.contains(name)
         {
@@ -239,39 +197,44 @@ impl Planner<'_> {
                 keys,
             };
             let request = Request::AddClient { name: name.clone(), new, is_for_kmip: client.table.kmip };
-            self.add(change("complete its folder".into()), request);
+            self.add(Verb::Change.of("client", name, "complete its folder"), request);
         }
+        self.end_old_keys(client);
         self.set_login(client, row, LoginMethod::Pin);
-        if let Some(keys) = client.keys.filter(|keys| Some(*keys) != old_keys) {
-            self.manage(
-                change(format!("keys {keys}")),
-                ManagementChange::Client(name.clone(), ClientChange::SetKeys(keys)),
-            );
-        }
-        self.bind(row, client.table.host_config.clone());
+        self.set_key_defaults(client, KeyDefaults::Protected);
+        self.end_grants(&who, grants);
     }
 
-    /// Comes after the grants, so that neither a new TLS key nor a login without a PIN gets a role that the file ends.
-    fn widen_access(&mut self, client: &Application<'_>, row: &ClientRow) -> Planned {
+    /// A request for a grant shows the client's keys and login, and is void once they change. So these change first, unless
+    /// that needs approval too. Then all requests are opened together, and the grants are executed first.
+    fn extend_application(&mut self, client: &Application<'_>, row: &ClientRow, grants: &Grants) -> Planned {
+        let (group, who) = (self.group, Principal::of_application(&row.name));
+        let (held, start) = (group.grants_of(&who), self.plan.steps.len());
+        self.renew(client, row)?;
         self.set_login(client, row, LoginMethod::Certificate);
-        let Some(key) = &client.own_key else { return Ok(()) };
-        // An outdated file cannot name the present key, so it cannot bring back one that was revoked.
-        let present = hex(&row.tls.0);
-        if key.tls != row.tls && client.table.replaces.as_ref() != Some(&present) {
-            let help = format!(
-                "take an outdated csr or certificate out of the file. For a new one, add replaces = \"{present}\""
-            );
-            return Err(client.at.refused("the group has another TLS key for this client", help));
+        let credentials = self.plan.steps.len() - start;
+        self.check_holders(client, row, grants)?;
+        self.give_grants(&who, &held, grants);
+        let stays = |partition: &Name| !self.context.prune || role_in(grants, partition).is_some();
+        if held.iter().any(|(partition, _)| stays(partition) && group.is_guarded(partition)) {
+            self.plan.steps[start..].rotate_left(credentials);
+        } else {
+            self.plan.steps[start..start + credentials]
+                .iter_mut()
+                .for_each(|step| step.precedes_grants = true);
         }
-        if key.tls != row.tls {
-            self.check_not_revoked(client)?;
-        }
-        if key.tls != row.tls || key.expires > self.group.details.get(&row.name).and_then(|it| it.expires()) {
-            let purpose = EnrollmentPurpose::Renew { overlap_seconds: OVERLAP_DAYS * 86_400 };
-            let detail = format!("new certificate, earlier TLS keys end within {OVERLAP_DAYS} days");
-            self.add(Verb::Change.of("client", &row.name, detail), self.enrollment(client, key, purpose)?);
-        }
+        self.set_key_defaults(client, KeyDefaults::Readable);
+        self.bind(row, client.table.host_config.clone());
         Ok(())
+    }
+
+    /// Changes to these defaults if the file asks for them.
+    fn set_key_defaults(&mut self, client: &Application<'_>, keys: KeyDefaults) {
+        let present = self.group.records.get(&client.name).and_then(|it| it.details.keys);
+        if client.keys == Some(keys) && present != Some(keys) {
+            let change = Verb::Change.of("client", &client.name, format!("keys {keys}"));
+            self.manage(change, ManagementChange::Client(client.name.clone(), ClientChange::SetKeys(keys)));
+        }
     }
 
     /// Changes to this method if the file asks for it.
@@ -294,15 +257,28 @@ impl Planner<'_> {
         self.manage(change, ManagementChange::BindClient { client: row.name.clone(), host_config });
     }
 
-    fn set_grants(&mut self, who: &Principal, mut held: Grants, declared: &[(Name, ClientRole)]) {
-        let name = short_name(who);
+    /// The new grants, and the roles that rise.
+    fn give_grants(&mut self, who: &Principal, held: &[(Name, ClientRole)], declared: &[(Name, ClientRole)]) {
         for (partition, role) in declared {
-            let change = match role_in(&held, partition) {
-                Some(old) if old == *role => continue,
-                Some(old) => Verb::Change.of("grant", name, format!("{old} -> {role} of {partition}")),
-                None => Verb::Create.of("grant", name, format!("{role} of {partition}")),
+            let change = match role_in(held, partition) {
+                Some(old) if old >= *role => continue,
+                Some(old) => {
+                    Verb::Change.of("grant", short_name(who), format!("{old} -> {role} of {partition}"))
+                }
+                None => Verb::Create.of("grant", short_name(who), format!("{role} of {partition}")),
             };
             self.change_partition(change, partition, PartitionChange::Grant(who.clone(), *role));
+        }
+    }
+
+    /// The grants that end, and the roles that fall.
+    fn end_grants(&mut self, who: &Principal, declared: &[(Name, ClientRole)]) {
+        let (name, mut held) = (short_name(who), self.group.grants_of(who));
+        for (partition, old) in &held {
+            if let Some(role) = role_in(declared, partition).filter(|role| role < old) {
+                let change = Verb::Change.of("grant", name, format!("{old} -> {role} of {partition}"));
+                self.change_partition(change, partition, PartitionChange::Grant(who.clone(), role));
+            }
         }
         // The group does not list the role in `default` with which each user of sockets begins. Only declared grants end it.
         match who.application() {
@@ -324,10 +300,19 @@ impl Planner<'_> {
         }
     }
 
-    /// True for an undeclared client with a name such as `setup` gives. After a restore, the applications of a machine
-    /// still use the client of its former member.
+    /// True for an undeclared client of a member's machine. An earlier release has recorded nothing about its clients, so
+    /// one with a name such as `setup` gives may be that of a machine which has had another member.
     pub(super) fn is_left_alone(&self, name: &Name) -> bool {
-        has_machine_name(name) && !self.file.clients.contains_key(&name.to_string())
+        let is_unrecorded = self.group.records.get(name).is_none_or(|it| it.origin.added_by.is_none());
+        (self.group.is_machine_client(name) || is_unrecorded && has_machine_name(name))
+            && !self.file.clients.contains_key(&name.to_string())
+    }
+
+    fn is_pruned(&self, name: &Name) -> bool {
+        self.context.prune
+            && !self.file.clients.contains_key(&name.to_string())
+            && !self.is_left_alone(name)
+            && !self.group.owns_objects(&Principal::of_application(name))
     }
 
     pub(super) fn prune_clients(&mut self) -> Planned {
@@ -339,15 +324,13 @@ impl Planner<'_> {
                     (format!("the client {name}"), format!("'keyraft client remove {name}' removes it"));
                 if self.is_left_alone(name) {
                     if !group.is_machine_client(name) {
-                        self.keep(
-                            what,
-                            format!("it may belong to the machine of a former member. {command}"),
-                        );
+                        let why = "an earlier release has added it, perhaps for a member's machine";
+                        let record = format!("'keyraft client set {name} --machine MEMBER' records that");
+                        self.keep(what, format!("{why}. {record}, and {command}"));
                     }
                     continue;
                 }
-                let usage = quotas_of(&group.quotas, Some(who)).and_then(|row| row.client.as_ref());
-                if usage.is_none_or(|(_, usage)| usage.objects == 0) {
+                if !group.owns_objects(who) {
                     self.add(Verb::Remove.of("client", name, ""), Request::RemoveClient(name.clone()));
                     continue;
                 }
@@ -355,10 +338,19 @@ impl Planner<'_> {
                 self.keep(what, format!("it owns objects, so it only loses its grants. {command}"));
                 self.bind(row, None);
             }
-            self.set_grants(who, group.grants_of(who), &[]);
+            self.end_grants(who, &[]);
             self.set_client_quotas(who, BTreeMap::new())?;
         }
         Ok(())
+    }
+}
+
+fn check_own_key(client: &Application<'_>, holders: &mut BTreeMap<Fingerprint, Name>) -> Planned {
+    match client.own_key.as_ref().map(|key| holders.entry(key.tls).or_insert_with(|| client.name.clone())) {
+        Some(other) if *other != client.name => Err(client
+            .at
+            .refused(format!("the client {other} has this TLS key"), "give each client its own key")),
+        _ => Ok(()),
     }
 }
 
@@ -367,18 +359,20 @@ pub(in crate::declared) fn short_name(who: &Principal) -> &str {
     who.application_name().unwrap_or(&who.0)
 }
 
-fn has_machine_name(name: &Name) -> bool {
-    let name = name.to_string();
-    let id = name.rsplit('-').next().and_then(|last| last.strip_prefix('m'));
-    id.is_some_and(|id| id.parse::<u64>().is_ok())
-}
-
-fn role_in(grants: &[(Name, ClientRole)], partition: &Name) -> Option<ClientRole> {
+pub(super) fn role_in(grants: &[(Name, ClientRole)], partition: &Name) -> Option<ClientRole> {
     grants.iter().find(|(name, _)| name == partition).map(|(_, role)| *role)
 }
 
 fn check_socket_user(at: &KeyPath, table: &ClientTable) -> Planned {
-    let texts = [&table.csr, &table.certificate, &table.replaces, &table.login, &table.keys];
+    let texts = [
+        &table.csr,
+        &table.certificate,
+        &table.tls_key,
+        &table.replaces,
+        &table.overlap,
+        &table.login,
+        &table.keys,
+    ];
     if table.kmip || table.host_config.is_some() || texts.iter().any(|text| text.is_some()) {
         return Err(at.invalid("a user of sockets has only grants and quotas"));
     }
@@ -388,41 +382,4 @@ fn check_socket_user(at: &KeyPath, table: &ClientTable) -> Planned {
         return Err(at.join("grants").invalid(why));
     }
     Ok(())
-}
-
-fn parse_pem<T>(text: &str, select: fn(keyraft_key_file::KeyFile) -> Result<T>) -> Result<T, String> {
-    if !text.contains("-----BEGIN") || text.contains("PRIVATE KEY") {
-        return Err("expected the text in PEM, and neither a path nor a private key".into());
-    }
-    let file =
-        keyraft_key_file::read_all(text.as_bytes(), &mut || Err(CommandError::usage("it is encrypted", "")));
-    file.and_then(select).map_err(|error| error.message)
-}
-
-fn parse_request(text: &str) -> Result<OwnKey, String> {
-    let (public_key, subject) = parse_pem(text, files::only_request)?;
-    if !PublicKey::parse(&public_key)
-        .is_some_and(|key| key.spki() == public_key && is_accepted_type(key.algorithm()))
-    {
-        return Err(format!("its key is too weak or not supported: use {KEY_TYPES}"));
-    }
-    if subject.as_ref().is_some_and(|subject| subject.len() > limits::CLIENT_SUBJECT_MAX_BYTES) {
-        return Err(format!("its subject is longer than {} bytes", limits::CLIENT_SUBJECT_MAX_BYTES));
-    }
-    let tls = Fingerprint::of(&public_key);
-    Ok(OwnKey {
-        tls,
-        source: CertificateSource::Issue { public_key, subject, days: DEFAULT_DAYS },
-        expires: None,
-    })
-}
-
-fn parse_certificate(text: &str) -> Result<OwnKey, String> {
-    let certificate = parse_pem(text, files::leaf_certificate)?;
-    let described = describe(&certificate, CertificateUse::Kmip).map_err(|why| why.to_string())?;
-    Ok(OwnKey {
-        tls: described.tls,
-        source: CertificateSource::Existing(certificate),
-        expires: Some(described.expires),
-    })
 }

@@ -6,15 +6,17 @@ use crate::command::key::creation::traits::{KeyTraits, Usage, parse_id};
 use crate::command::key::selection::public_key_of;
 use crate::command::key_ring::RingName;
 use crate::command::prelude::*;
-use crate::declared::file::{KeyPath, KeyTable, PartitionTable, decoded};
+use crate::declared::file::{Fault, KeyPath, KeyTable, PartitionTable, RingTable};
 use crate::declared::present::{Contents, has_flag, ring_of};
 use crate::output::describe_object;
 use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientId, Feature, FipsMixed, KeyAlgorithm, LabelDigest,
-    LogIndex, PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys, can_have_usage,
+    LogIndex, NoFingerprint, PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys,
+    can_have_usage,
 };
+use keyraft_core::names::check_visible;
 use std::collections::BTreeSet;
 
 /// A partition after the steps so far.
@@ -37,37 +39,40 @@ impl Planner<'_> {
         mut target: Target<'_>,
     ) -> Planned {
         for (label, key) in &table.keys {
-            self.put_key(&at.join("keys").join(label), label, key, &mut target)?;
+            let at = at.join("keys").join(label);
             let existing =
                 target.contents.with(A::LABEL, label.as_bytes()).iter().find(|row| row.class.is_resident());
             let gets_protected = key.protected == Some(true)
                 && existing.is_none_or(|row| !target.contents.protected.contains(&row.object));
             let is_on = gets_protected || existing.is_some_and(|row| target.contents.is_recorded(row));
-            self.record_uses(
-                &at.join("keys").join(label),
-                (target.name, Some(label)),
-                key.audit_uses,
-                is_on,
-            )?;
+            self.attempt(|planner| {
+                planner.put_key(&at, label, key, &mut target)?;
+                planner.record_uses(&at, (target.name, Some(label)), key.audit_uses, is_on)
+            })?;
         }
         for (name, ring) in &table.key_rings {
-            let (at, id) = (at.join("key_rings").join(name), format!("{ID_PREFIX}{name}"));
-            let rows = target.contents.with(A::ID, id.as_bytes());
-            let versions = Vec::from_iter(rows.iter().filter(|row| ring_of(row).is_some()));
-            let shown = ("key-ring", format!("{}/{name}", target.name));
-            if versions.is_empty() {
-                check_generation(&at, ring.generate)?;
-                self.check_support(&at, KeyAlgorithm::Aes { bits: 256 })?;
-                target.admit(&at, (A::ID, id.as_bytes()), 1)?;
-                self.check_succession(&at, (target.name, &id), ring.replaces)?;
-                let (protect, partition) = (ring.protected == Some(true), target.name.clone());
-                let request =
-                    Request::CreateRing { ring: RingName { name: name.clone(), partition }, protect };
-                self.add(Verb::Create.of(shown.0, shown.1, if protect { "protected" } else { "" }), request);
-            } else {
-                self.protect(&at, shown, &target, ring.protected, versions)?;
-            }
+            self.attempt(|planner| {
+                planner.put_ring(&at.join("key_rings").join(name), name, ring, &mut target)
+            })?;
         }
+        Ok(())
+    }
+
+    fn put_ring(&mut self, at: &KeyPath, name: &Name, ring: &RingTable, target: &mut Target<'_>) -> Planned {
+        let id = format!("{ID_PREFIX}{name}");
+        let rows = target.contents.with(A::ID, id.as_bytes());
+        let versions = Vec::from_iter(rows.iter().filter(|row| ring_of(row).is_some()));
+        let shown = ("key-ring", format!("{}/{name}", target.name));
+        if !versions.is_empty() {
+            return self.protect(at, shown, target, ring.protected, versions);
+        }
+        check_generation(at, ring.generate)?;
+        self.check_support(at, KeyAlgorithm::Aes { bits: 256 })?;
+        target.admit(at, (A::ID, id.as_bytes()), 1)?;
+        self.check_succession(at, (target.name, &id), ring.replaces)?;
+        let (protect, partition) = (ring.protected == Some(true), target.name.clone());
+        let request = Request::CreateRing { ring: RingName { name: name.clone(), partition }, protect };
+        self.add(Verb::Create.of(shown.0, shown.1, if protect { "protected" } else { "" }), request);
         Ok(())
     }
 
@@ -116,7 +121,7 @@ impl Planner<'_> {
                     ));
                 }
                 check_generation(at, table.generate)?;
-                check_spelling(at, label)?;
+                check_visible("the label", label).map_err(|why| at.refused(why, ""))?;
                 self.check_support(&at.join("type"), algorithm)?;
                 target.check_new_key(at, algorithm, &traits)?;
                 target.admit(at, (A::LABEL, label.as_bytes()), 1 + u64::from(algorithm.is_pair()))?;
@@ -127,8 +132,8 @@ impl Planner<'_> {
                 Ok(())
             }
             [key] => {
-                let present = target.contents.fingerprints.get(&key.object).and_then(|it| it.value().ok());
-                let is_other = fingerprint.is_some() && fingerprint != present.map(|it| it.to_string());
+                let present = target.fingerprint_of(at, key.object)?;
+                let is_other = fingerprint.is_some() && fingerprint != present;
                 if let Some(field) =
                     difference(key, table, algorithm, &traits).or(is_other.then_some("fingerprint"))
                 {
@@ -231,6 +236,19 @@ impl Planner<'_> {
 }
 
 impl Target<'_> {
+    /// None if it was not read, or if the key has none.
+    fn fingerprint_of(&self, at: &KeyPath, key: ObjectId) -> Planned<Option<String>> {
+        match self.contents.fingerprints.get(&key).map(|fingerprint| fingerprint.value()) {
+            // The key may well be the right one.
+            Some(Err(why @ (NoFingerprint::Token(_) | NoFingerprint::Gone | NoFingerprint::OlderGroup))) => {
+                let what = format!("the fingerprint of object {key} cannot be compared, because {why}");
+                let error = CommandError::new(Exit::TryAgain, what, "see 'keyraft status', and try again");
+                Err(Fault { at: at.clone(), error })
+            }
+            found => Ok(found.and_then(Result::ok).map(|fingerprint| fingerprint.to_string())),
+        }
+    }
+
     fn check_new_key(&mut self, at: &KeyPath, algorithm: KeyAlgorithm, traits: &KeyTraits) -> Planned {
         let template = attributes(traits, algorithm.resident_class());
         let unsent = RequestId { client: ClientId { born: LogIndex(0), nonce: 0 }, sequence: 1 };
@@ -271,8 +289,7 @@ impl Target<'_> {
 }
 
 fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, KeyTraits)> {
-    let label = decoded(label).map_err(String::from).and_then(|label| values::label(&label));
-    let label = label.map_err(|why| at.invalid(why))?;
+    let label = values::label(label).map_err(|why| at.invalid(why))?;
     // Another key with the label of a version would not decrypt that version's data.
     if label.starts_with(ID_PREFIX) {
         return Err(at.invalid("such labels belong to key rings: declare the ring in key_rings"));
@@ -298,11 +315,11 @@ fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, 
     Ok((algorithm, traits))
 }
 
-fn parse_fingerprint(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_fingerprint(text: &str) -> Result<String, &'static str> {
     let is_valid = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_valid
         .then(|| text.to_ascii_lowercase())
-        .ok_or("expected the 64 hexadecimal digits of 'keyraft key show'")
+        .ok_or("expected the 64 hexadecimal digits that 'keyraft key show' or 'keyraft client show' prints")
 }
 
 fn check_generation(at: &KeyPath, generate: Option<bool>) -> Planned {
@@ -311,21 +328,6 @@ fn check_generation(at: &KeyPath, generate: Option<bool>) -> Planned {
     }
     let help = "restore or import it, move it back, or take it out of the file";
     Err(at.refused("the partition lacks this key, and the file says generate = false", help))
-}
-
-/// An editor can change these characters unseen, and the label would then give an existing key a twin.
-fn check_spelling(at: &KeyPath, label: &str) -> Planned {
-    let is_hidden = |c: &char| {
-        c.is_whitespace() && *c != ' '
-            || matches!(c, '\u{ad}' | '\u{300}'..='\u{36f}' | '\u{200b}' | '\u{feff}')
-    };
-    label.chars().find(is_hidden).map_or(Ok(()), |c| {
-        let why = format!(
-            "no key has this label, which has the combining or invisible character U+{:04X}",
-            u32::from(c)
-        );
-        Err(at.refused(why, "type the label again, or create the key with 'keyraft key create'"))
-    })
 }
 
 /// The first field of the table that is not true of the key.

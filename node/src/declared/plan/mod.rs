@@ -1,18 +1,21 @@
-//! What has to change so that a group matches a file. Pure. It refuses what the group is known to refuse, so that a
-//! faulty file fails before its first change.
+//! What has to change so that a group matches a file. Pure. An invalid file has no plan. A part of a valid file
+//! that the group is known to refuse is left out with its fault, so that it delays neither revocations nor other teams.
 
 mod clients; // clients and their grants
 mod keys; // keys and key rings
+mod order; // which steps come first, and which wait for others
 mod partitions; // partitions and their PINs
 mod quotas; // the quotas of clients
 mod settings; // options and host configurations
 #[cfg(test)]
 mod tests;
+mod tls_keys; // the TLS keys of clients, and who may have them
 
 use super::file::{Declared, Fault, KeyPath};
 use super::present::Present;
 use crate::command::key::creation::traits::KeyTraits;
 use crate::command::key_ring::RingName;
+use crate::exit::Exit;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{GroupOption, KeyAlgorithm, ManagementChange, Name, NewClient, Options, Role};
 use keyraft_protocol::Enrollment;
@@ -23,6 +26,8 @@ use std::path::PathBuf;
 
 pub(super) use clients::short_name;
 pub(super) use keys::usages;
+use order::Subject;
+pub(super) use order::{Pass, Turn};
 
 type Planned<T = ()> = Result<T, Fault>;
 
@@ -45,15 +50,23 @@ pub struct Plan {
     /// The removals that were left out, because they need `--prune`.
     pub(super) prunable: Vec<Change>,
     pub(super) warnings: Vec<String>,
+    /// The parts of the file that have no steps, because they contradict the group.
+    pub(super) faults: Vec<Fault>,
+    /// What those parts would have created.
+    missing: BTreeSet<Subject>,
 }
 
 pub(super) struct Step {
     pub change: Change,
     pub request: Request,
+    /// True for a grant whose approval can be requested beside that of its new client.
+    is_requested_early: bool,
+    /// True if the later steps of its client wait for it.
+    precedes_grants: bool,
 }
 
 /// A step as the command shows it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Change {
     pub action: Verb,
     pub kind: &'static str,
@@ -61,7 +74,7 @@ pub(super) struct Change {
     pub detail: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, derive_more::Display)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, derive_more::Display)]
 #[serde(rename_all = "lowercase")]
 #[display(rename_all = "lowercase")]
 pub(super) enum Verb {
@@ -140,6 +153,7 @@ pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan
     planner.prune_clients()?;
     planner.prune_host_configs();
     planner.prune_partitions();
+    planner.plan.steps.sort_by_key(|step| !step.is_urgent());
     Ok(planner.plan)
 }
 
@@ -149,12 +163,34 @@ impl Planner<'_> {
         if change.action == Verb::Remove && !self.context.prune {
             self.plan.prunable.push(change);
         } else {
-            self.plan.steps.push(Step { change, request });
+            self.plan.steps.push(Step { change, request, is_requested_early: false, precedes_grants: false });
         }
     }
 
     fn manage(&mut self, change: Change, request: ManagementChange) {
         self.add(change, Request::Manage(request));
+    }
+
+    /// Plans one part of the file, or else records its fault and returns false. Only an invalid value is an error.
+    fn attempt(&mut self, part: impl FnOnce(&mut Self) -> Planned) -> Planned<bool> {
+        let (steps, warnings) = (self.plan.steps.len(), self.plan.warnings.len());
+        match part(self) {
+            Err(fault) if fault.error.exit != Exit::Usage => {
+                self.plan.steps.truncate(steps);
+                self.plan.warnings.truncate(warnings);
+                self.plan.faults.push(fault);
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+
+    /// False if a table would have too many entries, so that it gets no new ones.
+    fn has_room<T: Ord>(&mut self, table: &str, all: impl Iterator<Item = T>, max: usize) -> bool {
+        let count = BTreeSet::from_iter(all).len();
+        let why = format!("{count} would exceed the limit of {max}, so none is added");
+        self.plan.faults.extend((count > max).then(|| KeyPath::of(table).refused(why, "remove some first")));
+        count <= max
     }
 
     /// Says why `--prune` does not remove something.
@@ -170,14 +206,5 @@ impl Planner<'_> {
             true => Ok(()),
             false => Err(at.invalid(format!("the file has no table [{table}]: add it, or correct the name"))),
         }
-    }
-}
-
-/// What is pruned still counts, because removals come last.
-fn check_count<T: Ord>(table: &str, all: impl Iterator<Item = T>, max: usize) -> Planned {
-    match BTreeSet::from_iter(all).len() {
-        count if count > max => Err(KeyPath::of(table)
-            .refused(format!("{count} would exceed the limit of {max}"), "remove some first")),
-        _ => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::keys::Target;
 use super::quotas::{self, Quotas};
-use super::{Change, Planned, Planner, Request, Verb, check_count};
+use super::{Change, Planned, Planner, Request, Subject, Verb};
 use crate::cli::global::default_partition;
 use crate::command::partition::{format_keep_deleted, parse_keep_deleted};
 use crate::declared::file::{KeyPath, PartitionTable};
@@ -16,8 +16,14 @@ use keyraft_protocol::PartitionRow;
 impl Planner<'_> {
     pub(super) fn put_partitions(&mut self) -> Planned {
         let (declared, existing) = (&self.file.partitions, &self.group.partitions);
-        check_count("partitions", declared.keys().chain(existing.keys()), PARTITIONS_MAX)?;
-        declared.iter().try_for_each(|(name, table)| self.put_partition(name, table))
+        let has_room = self.has_room("partitions", declared.keys().chain(existing.keys()), PARTITIONS_MAX);
+        for (name, table) in declared {
+            let exists = existing.contains_key(name);
+            let is_planned =
+                (exists || has_room) && self.attempt(|planner| planner.put_partition(name, table))?;
+            self.plan.missing.extend((!exists && !is_planned).then(|| Subject::Partition(name.clone())));
+        }
+        Ok(())
     }
 
     fn put_partition(&mut self, name: &Name, table: &PartitionTable) -> Planned {

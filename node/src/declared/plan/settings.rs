@@ -1,11 +1,11 @@
 //! Options and host configurations.
 
-use super::{Planned, Planner, Request, Verb, check_count};
+use super::{Planned, Planner, Request, Subject, Verb};
 use crate::command::host_config::describe_config;
 use crate::command::option::{find_option, parse_option, shortens_audit_log};
-use crate::declared::file::{Fault, HostConfigTable, KeyPath, decoded};
+use crate::declared::file::{Fault, HostConfigTable, KeyPath};
 use crate::option_warning::option_warning;
-use keyraft_core::domain::{Cluster, HostConfig, HostSettingsUpdate, ManagementChange, Server};
+use keyraft_core::domain::{Cluster, HostConfig, HostSettingsUpdate, ManagementChange, Name, Server};
 use keyraft_core::{duration, limits};
 
 impl Planner<'_> {
@@ -17,20 +17,27 @@ impl Planner<'_> {
                 find_option(name).and_then(|info| Ok((info, parse_option(name, &value.to_string())?)));
             let (info, option) = parsed.map_err(|error| Fault { at: at.clone(), error })?;
             option.check().map_err(|why| at.invalid(why))?;
-            self.options.set(option);
-            let [old, new] = [&before, &self.options].map(info.value);
+            let mut after = self.options;
+            after.set(option);
+            let [old, new] = [&before, &after].map(info.value);
             if old == new {
                 continue;
             }
             if let Err(missing) = self.group.status.require(option.feature()) {
-                return Err(at.refused(format!("this needs {missing}"), "upgrade all members"));
-            }
-            if shortens_audit_log(option, &before) && !self.context.prune {
+                self.plan.faults.push(at.refused(format!("this needs {missing}"), "upgrade all members"));
+            } else if shortens_audit_log(option, &before) && !self.context.prune {
                 let help = format!("add --prune, or run 'keyraft option set {name} {new}'");
-                return Err(at.refused(format!("this deletes the audit records beyond {new} MiB"), help));
+                self.plan
+                    .faults
+                    .push(at.refused(format!("this deletes the audit records beyond {new} MiB"), help));
+            } else {
+                self.add(
+                    Verb::Change.of("option", name, format!("{old} -> {new}")),
+                    Request::SetOption(option),
+                );
+                self.options = after;
+                changed.push((name, option));
             }
-            self.add(Verb::Change.of("option", name, format!("{old} -> {new}")), Request::SetOption(option));
-            changed.push((name, option));
         }
         for (name, option) in changed {
             let warning = option_warning(option, self.options, self.group.settings.members.len());
@@ -41,29 +48,35 @@ impl Planner<'_> {
 
     pub(super) fn put_host_configs(&mut self) -> Planned {
         let (declared, group) = (&self.file.host_configs, &self.group.settings);
-        check_count(
-            "host_configs",
-            declared.keys().chain(group.host_configs.keys()),
-            limits::HOST_CONFIGS_MAX,
-        )?;
+        let all = declared.keys().chain(group.host_configs.keys());
+        let has_room = self.has_room("host_configs", all, limits::HOST_CONFIGS_MAX);
         for (name, table) in declared {
-            let (at, existing) = (KeyPath::of("host_configs").join(name), group.host_configs.get(name));
-            let before = existing.cloned().unwrap_or_default();
-            let config = self.host_config(&at, table, before.clone())?;
-            if existing == Some(&config) {
-                continue;
-            }
-            let [old, new] = [&before, &config].map(|config| describe_config(group, config));
-            let [lost, gained] = [(&old, &new), (&new, &old)].map(|(lines, others)| {
-                Vec::from_iter(lines.iter().filter(|line| !others.contains(line)).cloned()).join("; ")
-            });
-            let change = match existing {
-                Some(_) => Verb::Change.of("host-config", name, format!("[{lost}] -> [{gained}]")),
-                None => Verb::Create.of("host-config", name, gained),
-            };
-            self.plan.warnings.extend(config.warnings().iter().map(|warning| format!("{name}: {warning}")));
-            self.manage(change, ManagementChange::PutHostConfig { name: name.clone(), config });
+            let exists = group.host_configs.contains_key(name);
+            let is_planned =
+                (exists || has_room) && self.attempt(|planner| planner.put_host_config(name, table))?;
+            self.plan.missing.extend((!exists && !is_planned).then(|| Subject::HostConfig(name.clone())));
         }
+        Ok(())
+    }
+
+    fn put_host_config(&mut self, name: &Name, table: &HostConfigTable) -> Planned {
+        let group = &self.group.settings;
+        let (at, existing) = (KeyPath::of("host_configs").join(name), group.host_configs.get(name));
+        let before = existing.cloned().unwrap_or_default();
+        let config = self.host_config(&at, table, before.clone())?;
+        if existing == Some(&config) {
+            return Ok(());
+        }
+        let [old, new] = [&before, &config].map(|config| describe_config(group, config));
+        let [lost, gained] = [(&old, &new), (&new, &old)].map(|(lines, others)| {
+            Vec::from_iter(lines.iter().filter(|line| !others.contains(line)).cloned()).join("; ")
+        });
+        let change = match existing {
+            Some(_) => Verb::Change.of("host-config", name, format!("[{lost}] -> [{gained}]")),
+            None => Verb::Create.of("host-config", name, gained),
+        };
+        self.plan.warnings.extend(config.warnings().iter().map(|warning| format!("{name}: {warning}")));
+        self.manage(change, ManagementChange::PutHostConfig { name: name.clone(), config });
         Ok(())
     }
 
@@ -74,7 +87,7 @@ impl Planner<'_> {
         mut config: HostConfig,
     ) -> Planned<HostConfig> {
         let update = HostSettingsUpdate {
-            description: at.parse("description", &table.description, decoded)?,
+            description: table.description.clone(),
             failover_threshold: table.failover_threshold,
             enable_failover: table.enable_failover,
             request_timeout: at.parse("request_timeout", &table.request_timeout, duration::parse)?,

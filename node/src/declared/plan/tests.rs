@@ -1,8 +1,12 @@
 use super::*;
 use crate::declared::file::Source;
+use crate::declared::present::by_client;
 use crate::output::{names, sample_group};
-use keyraft_core::domain::{Principal, QuotaUsage, Resource};
-use keyraft_protocol::{GroupSettings, QuotaRow};
+use keyraft_core::domain::{
+    ClientRecord, ClientRole, Feature, Fingerprint, LoginMethod, OperatorRole, OperatorScope, Principal,
+    QuotaUsage, Resource,
+};
+use keyraft_protocol::{ClientRow, GroupSettings, QuotaRow};
 
 /// Its member `a` lacks Ed25519.
 fn group() -> Present {
@@ -12,10 +16,14 @@ fn group() -> Present {
 }
 
 fn changes(group: &Present, file: impl AsRef<[u8]>, prune: bool) -> Result<Vec<String>, String> {
-    let (source, context) = (Source::new("f", file.as_ref()), Context { prune, ..Context::default() });
-    let plan =
-        source.parse().and_then(|file| plan(&file, group, &context).map_err(|fault| source.locate(fault)));
-    Ok(names(plan.map_err(|error| error.to_string())?.steps.iter().map(|step| &step.change)))
+    let source = Source::read("f", file.as_ref()).map_err(|error| error.to_string())?;
+    let (file, context) =
+        (source.parse().map_err(|error| error.to_string())?, Context { prune, ..Context::default() });
+    let mut plan = plan(&file, group, &context).map_err(|fault| source.locator()(fault).to_string())?;
+    match plan.faults.pop() {
+        Some(fault) => Err(source.locator()(fault).to_string()),
+        None => Ok(names(plan.steps.iter().map(|step| &step.change))),
+    }
 }
 
 #[test]
@@ -43,6 +51,10 @@ fn fault_is_reported_with_its_line() {
         ("[partitions.a.keys]\n'key-ring/r/v1-0'.type = 'aes:256'", 2, "key_rings"),
         ("[partitions.a.keys]\n'Mu\u{308}ller'.type = 'aes:256'", 2, "U+0308"),
         ("[partitions.a.keys]\n'a\u{a0}b'.type = 'aes:256'", 2, "U+00A0"),
+        ("[partitions.a.keys]\n'web '.type = 'aes:256'", 2, "ends with a space"),
+        ("\n[partitions.a.keys.www.example.com]\ntype = 'aes:256'", 2, "in quotes"),
+        ("[partitions.a.keys]\nwww.example.com.type = 'aes:256'", 2, "in quotes"),
+        ("[clients.c]\noverlap = '0'", 2, "with a unit"),
         ("[host_configs.h]\nservers = [\n'a:1',\n'nobody']", 4, "no member 'nobody'"),
         ("\n[host_configs.h]\ncall_deadline = '1s'", 2, "below the deadline"),
         ("[clients.c]\ngrants = [\n{ partition = 'b', role = 'user' }]", 3, "[partitions.b]"),
@@ -93,7 +105,7 @@ fn files_of_editors_give_the_same_plan() {
     let text = "[partitions.a.keys.'Müller']\ntype = 'aes:256'\n";
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let utf16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
-    for bytes in [text.into(), windows.into(), utf16, text.replace('\n', "\r").into()] {
+    for bytes in [text.into(), windows.into(), utf16] {
         assert_eq!(changes(&group(), bytes, false).expect("is valid")[1], "create key a/Müller: aes:256");
     }
     let latin1 = Vec::from_iter(text.chars().map(|c| c as u8));
@@ -107,7 +119,7 @@ fn declared_quota_outlasts_a_new_default_and_a_reset() {
         client,
         quotas: [(Resource::Objects, 9), (Resource::Calls, calls)].into(),
     });
-    let group = Present { quotas: quotas.into(), ..group() };
+    let group = Present { quotas: by_client(quotas.into()), ..group() };
     let file = |default| {
         format!("default_quotas = {{ objects = {default}, calls = 5 }}\nclients.'uid:7'.quotas.objects = 9")
     };
@@ -118,4 +130,63 @@ fn declared_quota_outlasts_a_new_default_and_a_reset() {
         Ok(names([set_again, "change quotas default: objects 9 -> 1"]))
     );
     assert_eq!(changes(&group, file(9), true), Ok(names(["remove quotas uid:7: calls 6 -> 5", set_again])));
+}
+
+/// An earlier release has added these users of `shop`, for which there may be a limited operator.
+fn group_with_old_clients(clients: &[&str], has_team: bool) -> Present {
+    let (mut group, name) = (group(), |text: &str| text.parse::<Name>().expect("is a name"));
+    group.status.feature_level = Feature::ClientOrigins.level();
+    for client in clients {
+        let (tls, login) = (Fingerprint::of(client.as_bytes()), LoginMethod::Pin);
+        group.clients.insert(name(client), ClientRow { name: name(client), tls, host_config: None, login });
+        group.records.insert(name(client), ClientRecord::default());
+        group.grants.insert(Principal::of_application(&name(client)), vec![(name("shop"), ClientRole::User)]);
+    }
+    let role = OperatorRole::Full(OperatorScope::Partitions([name("shop")].into()));
+    group.operators.extend(has_team.then(|| (name("team"), role)));
+    group
+}
+
+#[test]
+fn client_of_an_earlier_release_is_doubted_only_where_a_limited_operator_can_have_added_it() {
+    let file = "[partitions.pay]\n[clients.c]\ngrants = [{ partition = 'pay', role = 'user' }]\n";
+    let granted = |group, file: &str| changes(&group, file, true).map(|steps| steps.join("; "));
+    let steps =
+        "remove grant c: user of shop; create partition pay: keep_deleted off; create grant c: user of pay";
+    assert_eq!(granted(group_with_old_clients(&["c"], false), file).as_deref(), Ok(steps));
+    assert!(
+        granted(group_with_old_clients(&["c"], true), file).is_err_and(|why| why.contains("operator:team"))
+    );
+    let mut without_grants = group_with_old_clients(&["c"], true);
+    without_grants.grants.clear();
+    assert!(granted(without_grants, file).is_err_and(|why| why.contains("operator:team")));
+    let named = format!("{file}tls_key = '{}'", crate::encoding::hex(&Fingerprint::of(b"c").0));
+    assert_eq!(granted(group_with_old_clients(&["c"], true), &named).as_deref(), Ok(steps));
+}
+
+#[test]
+fn client_of_an_earlier_release_with_a_machines_name_stays_with_a_warning() {
+    let context = Context { prune: true, ..Context::default() };
+    let plan =
+        plan(&Declared::default(), &group_with_old_clients(&["a-m9", "web"], false), &context).expect("fits");
+    assert_eq!(names(plan.steps.iter().map(|step| &step.change)), ["remove client web"]);
+    assert!(plan.warnings[0].contains("client set a-m9 --machine"), "{:?}", plan.warnings);
+}
+
+#[test]
+fn full_group_is_planned_and_a_removal_makes_room() {
+    let clients = Vec::from_iter((0..10_000).map(|number| format!("c{number}")));
+    let group = group_with_old_clients(&Vec::from_iter(clients.iter().map(String::as_str)), false);
+    let table = |name| {
+        format!("[clients.{name}]\nlogin = 'pin'\ngrants = [{{ partition = 'shop', role = 'user' }}]\n")
+    };
+    let file =
+        format!("[partitions.shop]\n{}", String::from_iter((1..=10_000).map(|it| table(format!("c{it}")))));
+    assert!(
+        changes(&group, &file, false).is_err_and(|why| why.contains("10001 would exceed the limit of 10000"))
+    );
+    let steps = changes(&group, &file, true).expect("has room");
+    assert!(
+        steps.len() == 3 && steps[0] == "remove client c0" && steps[2].starts_with("create client c10000")
+    );
 }
