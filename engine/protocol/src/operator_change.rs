@@ -5,8 +5,8 @@ use crate::{
     ManagementRequest, SlotRequest, unextractable,
 };
 use keyraft_core::domain::{
-    Certification, ClientId, ClientRole, KeyIssuer, LogIndex, LoginMethod, ManagementChange, PartitionChange,
-    RequestId,
+    Certification, ClientChange, ClientId, ClientRole, KeyIssuer, LogIndex, LoginMethod, ManagementChange,
+    PartitionChange, RequestId,
 };
 
 impl ClientRequest {
@@ -55,12 +55,17 @@ impl ClientRequest {
 
     /// True if it lists a TLS key for a client.
     pub fn issues_client_key(&self) -> bool {
-        use {Certification as C, ManagementRequest as M};
+        use {ManagementChange as C, ManagementRequest as M};
         match self {
-            Self::Management(request) => matches!(
-                **request,
-                M::Enroll(..) | M::Certify { purpose: C::AddClient { .. } | C::ReplaceClient { .. }, .. }
-            ),
+            Self::Management(request) => match &**request {
+                M::Certify { purpose, .. } | M::Change { change: C::Certify(.., purpose), .. } => {
+                    matches!(purpose, Certification::AddClient { .. } | Certification::ReplaceClient { .. })
+                }
+                M::Change { change: C::Client(_, change), .. } => {
+                    matches!(change, ClientChange::Add(..) | ClientChange::Renew(..))
+                }
+                other => matches!(other, M::Enroll(..)),
+            },
             other => matches!(other, Self::AddClient { .. }),
         }
     }

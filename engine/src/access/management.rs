@@ -36,7 +36,7 @@ impl Access {
     ) -> ApiResult<Answer> {
         match request {
             ManagementRequest::Change { id, change } => {
-                self.propose_management_change(id, change, None).await
+                self.propose_management_change(id, change, issuer).await
             }
             ManagementRequest::Certify { id, name, signing_request, purpose } => {
                 let (sign, holder): (Sign, _) = match purpose {
