@@ -307,6 +307,40 @@ mod tests {
         assert_eq!(short.1, [None, Some(Reason::ResponseTooLarge as u32)]);
     }
 
+    #[test]
+    fn locate_compares_the_objects_itself_if_an_earlier_member_gets_the_search() {
+        use keyraft_core::domain::{AttributeRecord, AttributeValue, ObjectClass};
+        let earlier_member = |request: ClientRequest| {
+            let ClientRequest::Slot(call) = &request else { panic!("KMIP clients are no operators") };
+            let answer = match &call.request {
+                _ if request.info().feature == Feature::KmipSearches => {
+                    return Err(ApiError::new(keyraft_protocol::FailureKind::Unsupported, "is too new"));
+                }
+                SlotRequest::Find { .. } => {
+                    SlotAnswer::Found { objects: [1, 2, 3].map(ObjectId).into(), more: false }
+                }
+                SlotRequest::ReadAhead { object, .. } => {
+                    let group =
+                        ttlv::encode(&[Tag::OBJECT_GROUP.text(["even", "odd"][object.0 as usize % 2])]);
+                    let attributes =
+                        [(AttributeType::KMIP_ATTRIBUTES, AttributeValue::Bytes(group.to_vec()))].into();
+                    SlotAnswer::Record(
+                        AttributeRecord { class: ObjectClass::Data, algorithm: None, attributes }.into(),
+                    )
+                }
+                _ => return group_at_level_2(request),
+            };
+            Ok(Answer::Slot(Box::new(SlotReply::new(LogIndex(1), answer))))
+        };
+        let slot = Slot::new(move |request| std::future::ready(earlier_member(request)).boxed());
+        let objects = &ObjectClient::new(slot, 0).with_pin(secret(&[]));
+        let payload =
+            &Tag::REQUEST_PAYLOAD.structure([Tag::ATTRIBUTES.structure([Tag::OBJECT_GROUP.text("odd")])]);
+        let mut call = Call { objects, version: Version::V2_0, now: 0, payload, placeholder: &mut None };
+        let found = call.locate().now_or_never().expect("does not wait").expect("succeeds");
+        assert_eq!(found, ["3", "1"].map(|id| Tag::UNIQUE_IDENTIFIER.text(id)));
+    }
+
     /// A slot without a quorum, in which every search finds these objects.
     fn isolated_slot(objects: &'static [ObjectId]) -> Slot {
         Slot::new(move |request| {

@@ -72,6 +72,19 @@ async fn what_stays_behind_is_listed_and_a_later_run_adds_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn protected_key_that_is_extractable_is_named_with_the_command_that_restricts_it() {
+    let group = Group::form(&[Embedded]).await;
+    shell(
+        &group,
+        "new_token
+         tool --keygen --key-type aes:32 --label open --sensitive --private --extractable
+         tool --keygen --key-type aes:32 --label closed --sensitive --private",
+    );
+    assert_counts(&import(&group, "--protect", Exit::Done).await, &[("keyraft key restrict id:", 1)]);
+    assert_eq!(run_json(&group, "key restrict open").await["changed"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn objects_with_equal_names_arrive_once_each_after_a_quota_has_stopped_them() {
     let group = Group::form(&[Embedded]).await;
     shell(

@@ -26,7 +26,7 @@ async fn protected_key_becomes_unextractable_under_the_rule_and_stays_protected(
     assert!(wrapping["warnings"].is_null(), "{wrapping}");
     let wrapping = ObjectId(wrapping["created"][0].as_u64().expect("is an id"));
     let at = |member: usize| objects(&group.members[member].socket, STEP_LIMIT);
-    let wrap = async |member| at(member).wrap(wrapping, key, Mechanism::plain(CKM_AES_KEY_WRAP)).await;
+    let wrap = async |member| at(member).wrap(key, wrapping, Mechanism::plain(CKM_AES_KEY_WRAP)).await;
     wrap(1).await.expect("is extractable");
 
     // No other change comes along.
@@ -36,7 +36,9 @@ async fn protected_key_becomes_unextractable_under_the_rule_and_stays_protected(
     assert!(refusal.message.contains("is protected"), "{refusal}");
 
     run_json(&group, RULE).await;
-    run_approved(&group, &command, "CKA_EXTRACTABLE=false").await;
+    let first = group.status(0).await.members.remove(0).address;
+    run_approved(&group, &format!("--operator ann --via {first} {command}"), "CKA_EXTRACTABLE=false").await;
+    wait_for_record(&group, "operator:ann", "set-attributes", Outcome::Ok).await;
     assert_eq!(run_json(&group, &command).await["changed"], false);
     run_approved(&group, "approval reset", "remove the approval rule").await;
     for member in 0..2 {
@@ -55,7 +57,6 @@ async fn restriction_says_whether_it_is_final_also_in_the_library() {
     let options = keyraft::ConnectOptions::new().operator(group.path("ann")).expect("reads the folder");
     let keys = keyraft::Group::connect_with(options).expect("connects").keys().await.expect("lists");
     keys.iter().find(|key| key.label() == "data").expect("exists").restrict().await.expect("is final");
-    wait_for_record(&group, "operator:ann", "set-attributes", Outcome::Ok).await;
     assert_eq!(run_json(&group, "key restrict data").await["changed"], false);
     group.kill(2);
     run_all(&group, "key restrict ", "pair\npair", NotFinal).await;
