@@ -1,8 +1,9 @@
 //! The key files of BIND and ldns: a `.private` file has lines of `Name: base64`, and a `.key` file a DNSKEY record.
 
 use super::contents::{Content, KeyFile};
-use super::keys;
 use super::problem::{Problem, Result};
+use super::{keys, zone_file};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_core::text;
@@ -20,16 +21,33 @@ const RSA_FIELDS: [&str; 8] = [
     "Exponent2",
     "Coefficient",
 ];
+/// A record may name its algorithm. These are IANA's names, and BIND's for the algorithm 7.
+const ALGORITHM_NAMES: [(&str, u8); 14] = [
+    ("RSAMD5", 1),
+    ("DSA", 3),
+    ("RSASHA1", 5),
+    ("DSA-NSEC3-SHA1", 6),
+    ("NSEC3DSA", 6),
+    ("RSASHA1-NSEC3-SHA1", 7),
+    ("NSEC3RSASHA1", 7),
+    ("RSASHA256", 8),
+    ("RSASHA512", 10),
+    ("ECC-GOST", 12),
+    ("ECDSAP256SHA256", 13),
+    ("ECDSAP384SHA384", 14),
+    ("ED25519", 15),
+    ("ED448", 16),
+];
 
 pub(super) fn read(text: &str, file: &mut KeyFile) -> Result<()> {
     text.split(PRIVATE_MARK).skip(1).try_for_each(|fields| file.add("", private_key(fields)?))?;
     records(text).try_for_each(|record| file.add("", Content::PublicKey(record?.0)))
 }
 
-/// The key and the key tag of the first DNSKEY record in a file, if it has one.
-pub fn dnskey(file: &[u8]) -> Result<Option<(PublicKey, u16)>, FileError> {
+/// The key and the key tag of each DNSKEY record in a file.
+pub fn dnskeys(file: &[u8]) -> Result<Vec<(PublicKey, u16)>, FileError> {
     keyraft_token::key_math::init();
-    records(&text::normalize(file)).next().transpose().map_err(Problem::explain)
+    records(&text::normalize(file)).collect::<Result<_>>().map_err(Problem::explain)
 }
 
 /// By IANA's number. The size of an RSA key is not known yet.
@@ -58,23 +76,48 @@ fn private_key(fields: &str) -> Result<Content> {
             keys::rsa_private([&n?, &e?, &d?, &p?, &q?, &dp?, &dq?, &qi?])
         }
         curve => {
-            // Any shorter number is a key too. ldns drops leading zeros, but then the base64 has its padding.
+            // Any shorter number is a key too, and BIND and ldns drop leading zeros. Their base64 is complete then, and
+            // ends with its padding or with its line.
             let secret = bytes("PrivateKey")?;
-            let is_cut = matches!(curve, KeyAlgorithm::Ec(it) if secret.len() < it.coordinate_bytes())
-                && field("PrivateKey").is_some_and(|value| !value.ends_with('='));
+            let value = field("PrivateKey").unwrap_or_default();
+            let has_end = value.ends_with('=') || secret.len() % 3 == 0 && !fields.ends_with(value);
+            let is_cut =
+                matches!(curve, KeyAlgorithm::Ec(it) if secret.len() < it.coordinate_bytes()) && !has_end;
             if is_cut { Err(DAMAGED) } else { keys::curve_private(curve, &secret) }
         }
     }
 }
 
 fn records(text: &str) -> impl Iterator<Item = Result<(PublicKey, u16)>> {
-    text.lines().filter_map(|line| {
-        let mut words =
-            line.split([';', '#']).next()?.split_whitespace().skip_while(|word| *word != "DNSKEY");
-        let [high, low] = words.nth(1)?.parse::<u16>().ok()?.to_be_bytes();
-        let header = [high, low, words.next()?.parse().ok()?, words.next()?.parse().ok()?];
-        Some(text::base64(&words.collect::<String>()).ok_or(DAMAGED).and_then(|key| record(header, &key)))
+    zone_file::entries(text).filter_map(|entry| {
+        let is = |at: usize, name: &str| entry.words[at].eq_ignore_ascii_case(name);
+        // The owner, the TTL and the class are optional. In a signature, the word names the type that is signed.
+        let is_type =
+            |at: &usize| (is(*at, "DNSKEY") || is(*at, "TYPE48")) && !(*at > 0 && is(at - 1, "RRSIG"));
+        let found =
+            (0..entry.words.len()).filter(is_type).find_map(|at| record_of(&entry.words[at + 1..]))?;
+        Some(if entry.is_cut { Err(DAMAGED) } else { found })
     })
+}
+
+/// Reads the words after the type. None if they do not begin like a DNSKEY record.
+fn record_of(words: &[&str]) -> Option<Result<(PublicKey, u16)>> {
+    match words {
+        // RFC 3597.
+        ["\\#", length, hex @ ..] => {
+            let data = HEXLOWER_PERMISSIVE.decode(hex.concat().as_bytes()).ok();
+            let data = data.filter(|data| length.parse() == Ok(data.len())).unwrap_or_default();
+            Some(data.split_first_chunk().ok_or(DAMAGED).and_then(|(header, key)| record(*header, key)))
+        }
+        [flags, protocol, algorithm, key @ ..] => {
+            let [high, low] = flags.parse::<u16>().ok()?.to_be_bytes();
+            let named = ALGORITHM_NAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(algorithm));
+            let number = named.map(|(_, number)| *number).or_else(|| algorithm.parse().ok())?;
+            let header = [high, low, protocol.parse().ok()?, number];
+            Some(text::base64(&key.concat()).ok_or(DAMAGED).and_then(|key| record(header, &key)))
+        }
+        _ => None,
+    }
 }
 
 /// `header` has the flags, the protocol and the algorithm.

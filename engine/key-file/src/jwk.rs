@@ -1,10 +1,11 @@
-//! JSON Web Keys and sets of them (RFC 7517, RFC 7518, RFC 8037).
+//! JSON Web Keys and sets of them (RFC 7517, RFC 7518, RFC 8037, RFC 9964).
 
 use super::contents::{Content, KeyFile};
 use super::keys;
 use super::problem::{Problem, Result};
 use cryptoki_sys::{CKK_AES, CKK_GENERIC_SECRET};
-use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::domain::{KeyAlgorithm, MlDsa};
+use keyraft_core::key_encoding::PrivateKey;
 use keyraft_core::text;
 use serde_json::{Deserializer, Value};
 use zeroize::{Zeroize, Zeroizing};
@@ -51,6 +52,7 @@ impl Jwk<'_> {
         let key = match self.text("kty")? {
             "RSA" => self.rsa()?,
             "EC" | "OKP" => self.on_curve()?,
+            "AKP" => self.ml_dsa()?,
             "oct" => self.secret()?,
             other => return Err(keys::unsupported(other)),
         };
@@ -109,6 +111,22 @@ impl Jwk<'_> {
             return Ok(Content::PublicKey(public));
         }
         keys::matching(keys::curve_private(algorithm, &self.bytes("d")?)?, Some(public))
+    }
+
+    /// The private key is its seed.
+    fn ml_dsa(&self) -> Result<Content> {
+        let algorithm = KeyAlgorithm::MlDsa(match self.text("alg")? {
+            "ML-DSA-44" => MlDsa::MlDsa44,
+            "ML-DSA-65" => MlDsa::MlDsa65,
+            "ML-DSA-87" => MlDsa::MlDsa87,
+            other => return Err(keys::unsupported(other)),
+        });
+        let public = keys::public(algorithm, &self.bytes("pub")?)?;
+        if !self.has("priv") {
+            return Ok(Content::PublicKey(public));
+        }
+        let key = PrivateKey::post_quantum(algorithm, &self.bytes("priv")?, &[]);
+        keys::matching(keys::with_public_key(&key.ok_or(Problem::JwkMember("priv"))?)?, Some(public))
     }
 
     fn secret(&self) -> Result<Content> {

@@ -193,7 +193,7 @@ pub(super) fn padded(number: &[u8], length: usize) -> Result<Zeroizing<Vec<u8>>>
     Ok([&zeros, trim(number)].concat().into())
 }
 
-fn with_public_key(key: &PrivateKey) -> Result<Content> {
+pub(super) fn with_public_key(key: &PrivateKey) -> Result<Content> {
     let (algorithm, pkcs8) = (key.algorithm, key.pkcs8().ok_or(WRONG_LENGTH)?);
     let public = if !algorithm.is_post_quantum() {
         Some(key_math::public_of(&pkcs8).ok_or(Problem::InvalidKey("its private value is out of range"))?)

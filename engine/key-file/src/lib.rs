@@ -23,9 +23,10 @@ mod pfx; // PKCS#12
 mod problem; // why a file is refused
 pub mod softhsm; // the files of a SoftHSM token
 mod ssh; // OpenSSH
+mod zone_file; // the syntax of DNS records
 
 pub use contents::{Content, Item, KeyFile, OBJECTS_MAX};
-pub use dnssec::dnskey;
+pub use dnssec::dnskeys;
 
 use asn1::{Element, Kind};
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -126,7 +127,12 @@ fn read_any(bytes: &[u8], passwords: &mut Passwords<'_>, file: &mut KeyFile) -> 
     }
     other_formats::refuse(rest)?;
     let before = file.count();
-    read_text(&text::normalize(rest), passwords, file)?;
+    let mut text = text::normalize(rest);
+    // Only a missing line end shows that the last line may be cut off.
+    if !text::decode(rest).trim_end_matches([' ', '\t']).ends_with(['\n', '\r']) {
+        text.pop();
+    }
+    read_text(&text, passwords, file)?;
     let is_padding = rest.iter().all(|byte| matches!(byte, 0 | 0x1A) || byte.is_ascii_whitespace());
     if file.count() == before && rest.len() < bytes.len() && !is_padding {
         return Err(Problem::TrailingBytes(rest.len()));

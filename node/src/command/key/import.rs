@@ -167,13 +167,14 @@ fn key_tag(path: &Path, entries: &[Entry]) -> Result<Option<u16>> {
     let record = path.with_extension("key");
     let has_record = (record == path || path.with_extension("private") == path) && record.is_file();
     let (true, [Entry { public_key: Some(imported), .. }]) = (has_record, entries) else { return Ok(None) };
-    let found = key_file::dnskey(&streams::read_key_file(Some(&record), key_file::FILE_MAX_BYTES)?);
-    match found.map_err(|error| CommandError::from(error).about(record.display()))? {
-        Some((published, _)) if published.spki() != imported.as_slice() => Err(CommandError::usage(
+    let found = key_file::dnskeys(&streams::read_key_file(Some(&record), key_file::FILE_MAX_BYTES)?);
+    let found = found.map_err(|error| CommandError::from(error).about(record.display()))?;
+    match found.iter().find(|(published, _)| published.spki() == imported.as_slice()) {
+        None if !found.is_empty() => Err(CommandError::usage(
             format!("{} has another key than the DNSKEY record in {}", path.display(), record.display()),
             "one of the files is damaged: restore both from a backup",
         )),
-        found => Ok(found.map(|(_, tag)| tag)),
+        found => Ok(found.map(|(_, tag)| *tag)),
     }
 }
 

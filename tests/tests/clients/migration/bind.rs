@@ -1,11 +1,15 @@
 //! BIND's key files, and the formats that are only named.
 
 use super::shell;
+use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER};
+use keyraft_core::domain::{KeyAlgorithm, MlDsa};
+use keyraft_core::key_encoding::PrivateKey;
 use keyraft_custody::FileError;
 use keyraft_key_file::{self as key_file, Content, KeyFile};
 use keyraft_node::exit::Exit;
 use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::{Group, TokenKind};
+use serde_json::{Value, json};
 use std::fs;
 
 fn read(bytes: &[u8]) -> Result<KeyFile, FileError> {
@@ -54,7 +58,7 @@ async fn both_files_of_each_algorithm_have_the_same_key() {
     for name in names.lines() {
         let [private, record] = ["private", "key"]
             .map(|end| fs::read_to_string(group.path(&format!("{name}.{end}"))).expect("reads"));
-        let (published, tag) = key_file::dnskey(record.as_bytes()).expect(name).expect("has a record");
+        let (published, tag) = key_file::dnskeys(record.as_bytes()).expect(name).remove(0);
         assert_eq!(tag, tag_of(name));
         let notepad = format!("\u{FEFF}{}", private.replace('\n', "\r\n"));
         let utf16 = Vec::from_iter(notepad.encode_utf16().flat_map(u16::to_le_bytes));
@@ -71,6 +75,65 @@ async fn both_files_of_each_algorithm_have_the_same_key() {
     shell(&group, "cp K*+013+*.private mixed.private; cp K*+014+*.key mixed.key");
     let line = format!("key import {}", group.path("mixed.private").display());
     assert!(run(&group, 0, &line, Exit::Usage).await.contains("another key than the DNSKEY record"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_in_the_syntax_of_zone_files_and_short_secrets_are_imported() {
+    let group = Group::form(&[TokenKind::Embedded]).await;
+    let import = |private: &str, record: &str| {
+        for (name, text) in [("K.private", private), ("K.key", record)] {
+            fs::write(group.path(name), text).expect("writes");
+        }
+        shell(&group, "keyraft --json key import K.private 2>&1 || echo refused")
+    };
+    // BIND has dropped two bytes of zeros, so the base64 has no padding.
+    let secret = BASE64.encode(&[0x91; 30]);
+    let private =
+        format!("Private-key-format: v1.3\nAlgorithm: 13 (ECDSAP256SHA256)\nPrivateKey: {secret}\n");
+    assert!(import(private.trim_end(), "").contains("cut off"));
+    assert!(!import(&private, "").contains("refused"));
+    let Content::PrivateKey { public: Some(public), .. } =
+        read(private.as_bytes()).expect("reads").items.remove(0).content
+    else {
+        panic!("it is a key pair");
+    };
+    let (key, hex) = (BASE64.encode(&public.key()[1..]), HEXLOWER.encode(&public.key()[1..]));
+    let (first, second) = key.split_at(41);
+    let other = shell(&group, "cat $(dnssec-keygen -q -a 13 zone.test).key");
+    for record in [
+        format!("zone.test. 3600 IN DNSKEY 257 3 13 (\n\t{first}\n\t{second}\n\t) ; KSK (a comment\n"),
+        format!("zone.test. in 1h dnskey(257 3 ; flags\n ecdsap256sha256 {first} {second})\n"),
+        format!("zone.test. 60 IN TYPE48 \\# 68 0101030d (\n{hex} )\n"),
+        format!(
+            "$TTL 60\nzone.test. TXT \"(\"\n RRSIG DNSKEY 13 2 60 (\n 1 1 1 . AA== )\n{other}\n DNSKEY 257 3 13 {key}\n"
+        ),
+    ] {
+        let plain =
+            key_file::dnskeys(format!("zone.test. IN DNSKEY 257 3 13 {key}").as_bytes()).expect("reads");
+        assert_eq!(key_file::dnskeys(record.as_bytes()).expect(&record).last(), plain.first(), "{record}");
+        let output = import(&private, &record);
+        assert!(output.contains(&format!("\"key_tag\": {}", plain[0].1)), "{record}: {output}");
+    }
+    assert!(import(&private, &format!("zone.test. DNSKEY 257 3 13 (\n{key}\n")).contains("cut off"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_web_keys_of_ml_dsa_are_imported() {
+    let group = Group::form(&[TokenKind::Embedded]).await;
+    let key = PrivateKey::post_quantum(KeyAlgorithm::MlDsa(MlDsa::MlDsa44), &[0; 32], &[]);
+    let pkcs8 = key.and_then(|key| key.pkcs8()).expect("is a seed");
+    let expected = read(&pkcs8).expect("is a key").items.remove(0).content;
+    let Content::PrivateKey { public: Some(public), .. } = &expected else { panic!("it is a key pair") };
+    let mut jwk =
+        json!({"kty": "AKP", "alg": "ML-DSA-44", "kid": "pq", "pub": BASE64URL_NOPAD.encode(public.key())});
+    let content = |jwk: &Value| read(jwk.to_string().as_bytes()).map(|mut file| file.items.remove(0).content);
+    assert_eq!(content(&json!({"keys": [jwk]})), Ok(Content::PublicKey(public.clone())));
+    jwk["priv"] = BASE64URL_NOPAD.encode(&[1; 32]).into();
+    assert!(content(&jwk).is_err_and(|error| error.message.contains("does not belong")));
+    jwk["priv"] = BASE64URL_NOPAD.encode(&[0; 32]).into();
+    assert_eq!(content(&jwk), Ok(expected));
+    fs::write(group.path("jwk"), jwk.to_string()).expect("writes");
+    shell(&group, "keyraft key import jwk && keyraft key sign pq --in jwk");
 }
 
 #[tokio::test(flavor = "multi_thread")]
