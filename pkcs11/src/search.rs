@@ -7,17 +7,19 @@ use cryptoki_sys::{CKK_EC, CKK_RSA, CKO_PRIVATE_KEY, CKO_PUBLIC_KEY, CKR_OPERATI
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectId};
 use keyraft_client::health::CallClass;
+use keyraft_client::key_encoding::normalize_search;
 use keyraft_client::protocol::{Role, SlotRequest};
 use keyraft_client::run_blocking;
 use keyraft_client::session::{CallResult, Found, key_names};
 use std::collections::VecDeque;
 
 /// C_FindObjectsInit.
-pub(crate) fn find_init(session: &Session, template: Attributes) -> Result<()> {
+pub(crate) fn find_init(session: &Session, mut template: Attributes) -> Result<()> {
     if session.is_searching() {
         return Err(Rv(CKR_OPERATION_ACTIVE));
     }
     session.slot.check_granted()?;
+    normalize_search(&mut template);
     let is_listing = template.keys().all(|attribute| [A::CLASS, A::TOKEN].contains(attribute))
         && matches!(template.get(&A::CLASS), Some(V::Number(CKO_PRIVATE_KEY | CKO_PUBLIC_KEY)));
     let search = if session.slot.list_rsa_and_ec_only && is_listing {

@@ -2,7 +2,7 @@
 
 mod public; // public keys
 
-use crate::domain::{AttributeType as A, KeyAlgorithm};
+use crate::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, RSA_NUMBERS};
 use pkcs8::PrivateKeyInfoRef;
 pub use public::PublicKey;
 use sec1::EcPrivateKey;
@@ -35,6 +35,24 @@ fn rsa(modulus: &[u8]) -> Option<KeyAlgorithm> {
 /// An OCTET STRING, as in CKA_EC_POINT.
 pub fn octet_string(bytes: &[u8]) -> Vec<u8> {
     OctetStringRef::new(bytes).and_then(|string| string.to_der()).expect("a point is short enough for DER")
+}
+
+/// Gives the values of a search the form in which keys are stored, so that a key is found by the template that created it:
+/// a curve by its OID, a point in DER, and a number without leading zeros.
+pub fn normalize_search(template: &mut Attributes) {
+    // No point in DER is as long as a bare one of another curve.
+    let is_bare = |point: &[u8]| KeyAlgorithm::supported().any(|key| key.point_bytes() == Some(point.len()));
+    for (attribute, value) in template {
+        let V::Bytes(bytes) = value else { continue };
+        let stored = match *attribute {
+            A::EC_PARAMS => KeyAlgorithm::of_ec_params(bytes).and_then(KeyAlgorithm::ec_params),
+            A::EC_POINT => is_bare(bytes).then(|| octet_string(bytes)),
+            number => RSA_NUMBERS.contains(&number).then(|| trim(bytes).to_vec()),
+        };
+        if let Some(stored) = stored {
+            *bytes = stored;
+        }
+    }
 }
 
 /// A private key.

@@ -87,6 +87,17 @@ pub fn curve_kind(params: &[u8]) -> ApiResult<KeyAlgorithm> {
     })
 }
 
+/// The template of a search in the form in which keys are stored. Unlike the module, this knows explicit parameters too.
+pub fn search_form(template: &Attributes) -> Attributes {
+    let mut template = template.clone();
+    keyraft_core::key_encoding::normalize_search(&mut template);
+    if let Some(V::Bytes(params)) = template.get(&A::EC_PARAMS) {
+        let stored = curve_kind(params).ok().and_then(KeyAlgorithm::parameters_attribute);
+        template.extend(stored);
+    }
+    template
+}
+
 /// The type of a post-quantum key that CKA_PARAMETER_SET defines.
 pub fn parameter_set_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
     let set = number(template, A::PARAMETER_SET)?;

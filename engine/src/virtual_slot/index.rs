@@ -161,6 +161,7 @@ impl Index {
         accept: impl Fn(ObjectId) -> bool,
     ) -> Page {
         let from = after.map_or(ObjectId(0), ObjectId::next);
+        let template = &keyraft_custody::key_value::search_form(template);
         let flags = Flags::of(template);
         let hashes = template.iter().filter(|(a, v)| !is_flag(**a, v)).map(|(a, v)| self.hasher.hash(*a, v));
         let hashes: Vec<u64> = hashes.chain(terms.iter().map(|term| self.hasher.hash_term(term))).collect();

@@ -136,6 +136,26 @@ def find(kind):
     return handles[:count]
 
 
+def search():
+    """A key is found by the template that has created it, although it is stored in another form."""
+    own, curve = ed25519.Ed25519PrivateKey.generate().public_key(), ec.SECP256R1()
+    point = ec.generate_private_key(curve).public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
+    modulus = big(rsa.generate_private_key(65537, 2048).public_key().public_numbers().n)
+    keys = [
+        {"KEY_TYPE": EDWARDS, "EC_PARAMS": b"\x13\x0cedwards25519", "EC_POINT": own.public_bytes_raw()},
+        {"KEY_TYPE": KeyType.RSA, "MODULUS": b"\0" + modulus, "PUBLIC_EXPONENT": b"\0\1\0\1"},
+    ]
+    explicit = {"KEY_TYPE": KeyType.EC, "EC_PARAMS": parameters(curve, "explicit"), "EC_POINT": point}
+    for is_stored, key in [(False, key) for key in keys] + [(True, key) for key in keys + [explicit]]:
+        key, handles = {"CLASS": ObjectClass.PUBLIC_KEY, "TOKEN": is_stored, **key}, (ctypes.c_ulong * 2)()
+        created = new("CreateObject", **key)
+        call("FindObjectsInit", SESSION, *template(**key))
+        [count] = numbers(1, "FindObjects", SESSION, handles, 2)
+        call("FindObjectsFinal", SESSION)
+        assert handles[:count] == [created], key
+        call("DestroyObject", SESSION, created)
+
+
 def use_all():
     for key in find(ObjectClass.PRIVATE_KEY):
         check(key)

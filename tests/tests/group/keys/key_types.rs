@@ -91,3 +91,10 @@ async fn keys_of_either_make_work_at_every_member_after_a_rotation() {
         run(&group, member, "use_all");
     }
 }
+
+#[tokio::test]
+async fn key_is_found_by_the_template_that_has_created_it() {
+    let group = Group::form(&[Embedded]).await;
+    set_user_pin(&group).await;
+    run(&group, 0, "search");
+}
