@@ -50,8 +50,9 @@ pub fn lock_memory() {
     if let Err(error) = process::lock_memory() {
         tracing::warn!(
             code = Event::MemoryNotLocked.code(), %error,
-            "the member's memory is not locked, so secrets may be written to swap: set \
-             LimitMEMLOCK=infinity in its systemd unit"
+            "the member's memory is not locked, so secrets may be written to swap, if this machine has any: \
+             turn swap off, or lift the limit of locked memory with LimitMEMLOCK=infinity in a systemd unit or \
+             --ulimit memlock=-1 for a container. Kubernetes has no such setting, but by default gives pods no swap"
         );
     }
 }
