@@ -5,23 +5,20 @@ use crate::engine::{Health, Monitor};
 use crate::exit::{CommandError, Exit, Result};
 use axum::Router;
 use axum::extract::State;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::Listener;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_engine::telemetry::metrics;
+use keyraft_engine::transport::{ConnectionSlot, serve_port};
 use serde_json::json;
-use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Sleep;
+use tower::ServiceExt;
 
 /// A bound port that does not answer yet.
 pub struct MonitoringPort(TcpListener);
@@ -41,19 +38,19 @@ impl MonitoringPort {
 
     /// Answers requests until the future is dropped.
     pub async fn serve(self, monitor: Monitor) {
-        if let Ok(address) = self.0.local_addr() {
-            tracing::info!(code = Event::MetricsServed.code(), %address, "serving metrics");
+        match self.0.local_addr() {
+            Ok(address) => tracing::info!(code = Event::MetricsServed.code(), %address, "serving metrics"),
+            Err(error) => {
+                return tracing::error!(code = Event::MetricsFailed.code(), %error, "metrics are not served");
+            }
         }
         let router = Router::new()
             .route("/metrics", get(metrics_page))
             .route("/healthz", get(health_page))
             .route("/ready", get(readiness_page))
             .route("/in-sync", get(in_sync_page))
-            .with_state(monitor)
-            .layer(axum::middleware::map_response(close_after_response));
-        if let Err(error) = axum::serve(limit_connections(self.0), router).await {
-            tracing::error!(code = Event::MetricsFailed.code(), %error, "metrics are no longer served");
-        }
+            .with_state(monitor);
+        serve(&self.0, router).await;
     }
 }
 
@@ -103,99 +100,22 @@ fn page_response(status: StatusCode, kind: &'static str, text: String) -> Respon
     (status, [(header::CONTENT_TYPE, kind)], text).into_response()
 }
 
-/// Closes the connection after its first answer, because an idle one would occupy one of the few connections.
-async fn close_after_response(mut response: Response) -> Response {
-    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    response
+/// Serves HTTP until the future is dropped. A connection gets one answer, and ends after [`limits::MONITOR_LIFE`] even if
+/// its client is slow.
+pub(crate) async fn serve(listener: &TcpListener, router: Router) {
+    let serve = move |stream, slot| serve_connection(stream, slot, router.clone());
+    serve_port(listener, limits::MONITORS_MAX, std::future::pending::<()>(), serve).await;
 }
 
-/// Limits the number and the lifetime of a port's connections.
-pub(crate) fn limit_connections(listener: TcpListener) -> impl Listener<Addr = SocketAddr> {
-    ConnectionLimiter { listener, permits: Arc::new(Semaphore::new(limits::MONITORS_MAX)) }
-}
-
-struct ConnectionLimiter {
-    listener: TcpListener,
-    permits: Arc<Semaphore>,
-}
-
-impl Listener for ConnectionLimiter {
-    type Io = LimitedConnection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (LimitedConnection, SocketAddr) {
-        loop {
-            // The semaphore is never closed.
-            let Ok(permit) = self.permits.clone().acquire_owned().await else {
-                return std::future::pending().await;
-            };
-            match self.listener.accept().await {
-                Ok((stream, address)) => {
-                    let expiry = Box::pin(tokio::time::sleep(limits::MONITOR_LIFE));
-                    return (LimitedConnection { stream, expiry, _permit: permit }, address);
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "a connection for metrics could not be accepted");
-                    tokio::time::sleep(limits::ACCEPT_PAUSE).await;
-                }
-            }
+async fn serve_connection(stream: TcpStream, slot: Arc<ConnectionSlot>, router: Router) {
+    let answer = hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
+        let (call, response) = (slot.count_call(limits::HTTP_IDLE_AFTER), router.clone().oneshot(request));
+        async move {
+            let _call = call;
+            response.await
         }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-}
-
-/// A connection, which is closed after [`limits::MONITOR_LIFE`] even if the client is slow.
-struct LimitedConnection {
-    stream: TcpStream,
-    expiry: Pin<Box<Sleep>>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl LimitedConnection {
-    fn is_expired(&mut self, context: &mut Context<'_>) -> bool {
-        self.expiry.as_mut().poll(context).is_ready()
-    }
-}
-
-fn timed_out<T>() -> Poll<io::Result<T>> {
-    Poll::Ready(Err(io::Error::from(io::ErrorKind::TimedOut)))
-}
-
-impl AsyncRead for LimitedConnection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.is_expired(context) {
-            timed_out()
-        } else {
-            Pin::new(&mut self.stream).poll_read(context, buffer)
-        }
-    }
-}
-
-impl AsyncWrite for LimitedConnection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        if self.is_expired(context) {
-            timed_out()
-        } else {
-            Pin::new(&mut self.stream).poll_write(context, bytes)
-        }
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
+    });
+    let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), answer);
+    // The client reports a broken connection.
+    let _ = tokio::time::timeout(limits::MONITOR_LIFE, connection).await;
 }

@@ -213,6 +213,8 @@ events! {
     RequestAfterLoss = "1608";
     /// The member waits for an address to listen on.
     WaitingForAddress = "1609";
+    /// The member may open few files, so it accepts fewer connections.
+    FewFileDescriptors = "1610";
 
     // 17: the process
     /// The member is running.

@@ -219,8 +219,12 @@ pub const IN_FLIGHT_MAX: usize = 1024;
 /// The limit keeps an application that opens every connection it may have from filling the token's queue
 /// ([`TOKEN_QUEUE_MAX`]).
 pub const IN_FLIGHT_APPLICATION_MAX: usize = 3;
-/// File descriptors that a member's process may have open.
+/// File descriptors that a member wants. With fewer, it accepts fewer connections than the following limits say.
 pub const OPEN_FILES: u64 = 9216;
+/// With fewer file descriptors, a member does not start.
+pub const OPEN_FILES_MIN: u64 = 128;
+/// Time for a request to arrive at an HTTP or gRPC port, and for its answer to leave, before the connection counts as idle.
+pub const HTTP_IDLE_AFTER: Duration = Duration::from_millis(100);
 /// Open connections from members.
 pub const CONNECTIONS_MEMBERS_MAX: usize = 1024;
 /// Open connections from applications on each listener. They do not count against any other limit.
@@ -228,7 +232,7 @@ pub const CONNECTIONS_APPLICATIONS_MAX: usize = 1024;
 /// Open connections from one user of this machine, or from one client certificate.
 pub const CONNECTIONS_EACH_APPLICATION_MAX: usize = 256;
 /// Open connections from operators: root and the member's own user, except for their requests to the virtual
-/// slot. A new connection replaces the oldest one.
+/// slot. A new connection replaces an idle one, or else the oldest one.
 /// Enough for 64 `status` commands, each of which sends five requests at once, on one connection each.
 pub const CONNECTIONS_OPERATORS_MAX: usize = 64 * 5;
 /// Open connections on one listener whose callers have not identified themselves yet. A new connection
@@ -449,8 +453,8 @@ pub const REMOVED_MEMBERS_MAX: usize = 8;
 pub const HEALTH_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often a member checks its own metrics and the in-sync set.
 pub const SELF_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Open connections from monitoring systems.
-pub const MONITORS_MAX: usize = 16;
+/// Open connections to the port for monitoring, or to the dashboard.
+pub const MONITORS_MAX: usize = 64;
 /// Lifetime of such a connection. The next scrape opens a new one.
 pub const MONITOR_LIFE: Duration = Duration::from_secs(30);
 

@@ -80,6 +80,7 @@ struct Listeners {
 impl Listeners {
     async fn open(config: &MemberConfig) -> Result<Self, StartError> {
         let failed = |source| StartError::Listen { address: config.listen.to_string(), source };
+        transport::check_open_files().map_err(failed)?;
         let mut listener = TcpListeners::from(transport::bind_tcp(config.listen).await.map_err(failed)?);
         if let Some(kmip) = &config.kmip {
             let failed = |source| StartError::Listen { address: kmip.listen.to_string(), source };

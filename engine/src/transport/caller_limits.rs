@@ -1,8 +1,12 @@
 //! How many connections and requests each kind of caller may have.
 
 use super::Caller;
-use super::connection_limits::{ConnectionLimits, Shares};
+use super::connection_limits::{ConnectionLimits, Shares, open_files_limit};
+use keyraft_core::events::Event;
 use keyraft_core::limits;
+use std::io;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// The limits of connections for each kind of caller.
 pub(super) struct CallerLimits {
@@ -13,26 +17,57 @@ pub(super) struct CallerLimits {
     pub members: ConnectionLimits,
     pub applications: ConnectionLimits,
     pub operators: ConnectionLimits,
+    /// For all of them together, and for those that are being closed.
+    pub descriptors: Arc<Semaphore>,
+}
+
+/// Where callers connect.
+#[derive(Clone, Copy)]
+pub(super) enum Ports {
+    /// The member's port and the KMIP port.
+    Network,
+    /// The Unix socket, to which neither members nor joining members connect.
+    Socket,
 }
 
 impl CallerLimits {
-    pub fn new() -> Self {
-        let limit = |total, each| ConnectionLimits::new(Shares { total, each });
+    pub fn new(ports: Ports, open_files: u64) -> Self {
+        let limit = |total, each| ConnectionLimits::new(Shares { total, each }.within(open_files));
         let shared_limit = |total| limit(total, total);
-        Self {
-            unidentified: shared_limit(limits::CONNECTIONS_UNIDENTIFIED_MAX),
-            unauthenticated: limit(
-                limits::CONNECTIONS_UNAUTHENTICATED_MAX,
-                limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX,
-            ),
-            members: shared_limit(limits::CONNECTIONS_MEMBERS_MAX),
-            applications: limit(
-                limits::CONNECTIONS_APPLICATIONS_MAX,
-                limits::CONNECTIONS_EACH_APPLICATION_MAX,
-            ),
-            operators: shared_limit(limits::CONNECTIONS_OPERATORS_MAX),
-        }
+        let unidentified = shared_limit(limits::CONNECTIONS_UNIDENTIFIED_MAX);
+        let unauthenticated =
+            limit(limits::CONNECTIONS_UNAUTHENTICATED_MAX, limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX);
+        let members = shared_limit(limits::CONNECTIONS_MEMBERS_MAX);
+        let applications =
+            limit(limits::CONNECTIONS_APPLICATIONS_MAX, limits::CONNECTIONS_EACH_APPLICATION_MAX);
+        let operators = shared_limit(limits::CONNECTIONS_OPERATORS_MAX);
+        // Each port needs one more, for the connection to which another one gives way.
+        let further = match ports {
+            Ports::Network => unauthenticated.total() + members.total() + 2,
+            Ports::Socket => 1,
+        };
+        let descriptors = unidentified.total() + applications.total() + operators.total() + further;
+        let descriptors = Arc::new(Semaphore::new(descriptors));
+        Self { unidentified, unauthenticated, members, applications, operators, descriptors }
     }
+}
+
+/// An error if the process has too few file descriptors for a member. Logs if they lower the limits.
+pub(crate) fn check_open_files() -> io::Result<()> {
+    let (open_files, needed, wanted) = (open_files_limit(), limits::OPEN_FILES_MIN, limits::OPEN_FILES);
+    if open_files < needed {
+        return Err(io::Error::other(format!(
+            "this process may open only {open_files} files. A member needs {needed}, and wants {wanted}: raise the \
+             limit with 'ulimit -n', or with LimitNOFILE in its unit"
+        )));
+    }
+    if open_files < wanted {
+        tracing::info!(
+            code = Event::FewFileDescriptors.code(),
+            "this member may open only {open_files} files instead of {wanted}, so it accepts fewer connections"
+        );
+    }
+    Ok(())
 }
 
 /// The number of requests that a caller may have in flight on one connection.
@@ -49,6 +84,20 @@ pub(super) fn in_flight_max(caller: &Caller) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn all_ports_together_leave_a_third_of_the_descriptors() {
+        for open_files in (limits::OPEN_FILES_MIN..=limits::OPEN_FILES).step_by(64) {
+            let of = |ports| CallerLimits::new(ports, open_files).descriptors.available_permits();
+            let monitors =
+                Shares { total: limits::MONITORS_MAX, each: limits::MONITORS_MAX }.within(open_files);
+            let all = of(Ports::Network) + of(Ports::Socket) + monitors.total + 1;
+            assert!(all as u64 <= open_files * 2 / 3, "{all} of {open_files}");
+        }
+        let [wanted, unlimited] =
+            [limits::OPEN_FILES, u64::MAX].map(|it| CallerLimits::new(Ports::Network, it));
+        assert_eq!(wanted.descriptors.available_permits(), unlimited.descriptors.available_permits());
+    }
 
     #[test]
     fn application_users_have_a_lower_limit_than_operators() {

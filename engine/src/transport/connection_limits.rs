@@ -1,9 +1,12 @@
-//! Limits the number of connections. Each kind of caller has its own limit, and within it each origin (an
-//! address, a user, a client) has a share, so that no caller can use up the connections of others.
+//! The one rule for the connections of every port. Each kind of caller has its own limit, and within it each origin (an
+//! address, a user, a client) has a share, so that no caller can use up the connections of others. At a limit, an idle
+//! connection gives way to a new one. All limits together stay well below the file descriptors of the process.
 
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ApplicationName, MemberId, Name};
+use keyraft_core::limits;
 use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,7 +16,7 @@ use tokio::sync::Notify;
 
 /// The origin that a connection is counted for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-pub(super) enum Origin {
+pub enum Origin {
     /// A machine, or an IPv6 network of 64 bits, because a machine can use all addresses in it.
     Address(IpAddr),
     /// A user of this machine.
@@ -51,6 +54,22 @@ pub(super) struct Shares {
     pub(super) each: usize,
 }
 
+impl Shares {
+    /// Lowers the limits for a process with few descriptors. A member has three large kinds of caller, of which each gets
+    /// a ninth, and six small ones, of which each gets a 24th. That leaves two fifths to its store and its token.
+    pub(super) fn within(self, open_files: u64) -> Self {
+        let parts = if self.total as u64 > limits::OPEN_FILES / 24 { 9 } else { 24 };
+        let total = (open_files / parts).clamp(1, self.total as u64) as usize;
+        let each = if self.each < self.total { self.each.min(total.div_ceil(2)) } else { total };
+        Self { total, each }
+    }
+}
+
+/// The number of file descriptors that this process may have.
+pub(crate) fn open_files_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
 /// The connections of one kind of caller.
 #[derive(Clone, derive_new::new)]
 pub(super) struct ConnectionLimits {
@@ -78,19 +97,32 @@ enum Activity {
     /// It has a call in progress, or its caller would not connect again.
     #[default]
     Busy,
+    /// It has this many [`CallInProgress`].
+    Calls(usize),
     /// From this time on it gives way to a new one.
     Idle(Instant),
     Evicted,
 }
 
 /// A counted connection, until this is dropped.
-pub(super) struct ConnectionSlot {
+pub struct ConnectionSlot {
     number: u64,
     usage: Arc<Usage>,
     open: Arc<Mutex<Open>>,
 }
 
+/// Keeps a connection from giving way, until this is dropped.
+pub struct CallInProgress {
+    usage: Arc<Usage>,
+    idle_after: Duration,
+}
+
 impl ConnectionLimits {
+    /// The limit for all origins together.
+    pub(super) fn total(&self) -> usize {
+        self.shares.total
+    }
+
     /// Counts a new connection, if the limits allow it or an idle one gives way. The error is a message with the
     /// limit that was reached.
     pub(super) fn take(&self, origin: Origin) -> Result<ConnectionSlot, String> {
@@ -115,15 +147,17 @@ impl ConnectionLimits {
         Ok(self.add(&mut open, origin))
     }
 
-    /// Counts a new connection in any case. If a limit is reached, the oldest connection of the origin with
-    /// the most connections is closed. The second value is that origin.
+    /// Counts a new connection in any case. If a limit is reached, the origin with the most connections loses an idle one,
+    /// or else its oldest one. The second value is that origin.
     pub(super) fn take_from_oldest(&self, origin: Origin) -> (ConnectionSlot, Option<Origin>) {
         let mut open = self.open.lock();
-        let evicted_origin =
-            open.excess(&origin, self.shares).and_then(|number| open.connections.remove(&number));
-        let evicted_origin = evicted_origin.map(|(origin, usage)| {
-            usage.evicted.notify_one();
-            origin
+        let evicted_origin = open.excess(&origin, self.shares).map(|oldest| {
+            let (busiest, usage) = open.connections[&oldest].clone();
+            if !open.evict_idle(|other| *other == busiest) {
+                open.connections.remove(&oldest);
+                usage.evicted.notify_one();
+            }
+            busiest
         });
         (self.add(&mut open, origin), evicted_origin)
     }
@@ -219,6 +253,17 @@ impl ConnectionSlot {
         self.usage.set(Activity::Busy)
     }
 
+    /// The same for a connection with several calls at once. It is idle again this long after the last one has ended.
+    pub fn count_call(&self, idle_after: Duration) -> Option<CallInProgress> {
+        let mut activity = self.usage.activity.lock();
+        *activity = match *activity {
+            Activity::Evicted => return None,
+            Activity::Calls(count) => Activity::Calls(count + 1),
+            Activity::Busy | Activity::Idle(_) => Activity::Calls(1),
+        };
+        Some(CallInProgress { usage: self.usage.clone(), idle_after })
+    }
+
     /// True if it has given way while it was idle.
     pub(super) fn has_given_way(&self) -> bool {
         *self.usage.activity.lock() == Activity::Evicted
@@ -227,6 +272,16 @@ impl ConnectionSlot {
     /// Resolves when this connection has to be closed for another one.
     pub(super) async fn evicted(&self) {
         self.usage.evicted.notified().await;
+    }
+}
+
+impl Drop for CallInProgress {
+    fn drop(&mut self) {
+        let mut activity = self.usage.activity.lock();
+        *activity = match *activity {
+            Activity::Calls(count @ 2..) => Activity::Calls(count - 1),
+            _ => Activity::Idle(Clock.now() + self.idle_after),
+        };
     }
 }
 
@@ -299,6 +354,20 @@ mod tests {
         assert_eq!(connections.count(), 4);
         drop(busy_slots);
         assert_eq!(connections.count(), 3, "an evicted connection is not subtracted twice");
+    }
+
+    #[test]
+    fn idle_connection_gives_way_before_an_older_one_with_a_call() {
+        let connections = ConnectionLimits::new(Shares { total: 2, each: 2 });
+        let take = || connections.take_from_oldest(Origin::User(0)).0;
+        let (older, newer) = (take(), take());
+        let (first, last) = (older.count_call(Duration::ZERO), older.count_call(Duration::ZERO));
+        drop((first, newer.count_call(Duration::ZERO)));
+        let _third = take();
+        assert!(newer.has_given_way() && newer.count_call(Duration::ZERO).is_none() && !is_evicted(&older));
+        drop(last);
+        let _fourth = take();
+        assert!(older.has_given_way());
     }
 
     #[test]

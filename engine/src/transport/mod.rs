@@ -15,7 +15,7 @@ mod dialer; // looks names up, and tries their addresses
 mod handshake; // checks the hello messages (pure)
 mod join; // the connection of a joining member
 mod keepalive; // tells applications that a long call is still in progress
-mod listener; // sources of connections
+mod listener; // accepts connections
 mod monitored_stream; // reads and writes frames
 mod other_epoch; // calls the members from before a restore
 mod peer_auth; // checks that a called server is the member
@@ -34,9 +34,12 @@ mod tls; // TLS configurations
 mod token_proof; // binds a connection to the member's token (pure)
 mod unix; // creates the Unix socket
 
+pub(crate) use caller_limits::check_open_files;
+pub use connection_limits::{CallInProgress, ConnectionSlot, Origin};
 pub use join::{JoinClient, Pinned};
 pub use keyraft_client::tls::Renewed;
 pub use keyraft_policy::Caller;
+pub use listener::{Listener, serve_port};
 pub(crate) use other_epoch::call_former_member;
 pub use peer_links::Links;
 pub use random::random_bytes;

@@ -11,8 +11,8 @@ mod new_clients; // callers that this member may not know yet
 mod progress; // keepalives during long requests
 mod slot_server; // serves applications on separate threads
 
-use super::caller_limits::{CallerLimits, in_flight_max};
-use super::connection_limits::{ConnectionSlot, Origin};
+use super::caller_limits::{CallerLimits, Ports, in_flight_max};
+use super::connection_limits::{ConnectionSlot, Origin, open_files_limit};
 use super::keepalive::ConnectionTable;
 use super::monitored_stream::{self, ActivityMonitor};
 use super::permissions::check_credentials;
@@ -42,6 +42,7 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Mutex, mpsc};
@@ -73,7 +74,8 @@ pub async fn serve_tcp(
             );
         }
     };
-    let server = Arc::new(Server::new(handler, hello, identity.envelope_keys, shutdown));
+    let caller_limits = CallerLimits::new(Ports::Network, open_files_limit());
+    let server = Arc::new(Server::new(handler, hello, identity.envelope_keys, shutdown, caller_limits));
     let kmip_port = kmip::serve(server.clone(), listener.kmip.take());
     let own_port = accept_all(server.clone(), listener, move |server, stream, origin, slot| {
         server.serve_stream(config.clone(), stream, origin, slot).boxed()
@@ -89,7 +91,8 @@ pub async fn serve_unix(
     allowed: Vec<u32>,
     shutdown: CancellationToken,
 ) {
-    let server = Arc::new(Server::new(handler, Hello::anonymous(), None, shutdown));
+    let caller_limits = CallerLimits::new(Ports::Socket, open_files_limit());
+    let server = Arc::new(Server::new(handler, Hello::anonymous(), None, shutdown, caller_limits));
     let allowed: Arc<[u32]> = allowed.into();
     let serving = accept_all(server.clone(), listener, move |server, stream, origin, slot| {
         server.serve_local(allowed.clone(), stream, origin, slot).boxed()
@@ -103,7 +106,6 @@ struct Server {
     hello: Hello,
     envelope_keys: Option<Arc<EnvelopeKeys>>,
     shutdown: CancellationToken,
-    #[new(value = "CallerLimits::new()")]
     caller_limits: CallerLimits,
     #[new(default)]
     refusals: Refusals,
@@ -326,6 +328,7 @@ impl Server {
         let mut writing = Box::pin(monitored_stream::write(writer, frames));
         let (mut calls, last_call) = (JoinSet::new(), Mutex::new(()));
         let shutdown = self.shutdown.child_token();
+        peer.slot.set_idle(limits::MEMBER_DEAD);
         let end = tokio::select! {
             why = self.read_requests(&mut reader, connection, &peer, &mut calls, &last_call, &queue) => End::Disconnected(why),
             ended = &mut writing => End::Disconnected(ended.map_or_else(|e| e.to_string(), |()| "closed".into())),
@@ -333,7 +336,7 @@ impl Server {
             () = self.refuse_after_removal(&peer, &last_call, &queue), if peer.subject.is_some() => {
                 End::Disconnected("it was removed".into())
             }
-            () = peer.slot.evicted() => End::Disconnected("it was closed for a newer connection".into()),
+            () = refuse_after_eviction(&peer.slot, &queue) => End::Disconnected("it was closed for a newer connection".into()),
             () = shutdown.cancelled() => End::Stopping,
         };
         drop(queue);
@@ -391,6 +394,7 @@ impl Server {
                     return error.to_string();
                 }
             };
+            let Some(call) = peer.slot.count_call(Duration::ZERO) else { continue };
             while calls.try_join_next().is_some() {}
             let refusal = self.refusal(peer, &request).or_else(|| {
                 let message = || format!("{in_flight_max} requests are in progress on this connection");
@@ -419,6 +423,7 @@ impl Server {
                     .unwrap_or_else(|_| after_panic(&caller));
                 // This fails if the caller has disconnected.
                 let _ = queue.send(encode(id, ResponseFrame::Response(response))).await;
+                drop(call);
             });
             if alone.is_some() {
                 finish(calls).await;
@@ -466,6 +471,21 @@ impl Server {
         // Leaves time for the writer, which runs at the same time.
         sleep(limits::ACCEPT_PAUSE).await;
     }
+}
+
+/// Returns when the connection has to be closed for another one.
+async fn refuse_after_eviction(slot: &ConnectionSlot, queue: &mpsc::Sender<Frame>) {
+    slot.evicted().await;
+    if slot.has_given_way() && queue.try_send(idle_refusal()).is_ok() {
+        // Leaves time for the writer, which runs at the same time.
+        sleep(limits::ACCEPT_PAUSE).await;
+    }
+}
+
+/// A request may be on its way. Without this answer it would count as one that has crashed the member.
+fn idle_refusal() -> Frame {
+    let text = "the connection was idle, and was closed for a newer one: connect again";
+    encode(NO_REQUEST, ResponseFrame::Refused(ApiError::new(FailureKind::Busy, text)))
 }
 
 async fn finish(calls: &mut JoinSet<()>) {

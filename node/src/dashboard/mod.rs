@@ -58,9 +58,7 @@ async fn run(client: MemberClient, options: &Dashboard, json: bool) -> Result<()
     print(&CommandOutput::new(text, Link { link, port }), json)?;
     let server = Arc::new(Server::new(client, access));
     tokio::select! {
-        result = axum::serve(http::limit_connections(listener), server::router(server.clone())) => {
-            result.map_err(|error| CommandError::io("serving the dashboard", &error))
-        }
+        () = http::serve(&listener, server::router(server.clone())) => Ok(()),
         error = unused_link(&server.access) => Err(error),
         _ = process::stop_signal() => Ok(()),
     }

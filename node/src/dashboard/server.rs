@@ -27,7 +27,7 @@ const FILES: [(&str, &str, &str); 4] = [
 ];
 
 /// The headers of every response.
-const HEADERS: [(&str, &str); 7] = [
+const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -38,8 +38,6 @@ const HEADERS: [(&str, &str); 7] = [
     ("cross-origin-resource-policy", "same-origin"),
     ("cross-origin-opener-policy", "same-origin"),
     ("cache-control", "no-store"),
-    // An idle connection would occupy one of the few that are allowed.
-    ("connection", "close"),
 ];
 
 /// What the handlers share.

@@ -56,7 +56,7 @@ impl KmsPlugin {
         let first = tokio::select! {
             biased;
             _ = &mut stop => return Ok(()),
-            first = service.check() => first,
+            first = service.check(None) => first,
         };
         // The group may start later. A wrong PIN must not end the process either: each restart would try it again, and
         // lock out the plugins of the other API servers.
@@ -70,9 +70,9 @@ impl KmsPlugin {
             .map_err(|error| CommandError::refused(format!("cannot listen at {path}: {error}"), ""))?;
         eprintln!("listening at {path}");
         process::notify_systemd("READY=1");
-        let served = server::serve(&listener, service, stop).await;
+        server::serve(&listener, service, stop).await;
         // While the listener exists, no other process has taken the path. A socket that stays is replaced at the next start.
         let _ = std::fs::remove_file(&self.listen);
-        served.map_err(|error| CommandError::io(format_args!("accepting a connection at {path}"), &error))
+        Ok(())
     }
 }

@@ -9,6 +9,7 @@ use keyraft::{ConnectOptions, Error, Group, KeyRing, KeyVersion};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 use zeroize::Zeroizing;
 
@@ -54,36 +55,45 @@ impl Service {
         })
     }
 
-    pub async fn status(self: Arc<Self>, (): ()) -> Result<Health, Status> {
+    pub async fn status(self: Arc<Self>, (): (), deadline: Option<Instant>) -> Result<Health, Status> {
         // An answer with an id would extend the life of the API server's data key, whatever its `healthz` says.
-        let key_id = self.check().await.map_err(|error| grpc_status(&error))?.to_string();
+        let key_id = self.check(deadline).await.map_err(|error| grpc_status(&error))?.to_string();
         Ok(Health { version: "v2".into(), healthz: "ok".into(), key_id })
     }
 
-    pub async fn encrypt(self: Arc<Self>, plaintext: Data) -> Result<Encrypted, Status> {
+    pub async fn encrypt(
+        self: Arc<Self>,
+        plaintext: Data,
+        deadline: Option<Instant>,
+    ) -> Result<Encrypted, Status> {
         let plaintext = Zeroizing::new(plaintext.bytes);
         if !(1..=PLAINTEXT_MAX_BYTES).contains(&plaintext.len()) {
             return Err(Status::invalid_argument(format!(
                 "a plaintext has 1 to {PLAINTEXT_MAX_BYTES} bytes"
             )));
         }
-        let (ciphertext, id) =
-            self.encrypt_with_newest(&plaintext).await.map_err(|e| failed("Encrypt", &e))?;
+        let (ciphertext, id) = before(deadline, self.encrypt_with_newest(&plaintext))
+            .await
+            .map_err(|e| failed("Encrypt", &e))?;
         Ok(Encrypted { ciphertext, key_id: id.to_string() })
     }
 
-    pub async fn decrypt(self: Arc<Self>, ciphertext: Data) -> Result<Data, Status> {
+    pub async fn decrypt(
+        self: Arc<Self>,
+        ciphertext: Data,
+        deadline: Option<Instant>,
+    ) -> Result<Data, Status> {
         let plaintext = async { self.ring().await?.decrypt(ciphertext.bytes, ASSOCIATED_DATA).await };
-        Ok(Data { bytes: plaintext.await.map_err(|e| failed("Decrypt", &e))?.to_vec() })
+        Ok(Data { bytes: before(deadline, plaintext).await.map_err(|e| failed("Decrypt", &e))?.to_vec() })
     }
 
     /// The id of the newest key, after it has encrypted and decrypted.
-    pub async fn check(&self) -> Result<KeyId, Error> {
+    pub async fn check(&self, deadline: Option<Instant>) -> Result<KeyId, Error> {
         let round_trip = async {
             let (ciphertext, id) = self.encrypt_with_newest(PROBE).await?;
             self.ring().await?.decrypt(ciphertext, ASSOCIATED_DATA).await.map(|_| id)
         };
-        let result = round_trip.await;
+        let result = before(deadline, round_trip).await;
         let line = match &result {
             Ok(id) => format!("key id: {id}"),
             Err(error) => format!("not healthy: {}", printable(&error.to_string())),
@@ -127,6 +137,19 @@ impl Service {
         let ring = self.group.find_key_ring(&self.name).await?;
         Ok(self.ring.get_or_init(|| ring))
     }
+}
+
+/// The message has no figures, so that an outage is one change of health.
+async fn before<T>(
+    deadline: Option<Instant>,
+    call: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let Some(deadline) = deadline else { return call.await };
+    tokio::time::timeout_at(deadline, call).await.unwrap_or_else(|_| {
+        let text = "no member of the group has served the call within its caller's timeout: run 'keyraft status', and \
+                    check that this machine reaches the members";
+        Err(Error::Unavailable(text.into()))
+    })
 }
 
 fn failed(call: &str, error: &Error) -> Status {

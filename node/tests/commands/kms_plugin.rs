@@ -11,6 +11,8 @@ const PLUGIN: &str = "kms-plugin --listen kms.sock --key k8s --client-config api
 struct Plugin {
     child: Child,
     socket: PathBuf,
+    /// When the caller gives up.
+    timeout: Duration,
 }
 
 impl Drop for Plugin {
@@ -24,7 +26,11 @@ impl Plugin {
     fn start(member: &Member, options: &str) -> Self {
         let mut command = member.command(&format!("{PLUGIN} {options}"));
         let child = command.stderr(Stdio::piped()).spawn();
-        let mut plugin = Self { child: child.expect("starts"), socket: member.path("kms.sock") };
+        let mut plugin = Self {
+            child: child.expect("starts"),
+            socket: member.path("kms.sock"),
+            timeout: Duration::from_secs(60),
+        };
         let log = BufReader::new(plugin.child.stderr.as_mut().expect("has a log")).lines();
         assert!(
             log.map_while(Result::ok)
@@ -41,7 +47,8 @@ impl Plugin {
             tonic::client::Grpc::new(endpoint.expect("is valid").connect().await.expect("connects"));
         grpc.ready().await.expect("is ready");
         let path = format!("/v2.KeyManagementService/{method}").parse().expect("is a path");
-        let request = tonic::Request::new(Data { bytes: bytes.into() });
+        let mut request = tonic::Request::new(Data { bytes: bytes.into() });
+        request.set_timeout(self.timeout);
         Ok(grpc.unary(request, path, tonic_prost::ProstCodec::default()).await?.into_inner())
     }
 
@@ -150,6 +157,33 @@ fn plugin_outlasts_a_wrong_pin_a_kill_and_a_new_epoch() {
     assert_ne!(health.expect("becomes healthy").key_id, encrypted.key_id);
     drop(plugin);
     assert_eq!(Plugin::start(&member, "").decrypt(&encrypted), b"seed");
+}
+
+#[test]
+fn plugin_serves_beside_idle_connections() {
+    let member = member_with_client();
+    member.json("key-ring create k8s");
+    let plugin = Plugin::start(&member, "--pin-file group-pin");
+    let connect = |_| std::os::unix::net::UnixStream::connect(&plugin.socket).expect("connects");
+    let _idle = Vec::from_iter((0..50).map(connect));
+    assert_eq!(plugin.decrypt(&plugin.encrypt(b"seed")), b"seed");
+}
+
+#[test]
+fn plugin_reports_an_outage_before_its_caller_gives_up() {
+    let mut member = member_with_client();
+    member.json("key-ring create k8s");
+    let mut plugin = Plugin::start(&member, "--pin-file group-pin");
+    let encrypted = plugin.encrypt(b"seed");
+    member.stop();
+    plugin.timeout = Duration::from_secs(5);
+    for (method, bytes) in [("Status", &b""[..]), ("Decrypt", &encrypted.ciphertext), ("Status", b"")] {
+        let failure = plugin.failure(method, bytes);
+        assert!(failure.code() == Code::Unavailable && failure.message().contains("member"), "{failure}");
+    }
+    plugin.child.kill().expect("is killed");
+    let log = std::io::read_to_string(plugin.child.stderr.take().expect("has a log")).expect("reads");
+    assert_eq!(["not healthy", "Decrypt has failed"].map(|text| log.matches(text).count()), [1, 1], "{log}");
 }
 
 #[test]

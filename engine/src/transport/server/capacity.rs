@@ -6,41 +6,26 @@ use crate::timer::ticks;
 use crate::transport::Caller;
 use crate::transport::caller_limits::CallerLimits;
 use crate::transport::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
-use crate::transport::listener::Listener;
+use crate::transport::listener::{Listener, accept_until};
 use crate::transport::monitored_stream::ActivityMonitor;
 use futures::future::BoxFuture;
-use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind};
 use std::sync::Arc;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tracing::warn;
 
 pub(super) async fn accept_all<L: Listener>(
     server: Arc<Server>,
     listener: L,
-    serve: impl Fn(Arc<Server>, L::Stream, Origin, ConnectionSlot) -> BoxFuture<'static, ()>,
+    serve: impl Fn(Arc<Server>, L::Stream, Origin, ConnectionSlot) -> BoxFuture<'static, ()> + Sync,
 ) {
-    let mut connections = JoinSet::new();
+    let CallerLimits { unidentified, descriptors, .. } = &server.caller_limits;
+    let serve_counted = |stream, origin: Origin| {
+        let slot = server.count_unauthenticated(unidentified, &origin);
+        serve(server.clone(), stream, origin, slot)
+    };
     let shutdown = server.shutdown.child_token();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.next() => accepted,
-            Some(_) = connections.join_next() => continue,
-            () = shutdown.cancelled() => break,
-        };
-        match accepted {
-            Ok((stream, origin)) => {
-                let slot = server.count_unauthenticated(&server.caller_limits.unidentified, &origin);
-                connections.spawn(serve(server.clone(), stream, origin, slot));
-            }
-            Err(error) => {
-                warn!(code = Event::AcceptFailed.code(), %error, "cannot accept connections");
-                sleep(limits::ACCEPT_PAUSE).await;
-            }
-        }
-    }
+    let mut connections = accept_until(&listener, descriptors, shutdown.cancelled(), serve_counted).await;
     // Each connection also reacts to the shutdown. It ends within CLOSE_GRACE plus the timeout of one write.
     while connections.join_next().await.is_some() {}
 }

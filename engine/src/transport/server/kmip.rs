@@ -166,7 +166,8 @@ impl Server {
             shutdown.cancelled().await;
             sleep(limits::CLOSE_GRACE).await;
         };
-        let answering = AssertUnwindSafe(self.answer_kmip(&mut stream, &connection, &origin)).catch_unwind();
+        let answering =
+            AssertUnwindSafe(self.answer_kmip(&mut stream, &connection, &origin, &slot)).catch_unwind();
         tokio::select! {
             ended = answering => match ended {
                 Ok(why) => debug!(caller = ?connection.caller, ?why, "a KMIP connection ended"),
@@ -217,19 +218,24 @@ impl Server {
         Some((stream, Connection { id, caller, subject: subject?, handler: self.handler.clone() }, slot))
     }
 
-    /// Answers one request after another, until the client disconnects, is removed, or exceeds a limit.
+    /// Answers one request after another, until the client disconnects, is removed or exceeds a limit, or the connection gives way.
     async fn answer_kmip(
         &self,
         stream: &mut TlsStream<TcpStream>,
         connection: &Connection,
         origin: &Origin,
+        slot: &ConnectionSlot,
     ) -> io::Result<()> {
         let mut session = Session::new(connection.slot());
+        // It was probably opened for a request, which is on its way.
+        slot.set_idle(limits::MEMBER_DEAD);
         loop {
             let request = tokio::select! {
                 request = self.read_kmip(stream, origin) => request?,
                 () = connection.wait_until_removed() => return Ok(()),
+                () = slot.evicted() => return Ok(()),
             };
+            let Some(_call) = slot.count_call(Duration::ZERO) else { return Ok(()) };
             let response = timeout(limits::KMIP_REQUEST_MAX, session.answer(&request, Clock.unix())).await?;
             let write = async {
                 stream.write_all(&response).await?;

@@ -1,7 +1,7 @@
 //! Serves the connection of an application: one call at a time, on a separate thread. The handler answers
 //! on this thread if it can do so immediately. Other calls are passed to the async runtime.
 
-use super::{CONNECTIONS, Peer, Server};
+use super::{CONNECTIONS, Peer, Server, idle_refusal};
 use crate::transport::ConnectionId;
 use crate::transport::keepalive::Keepalive;
 use crate::transport::reply::{self, encode};
@@ -12,7 +12,7 @@ use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
 use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::frames::spin::Spinning;
-use keyraft_protocol::{ApiError, FailureKind, Request, Response};
+use keyraft_protocol::{Request, Response};
 use rustix::net::Shutdown;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -72,9 +72,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
         () = peer.slot.evicted() => closing.cancel(),
     }
     if peer.slot.has_given_way() {
-        // A request may be on its way. Without this answer it would count as one that has crashed the member.
-        let text = "the connection was idle, and was closed for a newer one: connect again";
-        socket.try_send(&encode(NO_REQUEST, ResponseFrame::Refused(ApiError::new(FailureKind::Busy, text))));
+        socket.try_send(&idle_refusal());
     }
     if !ended.is_terminated() {
         // Over TLS, a call in progress is still answered, because the application may know no other member.

@@ -4,9 +4,8 @@ use super::support::{Dashboard, http};
 use keyraft_core::limits;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::{Group, eventually};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 #[tokio::test]
 async fn data_needs_the_session_of_the_one_time_link() {
@@ -45,17 +44,17 @@ async fn data_needs_the_session_of_the_one_time_link() {
         (state.status == 200 && state.json()["label"] == "test").then_some(()).ok_or(state.body)
     })
     .await;
-    connections_are_limited(port);
+    idle_connection_gives_way(port);
 }
 
-fn connections_are_limited(port: u16) {
+fn idle_connection_gives_way(port: u16) {
     let connect = || TcpStream::connect(("127.0.0.1", port)).expect("connects");
     let idle: Vec<TcpStream> = (0..limits::MONITORS_MAX).map(|_| connect()).collect();
-    let mut waiting = connect();
-    waiting.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("writes");
-    waiting.set_read_timeout(Some(Duration::from_millis(500))).expect("sets it");
-    assert_eq!(waiting.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
-    drop(idle);
-    waiting.set_read_timeout(Some(keyraft_tests::STEP_LIMIT)).expect("sets it");
-    assert_eq!(waiting.read(&mut [0]).expect("is answered now"), 1);
+    let mut newer = connect();
+    newer.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("writes");
+    for (mut stream, expected) in [(&newer, 1), (&idle[0], 0)] {
+        // Until then, the idle ones would still be open.
+        stream.set_read_timeout(Some(limits::MONITOR_LIFE / 2)).expect("sets it");
+        assert_eq!(stream.read(&mut [0]).expect("is answered or closed"), expected);
+    }
 }

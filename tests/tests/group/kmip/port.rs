@@ -231,3 +231,10 @@ async fn check_own_certificate(group: &Group, port: u16, metrics: SocketAddr) {
     assert_eq!(left.div_ceil(86_400), 20);
     assert!(change("mv expired.pem own.pem", "of m2 expired on").await.starts_with("DEGRADED"));
 }
+
+#[tokio::test]
+async fn idle_connection_gives_way_at_the_quota() {
+    let kmip = super::script::KmipGroup::form(&[Embedded], "", &["db"]).await;
+    run_json(&kmip.group, "client quota set db --connections 2").await;
+    kmip.run("kmip_connections.py", &[]);
+}
