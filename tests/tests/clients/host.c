@@ -15,6 +15,7 @@
 #include <sys/socket.h>
 #include <sys/time.h>
 #include <sys/wait.h>
+#include <ucontext.h>
 #include <unistd.h>
 
 typedef unsigned long ulong_t;
@@ -128,19 +129,65 @@ static void *use_stack(void *unused) {
     return unused;
 }
 
-static void stack(void) {
-    size_t size = KIB * KIB, untouched = 0;
+static char *marked_stack(size_t size) {
     /* Old versions of glibc discard private pages of the stack when the thread ends. */
     char *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    return memset(memory, 0x5a, size);
+}
+
+static void require_use_below(char *memory, long limit) {
+    while (*memory == 0x5a) memory++;
+    dprintf(report, "%ld bytes of stack\n", (long)(stack_top - memory));
+    REQUIRE(stack_top - memory <= limit);
+}
+
+static pthread_t start_on(char *memory, size_t size, void *(*work)(void *)) {
     pthread_attr_t attributes;
     pthread_t thread;
-    memset(memory, 0x5a, size);
     REQUIRE(!pthread_attr_init(&attributes) && !pthread_attr_setstack(&attributes, memory, size));
-    REQUIRE(!pthread_create(&thread, &attributes, use_stack, NULL) && !pthread_join(thread, NULL));
-    while (memory[untouched] == 0x5a) untouched++;
-    long used = stack_top - (memory + untouched);
-    dprintf(report, "%ld bytes of stack\n", used);
-    REQUIRE(used <= 16 * KIB);
+    REQUIRE(!pthread_create(&thread, &attributes, work, NULL));
+    return thread;
+}
+
+static void stack(void) {
+    char *memory = marked_stack(256 * KIB);
+    REQUIRE(!pthread_join(start_on(memory, 256 * KIB, use_stack), NULL));
+    require_use_below(memory, 16 * KIB);
+}
+
+#ifdef __GLIBC__
+static void use_stack_of_coroutine(void) { use_stack(NULL); }
+
+/* The stack of its thread has room. */
+static void coroutine(void) {
+    ucontext_t caller, context;
+    REQUIRE(!getcontext(&context));
+    context.uc_stack = (stack_t){.ss_sp = marked_stack(32 * KIB), .ss_size = 32 * KIB};
+    context.uc_link = &caller;
+    char *volatile memory = context.uc_stack.ss_sp;
+    makecontext(&context, use_stack_of_coroutine, 0);
+    REQUIRE(!swapcontext(&caller, &context));
+    require_use_below(memory, 16 * KIB);
+}
+#endif
+
+static char *own_stack;
+static volatile sig_atomic_t inspections;
+
+static void inspect_stack(int signal) {
+    char *frame = __builtin_frame_address(0);
+    REQUIRE(signal == SIGUSR1 && own_stack < frame && frame < own_stack + KIB * KIB);
+    inspections++;
+}
+
+/* A garbage collector stops a thread with a signal, and expects to find it on its own stack. */
+static void collector(void) {
+    struct sigaction action = {.sa_handler = inspect_stack, .sa_flags = SA_RESTART};
+    REQUIRE(!sigaction(SIGUSR1, &action, NULL));
+    pthread_t thread = start_on(own_stack = marked_stack(KIB * KIB), KIB * KIB, use_stack);
+    for (; pthread_tryjoin_np(thread, NULL); usleep(1000)) pthread_kill(thread, SIGUSR1);
+    REQUIRE(inspections);
+    require_use_below(own_stack, 192 * KIB);
 }
 
 static void threads(void) {
@@ -276,7 +323,10 @@ int main(int count, char **all) {
     const struct { const char *name; void (*run)(void); } checks[] = {
         {"descriptors", descriptors}, {"standard-streams", standard_streams}, {"stack", stack}, {"threads", threads},
         {"cancellation", cancellation}, {"signals", signals}, {"fork", fork_without_initialize},
-        {"idle-workers", idle_workers}, {"chroot", jail}, {"sign-input", sign_input},
+        {"idle-workers", idle_workers}, {"chroot", jail}, {"sign-input", sign_input}, {"collector", collector},
+#ifdef __GLIBC__
+        {"coroutine", coroutine},
+#endif
 #ifndef WITHOUT_MALLINFO2
         {"memory", memory},
 #endif

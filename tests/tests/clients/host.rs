@@ -57,7 +57,7 @@ async fn calls_and_failovers_need_little_stack_and_no_signal() {
     for config in &configs {
         let text = std::fs::read_to_string(config).expect("was written");
         write_private(config, &format!("{text}ranking = \"round-robin\"\n"));
-        for check in ["stack", "signals"] {
+        for check in ["stack", "coroutine", "collector", "signals"] {
             let member = group.members[2].process().expect("runs").to_string();
             run(command(&group, config, &[check, &member]));
             group.kill(2);
