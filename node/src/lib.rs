@@ -43,6 +43,7 @@ pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member
 pub mod settings_plan; // what `settings push` changes (pure)
 pub mod setup; // `keyraft setup`
+mod signals; // deletes temporary directories before a signal ends a command
 mod socket_client; // sends requests to the member on this machine
 pub mod supervisor; // restarts a crashed member
 mod text_file; // creates and replaces files atomically

@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
-use crate::passwd;
+use crate::{passwd, signals};
 use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
@@ -83,7 +83,7 @@ pub fn raise_file_limit() {
     let limits_now = rustix::process::getrlimit(Resource::Nofile);
     let allowed = limits_now.maximum.map_or(limits::OPEN_FILES, |maximum| maximum.min(limits::OPEN_FILES));
     if limits_now.current.is_some_and(|current| current < allowed) {
-        // If this fails, the old limit remains. KR1603 reports when it is reached.
+        // If this fails, the old limit remains, and the member accepts fewer connections.
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: Some(allowed), ..limits_now });
     }
 }
@@ -225,8 +225,8 @@ pub fn is_alive(process: u32) -> bool {
 
 /// Waits for SIGTERM or SIGINT, and returns its name.
 pub async fn stop_signal() -> &'static str {
-    use tokio::signal::unix::{SignalKind, signal};
-    match (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) {
+    use tokio::signal::unix::SignalKind;
+    match (signals::receive(SignalKind::terminate()), signals::receive(SignalKind::interrupt())) {
         (Ok(mut terminate), Ok(mut interrupt)) => tokio::select! {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",

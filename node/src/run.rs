@@ -11,6 +11,10 @@ use std::process::ExitCode;
 /// Executes the command line. The exit codes are defined in `exit`.
 pub fn main() -> ExitCode {
     let cli = Cli::read();
+    // A member stops in order at SIGTERM and SIGINT, and leaves other signals to its token's library.
+    if !matches!(cli.command, Command::Serve(_)) {
+        crate::signals::clean_up_at_signals();
+    }
     let Err(problem) = dispatch(&cli) else { return ExitCode::SUCCESS };
     let problem = match cli.command {
         _ if cli.global.is_query => problem.of_query(),

@@ -7,6 +7,7 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::exit_pipe::ExitReceiver;
 use crate::process::notify_systemd;
 use crate::restart_note::RestartNote;
+use crate::signals::receive;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -20,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::process::{Child, Command};
-use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
+use tokio::signal::unix::{Signal as SignalStream, SignalKind};
 
 /// Rust's exit code after a panic.
 const PANICKED: i32 = 101;
@@ -86,7 +87,10 @@ pub(crate) struct StopSignals {
 
 impl StopSignals {
     pub fn new() -> std::io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: receive(SignalKind::terminate())?,
+            interrupt: receive(SignalKind::interrupt())?,
+        })
     }
 
     pub async fn next(&mut self) -> Signal {

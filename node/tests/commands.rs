@@ -5,6 +5,8 @@
 mod advice;
 #[path = "commands/backup_streams.rs"]
 mod backup_streams;
+#[path = "commands/connections.rs"]
+mod connections;
 #[path = "commands/conventions.rs"]
 mod conventions;
 #[path = "commands/declared.rs"]
@@ -38,6 +40,8 @@ mod root;
 mod service;
 #[path = "commands/setup.rs"]
 mod setup;
+#[path = "commands/signals.rs"]
+mod signals;
 #[path = "commands/two_members.rs"]
 mod two_members;
 

@@ -1,6 +1,6 @@
 //! What every part of keyraft shares: identifiers, keys and members as plain data, the codec, the clocks,
 //! limits and the events in the log. It does no IO, except for [`atomic_file`], [`bounded_read`],
-//! [`staged_file`] and [`group_size`].
+//! [`staged_file`], [`temporary`] and [`group_size`].
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
@@ -23,5 +23,6 @@ pub mod mutant; // deliberate defects, for tests only
 pub mod names; // names that look like other names
 pub mod simulation; // whether time and threads are simulated
 pub mod staged_file; // creates and replaces files atomically
+pub mod temporary; // temporary files and directories with a name
 pub mod text; // text files and PEM, as editors save them
 pub mod time_format; // times and durations in messages

@@ -3,7 +3,10 @@
 use keyraft_core::limits;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The directory of the audit log in a data directory.
 pub fn directory(data: &Path) -> PathBuf {
@@ -32,17 +35,19 @@ pub(super) fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> 
 }
 
 /// One file of an audit log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct AuditFile {
     /// The number of its first record, according to its name.
     pub first: u64,
     /// Its path.
     pub path: PathBuf,
+    /// For a copy: the part of an open file that has its content. The path is then only a name for messages.
+    pub(super) copy: Option<(Arc<File>, Range<u64>)>,
 }
 
 impl AuditFile {
     pub(super) fn new(dir: &Path, first: u64) -> Self {
-        Self { first, path: dir.join(format!("{first:020}.jsonl")) }
+        Self { first, path: dir.join(format!("{first:020}.jsonl")), copy: None }
     }
 
     /// Its length, or 0 if it was deleted since it was listed.
@@ -55,7 +60,12 @@ impl AuditFile {
     /// not match.
     pub fn read(&self) -> io::Result<FileContent> {
         let mut bytes = Vec::new();
-        File::open(&self.path)?.take(limits::AUDIT_READ_MAX_BYTES).read_to_end(&mut bytes)?;
+        if let Some((file, part)) = &self.copy {
+            bytes.resize((part.end - part.start) as usize, 0);
+            file.read_exact_at(&mut bytes, part.start)?;
+        } else {
+            File::open(&self.path)?.take(limits::AUDIT_READ_MAX_BYTES).read_to_end(&mut bytes)?;
+        }
         let written = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
         let complete = bytes[..written].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let incomplete_bytes = bytes.len() - complete;

@@ -34,7 +34,7 @@ pub(super) fn is_share(name: &str) -> bool {
 }
 
 /// Where a file is in the directory of an audit log. An error for a name that no log has.
-pub fn path_of(dir: &Path, name: &AuditFileName) -> io::Result<PathBuf> {
+pub(super) fn path_of(dir: &Path, name: &AuditFileName) -> io::Result<PathBuf> {
     match &name.share {
         None => Ok(AuditFile::new(dir, name.first).path),
         Some(share) if is_share(share) => Ok(AuditFile::new(&dir.join(KEPT).join(share), name.first).path),

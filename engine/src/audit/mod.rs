@@ -14,6 +14,7 @@ mod fingerprints; // the fingerprints of the keys in records
 mod gaps; // what the logs of a group lack (pure)
 mod heads; // the heads that this member holds for the others
 mod kept; // keeps the records of each share when a file is deleted
+mod log_files; // all files of a log, in a directory or copied
 mod own_records; // what a member records without a request
 mod person; // who is behind a local command
 mod queue; // records that wait for the disk (pure)
@@ -32,7 +33,7 @@ mod writer; // appends to the files
 pub use files::{AuditFile, FileContent, directory, list_files};
 pub use gaps::{Gap, GapKind, GapSearch};
 pub use heads::HeadFile;
-pub use kept::path_of;
+pub use log_files::LogFiles;
 pub use queue::Queue;
 pub use reader::{Line, merge_by_time, read_log};
 pub use record::{Class, Outcome, Record, sha256_hex, share};

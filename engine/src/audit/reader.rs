@@ -1,7 +1,7 @@
 //! Reads the records of a log in their order, and merges several logs. Only one file of each sequence is in memory.
 
-use super::files::{AuditFile, FileContent, list_files, unless_deleted};
-use super::{Record, kept};
+use super::files::{AuditFile, FileContent, unless_deleted};
+use super::{LogFiles, Record};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -14,17 +14,22 @@ pub struct Line {
     pub record: Option<Record>,
 }
 
-/// The lines of the log in a directory that follow a record: first the kept ones, then the chain.
+/// [`LogFiles::lines`] of the log in a directory.
 pub fn read_log(dir: &Path, after: u64) -> io::Result<impl Iterator<Item = io::Result<Line>> + use<>> {
-    let chain = list_files(dir)?;
-    let first = chain.first().map_or(u64::MAX, |file| file.first);
-    let shares = kept::list_shares(dir)?.into_values().filter(|_| after < first);
-    let shares =
-        shares.map(|files| read_kept(AuditFile::starting_at(&files, after).to_vec(), first)).collect();
-    let chain =
-        Vec::from(AuditFile::starting_at(&chain, after)).into_iter().flat_map(|file| lines_of(file.read()));
-    let all = merge(shares, |record| record.seq).map(|(_, line)| line).chain(chain);
-    Ok(all.filter(move |line| record_of(line).is_none_or(|record| record.seq > after)))
+    Ok(LogFiles::list(dir)?.lines(after))
+}
+
+impl LogFiles {
+    /// The lines that follow a record: first the kept ones, then the chain.
+    pub fn lines(&self, after: u64) -> impl Iterator<Item = io::Result<Line>> + use<> {
+        let first = self.first().unwrap_or(u64::MAX);
+        let later = |files: &[AuditFile]| Vec::from(AuditFile::starting_at(files, after));
+        let shares = self.shares.values().filter(|_| after < first);
+        let shares = shares.map(|files| read_kept(later(files), first)).collect();
+        let chain = later(&self.chain).into_iter().flat_map(|file| lines_of(file.read()));
+        let all = merge(shares, |record| record.seq).map(|(_, line)| line).chain(chain);
+        all.filter(move |line| record_of(line).is_none_or(|record| record.seq > after))
+    }
 }
 
 /// The lines of a share before the chain's first record. Later ones are copies from a file that is being deleted.

@@ -198,7 +198,10 @@ fn quiet_share_outlasts_a_busy_one_and_every_change_of_its_records_is_found() {
 #[test]
 fn name_of_a_file_stays_in_the_directory() {
     let path = |share: &str| {
-        path_of("audit".as_ref(), &keyraft_protocol::AuditFileName { share: Some(share.into()), first: 1 })
+        super::kept::path_of(
+            "audit".as_ref(),
+            &keyraft_protocol::AuditFileName { share: Some(share.into()), first: 1 },
+        )
     };
     assert_eq!(
         ["ca", share::GROUP, "", "..", "/ca", "a/b"].map(|share| path(share).is_ok()),

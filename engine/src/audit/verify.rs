@@ -3,7 +3,7 @@
 use super::files::{AuditFile, FileContent, list_files};
 use super::queue::RECORDS_LOST;
 use super::record::{Record, hash_line, sha256_hex};
-use super::{kept, reader};
+use super::{LogFiles, reader};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
@@ -29,20 +29,27 @@ pub struct Verification {
     share_heads: BTreeMap<String, String>,
 }
 
-/// Checks the audit log in a directory against heads, each with the member that holds it.
+/// [`LogFiles::verify`] for the log in a directory.
 pub fn verify(dir: &Path, heads: &[(MemberId, AuditHead)]) -> io::Result<Verification> {
-    let mut result = check_chain(&list_files(dir)?, heads)?;
-    for (share, files) in kept::list_shares(dir)? {
-        result.check_kept(&share, files)?;
-    }
-    for (holder, AuditHead { kept_from, .. }) in heads {
-        if let Some(first) = result.first.filter(|first| first > kept_from) {
-            result.add_problem(format!(
-                "the beginning was cut: the log begins with record {first}, but according to {holder} with {kept_from}"
-            ));
+    LogFiles::list(dir)?.verify(heads)
+}
+
+impl LogFiles {
+    /// Checks the log against heads, each with the member that holds it.
+    pub fn verify(&self, heads: &[(MemberId, AuditHead)]) -> io::Result<Verification> {
+        let mut result = check_chain(&self.chain, heads)?;
+        for (share, files) in &self.shares {
+            result.check_kept(share, files.clone())?;
         }
+        for (holder, AuditHead { kept_from, .. }) in heads {
+            if let Some(first) = result.first.filter(|first| first > kept_from) {
+                result.add_problem(format!(
+                    "the beginning was cut: the log begins with record {first}, but according to {holder} with {kept_from}"
+                ));
+            }
+        }
+        Ok(result)
     }
-    Ok(result)
 }
 
 /// True if the chain leads from the head that a member holds to a newer one, and still has its oldest file.

@@ -13,6 +13,7 @@ use crate::text_file::{Access, create_file, replace_file};
 use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits::SYSTEM_FILE_MAX_BYTES;
+use keyraft_core::temporary::TemporaryPath;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -94,12 +95,11 @@ impl Member {
 }
 
 /// What is deleted at the end.
-#[derive(Clone, Copy)]
 enum Cleanup {
     Nothing,
     /// The user has made the directory, which was empty.
     Contents,
-    Directory,
+    Directory(TemporaryPath),
 }
 
 /// All members. Dropping this ends their processes and deletes the directory, unless they were released.
@@ -123,10 +123,14 @@ impl Group {
             .unwrap_or_else(|| std::env::temp_dir().join(format!("keyraft-demo-{}", std::process::id())));
         let dir =
             std::path::absolute(&dir).map_err(|e| CommandError::io("finding the working directory", &e))?;
-        let cleanup = if dir.exists() { Cleanup::Contents } else { Cleanup::Directory };
+        let is_new = !dir.exists();
         create_dir(&dir)?;
         let mut group = Self::lock(dir)?;
-        group.cleanup = if options.keep { Cleanup::Nothing } else { cleanup };
+        group.cleanup = match (options.keep, is_new) {
+            (true, _) => Cleanup::Nothing,
+            (false, false) => Cleanup::Contents,
+            (false, true) => Cleanup::Directory(TemporaryPath::of(group.dir.clone())),
+        };
         group.is_lasting = options.is_lasting();
         let options = &options.settings;
         let secret = group.dir.join("domain-secret");
@@ -292,7 +296,9 @@ impl Group {
 
     /// Leaves the processes and the directory to the user.
     pub fn release(mut self) {
-        self.cleanup = Cleanup::Nothing;
+        if let Cleanup::Directory(dir) = std::mem::replace(&mut self.cleanup, Cleanup::Nothing) {
+            dir.release();
+        }
         self.members.iter_mut().for_each(|member| member.child = None);
     }
 }
@@ -319,10 +325,10 @@ impl Drop for Group {
             let path = entry?.path();
             if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
         };
-        let result = match self.cleanup {
+        let result = match &self.cleanup {
             Cleanup::Nothing => Ok(()),
             Cleanup::Contents => fs::read_dir(&self.dir).and_then(|mut entries| entries.try_for_each(remove)),
-            Cleanup::Directory => fs::remove_dir_all(&self.dir),
+            Cleanup::Directory(dir) => fs::remove_dir_all(dir.path()),
         };
         if let Err(error) = result {
             eprintln!("warning: {} could not be removed: {error}", self.dir.display());

@@ -10,6 +10,7 @@ use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
 use keyraft_core::bounded_read;
 use keyraft_core::limits::STORED_FILE_MAX_BYTES;
 use keyraft_core::staged_file::{StagedFile, sync_directory_of};
+use keyraft_core::temporary::TemporaryPath;
 use keyraft_custody::admission::Domain;
 use keyraft_engine::member::data_dir;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenError};
@@ -142,7 +143,7 @@ fn prepare_database(
         ),
         error => start_error(error.into()),
     };
-    let memory = tempfile::tempdir_in(MEMORY_DIR).map_err(io_error)?;
+    let memory = TemporaryPath::directory_in(MEMORY_DIR.as_ref()).map_err(io_error)?;
     let copy = memory.path().join("token");
     let source = ModuleSource::Embedded { dir: copy.clone() };
     if let Some(so_pin) = so_pin {

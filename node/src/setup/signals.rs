@@ -50,7 +50,7 @@ fn handle(signal: Signal, json: bool) {
             // This fails only if it has ended, which the main thread sees.
             let _ = kill_process(supervisor, signal);
         }
-        Target::Finished => std::process::exit(Exit::Done.code().into()),
+        Target::Finished => exit(Exit::Done),
         Target::Setup(child) => {
             child.into_iter().for_each(end_child);
             let help = "run the same command again: it continues where it stopped";
@@ -58,9 +58,14 @@ fn handle(signal: Signal, json: bool) {
             let text = if json { format!("{:#}", error.to_json()) } else { format!("error: {error}") };
             // A closed standard error must not prevent the exit.
             let _ = writeln!(io::stderr(), "{text}");
-            std::process::exit(error.exit.code().into());
+            exit(error.exit);
         }
     }
+}
+
+fn exit(exit: Exit) -> ! {
+    keyraft_core::temporary::remove_all();
+    std::process::exit(exit.code().into())
 }
 
 /// Waits for its end, so that it no longer uses the data directory when setup is run again.

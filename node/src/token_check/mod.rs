@@ -8,18 +8,18 @@ use crate::cli::global::Global;
 use crate::command::report::{print, with_problem, write_out};
 use crate::config::{Config, LogSection};
 use crate::exit::{CommandError, Exit, Result};
-use crate::{engine, output, passwd, process, serve};
+use crate::{engine, output, passwd, process, serve, signals};
 use arguments::TokenCheck;
 use keyraft_core::limits;
+use keyraft_core::temporary::TemporaryPath;
 use keyraft_engine::member::{DataDirError, PinAttempt, data_dir};
 use keyraft_token::rehearsal::{self, Observer, Suitability};
 use keyraft_token::{Finding, ModuleSource, Pin, SlotChoice, TokenConfig};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::Path;
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 /// The most steps that are kept for JSON. Only a long `--watch` has more.
 const STEPS_MAX: usize = 10_000;
@@ -97,7 +97,7 @@ async fn begin_pin_attempt(
 
 /// The configured token. A temporary one replaces an embedded token that `init` or `join` has yet to create, or
 /// that would be written to: a second writer makes the calls of a running member fail.
-fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<TempDir>)> {
+fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<TemporaryPath>)> {
     let mut token = engine::token_config(config, engine::slot_choice(config), None);
     let has_no_member =
         !config.data.exists() || matches!(data_dir::load(&config.data), Err(DataDirError::Empty(_)));
@@ -105,7 +105,8 @@ fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<T
     if !matches!(&token.source, ModuleSource::Embedded { dir } if is_replaced(dir)) {
         return Ok((TokenConfig { pin: engine::read_token_pin(config)?, ..token }, None));
     }
-    let dir = tempfile::tempdir().map_err(|e| CommandError::io("creating a temporary directory", &e))?;
+    let dir = TemporaryPath::directory_in(&std::env::temp_dir())
+        .map_err(|e| CommandError::io("creating a temporary directory", &e))?;
     let pin = Pin::new("protects only test keys".into());
     (token.source, token.slot) = (ModuleSource::Embedded { dir: dir.path().join("token") }, SlotChoice::Only);
     token.pin = Some(pin.clone());
@@ -129,7 +130,7 @@ fn describe_process(config: &Config) -> Finding {
 
 /// Stops the check at the first signal, and returns at the second.
 async fn handle_signals(progress: &Progress) -> CommandError {
-    let mut hangup = match signal(SignalKind::hangup()) {
+    let mut hangup = match signals::receive(SignalKind::hangup()) {
         Ok(hangup) => hangup,
         Err(error) => return CommandError::io("receiving signals", &error),
     };

@@ -80,6 +80,15 @@ fn files_are_read_with_a_limit() {
     );
 }
 
+/// A signal would leave what only a `Drop` deletes.
+#[test]
+fn temporary_paths_are_known_to_the_handler_of_signals() {
+    let named = ["tempdir(", "tempdir_in(", "NamedTempFile", "tempfile::Builder"];
+    let sources = production(&["engine/", "storage/", "node/", "pkcs11/"]).into_iter();
+    let users = sources.filter(|(_, code)| named.iter().any(|name| code.contains(name)));
+    assert_none(&Vec::from_iter(users.map(|(path, _)| path)), "use a file without a name, or TemporaryPath:");
+}
+
 /// An event that is never logged would confuse operators.
 #[test]
 fn every_event_is_logged() {

@@ -2,6 +2,7 @@
 
 use crate::{Result, TokenError};
 use keyraft_core::events::Event;
+use keyraft_core::temporary::TemporaryPath;
 use std::path::Path;
 
 /// Digits after the name of a token that is being created.
@@ -45,7 +46,6 @@ pub(crate) fn remove_unfinished_tokens(dir: &Path) {
 /// A token is unusable if the process is killed while creating it. So it is created in a temporary directory,
 /// which is renamed when it is complete.
 pub(crate) fn create(dir: &Path, initialize: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
-    use std::os::unix::fs::DirBuilderExt;
     let dir_error = |reason: String| TokenError::Folder { dir: dir.to_path_buf(), reason };
     remove_unfinished_tokens(dir);
     let mut random = [0; TEMPORARY_DIR_HEX_DIGITS / 2];
@@ -58,16 +58,11 @@ pub(crate) fn create(dir: &Path, initialize: impl FnOnce(&Path) -> Result<()>) -
     let temporary_dir =
         parent.join(format!("{}{}", temporary_dir_prefix(name), data_encoding::HEXLOWER.encode(&random)));
     let io_error = |error: std::io::Error| dir_error(error.to_string());
-    std::fs::DirBuilder::new().mode(0o700).create(&temporary_dir).map_err(io_error)?;
-    let result = initialize(&temporary_dir).and_then(|()| {
-        let sync = |path: &Path| std::fs::File::open(path).and_then(|file| file.sync_all());
-        sync(&temporary_dir.join("token.sql")).map_err(io_error)?;
-        sync(&temporary_dir).map_err(io_error)?;
-        std::fs::rename(&temporary_dir, dir).map_err(io_error)?;
-        sync(parent).map_err(io_error)
-    });
-    if result.is_err() {
-        let _ = std::fs::remove_dir_all(&temporary_dir);
-    }
-    result
+    let temporary_dir = TemporaryPath::directory(temporary_dir).map_err(io_error)?;
+    initialize(temporary_dir.path())?;
+    let sync = |path: &Path| std::fs::File::open(path).and_then(|file| file.sync_all());
+    sync(&temporary_dir.path().join("token.sql")).map_err(io_error)?;
+    sync(temporary_dir.path()).map_err(io_error)?;
+    temporary_dir.keep(|from| std::fs::rename(from, dir)).map_err(io_error)?;
+    sync(parent).map_err(io_error)
 }

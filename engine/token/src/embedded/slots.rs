@@ -13,6 +13,7 @@ use crate::backend::Module;
 use crate::{Result, TokenError};
 use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
 use keyraft_core::domain::pkcs11_names::return_value;
+use keyraft_core::temporary::TemporaryPath;
 use parking_lot::Mutex;
 use std::fmt::Write as _;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
@@ -110,7 +111,7 @@ impl Registry {
         let module = Box::leak(Box::new(Module::embedded()?));
         // A container with a read-only root may have no other writable directory than its volume. The token's own
         // directory will not do, because a new one is renamed.
-        let is_usable = |links: &PathBuf| fs::create_dir(links).and_then(|()| fs::remove_dir(links)).is_ok();
+        let is_usable = |links: &PathBuf| TemporaryPath::directory(links.clone()).is_ok();
         let links =
             [std::env::temp_dir(), "/dev/shm".into()].into_iter().map(|dir| dir.join(&name)).find(is_usable);
         Ok(Self {
@@ -132,14 +133,9 @@ impl Registry {
 
     /// Lets kryoptic open the last slot, which is in `dir` or in memory.
     fn open_last(&self, dir: Option<&Path>) -> Result<(), String> {
-        let result = self.link_and_initialize(dir);
-        let removed = fs::remove_dir_all(&self.links);
-        result?;
-        removed.map_err(|error| format!("cannot remove {}: {error}", self.links.display()))
-    }
-
-    fn link_and_initialize(&self, dir: Option<&Path>) -> Result<(), String> {
-        let config = self.link(dir).map_err(|error| format!("{}: {error}", self.links.display()))?;
+        let failed = |error: io::Error| format!("{}: {error}", self.links.display());
+        let _links = TemporaryPath::directory(self.links.clone()).map_err(failed)?;
+        let config = self.link(dir).map_err(failed)?;
         match self.module.initialize(Some(&format!("kryoptic_conf={}", config.display()))) {
             Ok(()) => Ok(()),
             Err(fault) if fault.code == CKR_CRYPTOKI_ALREADY_INITIALIZED => Ok(()),
@@ -149,7 +145,6 @@ impl Registry {
 
     /// Creates the links, and the configuration that refers to them.
     fn link(&self, dir: Option<&Path>) -> io::Result<PathBuf> {
-        fs::DirBuilder::new().mode(0o700).create(&self.links)?;
         let empty = self.links.join("nowhere");
         fs::DirBuilder::new().mode(0o700).create(&empty)?;
         let mut text = String::new();

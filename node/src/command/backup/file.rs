@@ -8,6 +8,7 @@ use crate::engine::RecoveryKey;
 use crate::secret::fill_random;
 use keyraft_core::domain::{ConflictReport, ConflictingObject, unlisted_differences};
 use keyraft_core::events::Event;
+use keyraft_core::temporary::TemporaryPath;
 use keyraft_custody::backup::{Header, check_signature};
 use keyraft_engine::member::VerifiedBackup;
 use keyraft_protocol::BackupSummary;
@@ -87,8 +88,9 @@ pub(crate) fn describe_backup(backup: &BackupSummary) -> String {
 }
 
 /// An embedded token that has only session objects, so no key reaches its directory, which is returned too.
-pub(crate) fn temporary_token() -> Result<(tempfile::TempDir, Token)> {
-    let dir = tempfile::tempdir().map_err(|e| CommandError::io("creating a temporary directory", &e))?;
+pub(crate) fn temporary_token() -> Result<(TemporaryPath, Token)> {
+    let dir = TemporaryPath::directory_in(&std::env::temp_dir())
+        .map_err(|e| CommandError::io("creating a temporary directory", &e))?;
     let mut random = [0; 16];
     fill_random(&mut random)?;
     let (source, pin) = (ModuleSource::temporary(dir.path().join("token")), Pin::new(hex(&random)));

@@ -1,15 +1,14 @@
-//! Copies the logs of all members into a temporary directory, verifies them there, and reads them as one.
+//! Copies the logs of all members into temporary files without names, verifies them there, and reads them as one.
 
 use super::{Holders, Verified, add_holders, existing_files, heads_of, read_error};
 use crate::command::prelude::*;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::ClusterEpoch;
-use keyraft_engine::audit::{self, Gap, GapKind, GapSearch, Record, Verification};
+use keyraft_engine::audit::{self, Gap, GapKind, GapSearch, LogFiles, Record, Verification};
 use keyraft_protocol::{AuditAnswer, AuditFileName, AuditListing, AuditRequest};
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::fs::File;
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
-use tempfile::TempDir;
 
 /// Options of the commands that read the logs of all members.
 #[derive(Debug, Args)]
@@ -40,7 +39,9 @@ fn parse_copy(text: &str) -> Result<(MemberId, PathBuf), &'static str> {
 
 struct Log {
     member: MemberId,
+    /// Where its files are, for messages.
     dir: PathBuf,
+    files: LogFiles,
     result: Verification,
     held_by: Vec<(MemberId, u64)>,
     /// True for the log that a member with this id wrote before the group was restored.
@@ -74,9 +75,8 @@ impl Sources {
             }
         };
         let members = Vec::from_iter(group.members.iter().map(|row| row.member));
-        let _files = self.collect(client, &members, group.epoch, &mut found).await?;
-        let readers = found.logs.iter().map(|log| audit::read_log(&log.dir, 0).map_err(read_error(&log.dir)));
-        let readers = readers.collect::<Result<Vec<_>>>()?;
+        self.collect(client, &members, group.epoch, &mut found).await?;
+        let readers = Vec::from_iter(found.logs.iter().map(|log| log.files.lines(0)));
         let (mut search, id) = (GapSearch::default(), group.group.to_string());
         for (position, line) in audit::merge_by_time(readers) {
             let Log { member, dir, result, is_replaced, .. } = &mut found.logs[position];
@@ -107,19 +107,16 @@ impl Sources {
         members: &[MemberId],
         epoch: ClusterEpoch,
         found: &mut Findings,
-    ) -> Result<TempDir> {
-        let files = tempfile::Builder::new()
-            .prefix("keyraft-audit-")
-            .permissions(fs::Permissions::from_mode(0o700))
-            .tempdir()
-            .map_err(write_error)?;
+    ) -> Result<()> {
         let mut copies = Vec::new();
         for (member, dir) in &self.copy {
             if members.contains(member) && last_epoch(dir)?.is_some_and(|last| last < epoch) {
-                let result = audit::verify(dir, &[]).map_err(read_error(dir))?;
+                let files = LogFiles::list(dir).map_err(read_error(dir))?;
+                let result = files.verify(&[]).map_err(read_error(dir))?;
                 found.logs.push(Log {
                     member: *member,
                     dir: dir.clone(),
+                    files,
                     result,
                     held_by: Vec::new(),
                     is_replaced: true,
@@ -130,45 +127,45 @@ impl Sources {
         }
         for (member, copy) in BTreeMap::from_iter(members.iter().map(|member| (*member, None)).chain(copies))
         {
-            let dir = copy.cloned().unwrap_or_else(|| files.path().join(member.to_string()));
+            let dir = copy.cloned().unwrap_or_else(std::env::temp_dir);
             // The heads come first, so that a growing log contains all of them.
             let holders: Holders = client.request(typed::audit_heads(member)).await?;
-            let is_complete = match copy {
+            let fetched = match copy {
                 Some(dir) => existing_files(dir)
-                    .map(|_| !members.contains(&member))
+                    .and_then(|_| LogFiles::list(dir).map_err(read_error(dir)))
+                    .map(|files| (files, !members.contains(&member)))
                     .map_err(|error| CommandError::usage(error.message, "check --copy")),
-                None => Download { client, member, dir: &dir }.run().await,
+                None => Download::new(client, member)?.run().await,
             };
-            match is_complete {
-                Ok(true) => {}
-                Ok(false) => found.gaps.push(Gap::new(GapKind::Unavailable, Some(member), None)),
+            let (files, is_complete) = match fetched {
+                Ok(fetched) => fetched,
                 Err(error) if error.exit == Exit::TryAgain => {
                     found.failures.push(format!("{member} could not be read: {}", error.message));
                     continue;
                 }
                 Err(error) => return Err(error),
+            };
+            if !is_complete {
+                found.gaps.push(Gap::new(GapKind::Unavailable, Some(member), None));
             }
             let mut heads = heads_of(&holders);
-            if audit::list_files(&dir).map_err(read_error(&dir))?.first().is_some_and(|file| file.first > 1) {
+            if files.first().is_some_and(|first| first > 1) {
                 // The member may have deleted files meanwhile.
                 let later = BTreeMap::from_iter(heads_of(&client.request(typed::audit_heads(member)).await?));
                 for (holder, head) in &mut heads {
                     head.kept_from = later.get(holder).map_or(head.kept_from, |later| later.kept_from);
                 }
             }
-            let mut result = audit::verify(&dir, &heads).map_err(read_error(&dir))?;
-            for text in result.problems.iter_mut().chain(&mut result.notes).filter(|_| copy.is_none()) {
-                *text = text.replace(&*dir.to_string_lossy(), "audit");
-            }
+            let mut result = files.verify(&heads).map_err(read_error(&dir))?;
             let held_by = add_holders(&mut result, &holders, member);
             // No later attempt brings the heads of an earlier epoch back, and that epoch has a gap of its own.
             let is_earlier = copy.is_some() && last_epoch(&dir)?.is_some_and(|last| last < epoch);
             if held_by.is_empty() && !is_earlier && holders.iter().any(|(holder, _)| *holder != member) {
                 found.gaps.push(Gap::new(GapKind::Unconfirmed, Some(member), None));
             }
-            found.logs.push(Log { member, dir, result, held_by, is_replaced: false });
+            found.logs.push(Log { member, dir, files, result, held_by, is_replaced: false });
         }
-        Ok(files)
+        Ok(())
     }
 }
 
@@ -181,13 +178,19 @@ fn last_epoch(dir: &Path) -> Result<Option<ClusterEpoch>> {
 struct Download<'a> {
     client: Requests<'a>,
     member: MemberId,
-    dir: &'a Path,
+    files: LogFiles,
+    storage: Arc<File>,
 }
 
-impl Download<'_> {
-    /// False if the member has further records that it cannot write. The chain comes first, because the records of a
-    /// file that is deleted meanwhile move to the kept ones.
-    async fn run(&self) -> Result<bool> {
+impl<'a> Download<'a> {
+    fn new(client: Requests<'a>, member: MemberId) -> Result<Self> {
+        let storage = Arc::new(tempfile::tempfile().map_err(write_error)?);
+        Ok(Self { client, member, files: LogFiles::default(), storage })
+    }
+
+    /// The copy, and false if the member has further records that it cannot write. The chain comes first, because the
+    /// records of a file that is deleted meanwhile move to the kept ones.
+    async fn run(mut self) -> Result<(LogFiles, bool)> {
         let AuditListing { files, is_written } = self.list().await?;
         let has_chain =
             self.save(&Vec::from_iter(files.into_iter().filter(|(name, _)| name.share.is_none()))).await?;
@@ -203,20 +206,16 @@ impl Download<'_> {
         {
             self.save(share).await?;
         }
-        Ok(is_written)
+        Ok((self.files, is_written))
     }
 
     /// Saves the files of one sequence, from the newest back to one that is deleted. False if that is the newest.
-    async fn save(&self, files: &[(AuditFileName, u64)]) -> Result<bool> {
+    async fn save(&mut self, files: &[(AuditFileName, u64)]) -> Result<bool> {
         for (saved, (name, length)) in files.iter().rev().enumerate() {
             let Some(bytes) = self.fetch(name, limits::AUDIT_READ_MAX_BYTES.min(*length)).await? else {
                 return Ok(saved > 0);
             };
-            let path = audit::path_of(self.dir, name).map_err(CommandError::unexpected)?;
-            path.parent()
-                .map_or(Ok(()), fs::create_dir_all)
-                .and_then(|()| fs::write(&path, bytes))
-                .map_err(write_error)?;
+            self.files.add_copy(name, &bytes, &self.storage).map_err(write_error)?;
         }
         Ok(true)
     }

@@ -252,7 +252,7 @@ async fn verify_with_heads(
     member: MemberId,
 ) -> Result<(Verification, Holders)> {
     let oldest_file =
-        || audit::list_files(dir).map(|files| files.into_iter().next()).map_err(read_error(dir));
+        || audit::list_files(dir).map(|files| files.first().map(|file| file.first)).map_err(read_error(dir));
     let mut retries = 0..limits::AUDIT_VERIFY_RETRIES;
     loop {
         let oldest = oldest_file()?;

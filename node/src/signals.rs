@@ -1,0 +1,86 @@
+//! Deletes the temporary paths of a command before a signal ends it. Most temporary files have no name and need nothing of
+//! this, but the database of an embedded token needs a directory.
+
+#![allow(unsafe_code, reason = "only the C library reads and resets the action of a signal")]
+
+use crate::exit::Exit;
+use futures::future::select_all;
+use keyraft_core::temporary;
+use libc::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGXCPU, SIGXFSZ, c_int};
+use parking_lot::Mutex;
+use std::io;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// The signals with which people, supervisors and limits end a process, apart from SIGKILL.
+const ENDING: [c_int; 9] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGALRM, SIGUSR1, SIGUSR2, SIGXCPU, SIGXFSZ];
+
+/// The signals that the command handles itself.
+static HANDLED: Mutex<Vec<SignalKind>> = Mutex::new(Vec::new());
+
+/// Receives a signal, which does not end the process any more.
+pub(crate) fn receive(kind: SignalKind) -> io::Result<Signal> {
+    let received = signal(kind)?;
+    let mut handled = HANDLED.lock();
+    if !handled.contains(&kind) {
+        handled.push(kind);
+    }
+    Ok(received)
+}
+
+/// Takes effect with the first temporary path, so a command without any has no handler and no further thread.
+pub(crate) fn clean_up_at_signals() {
+    temporary::list_paths(|| {
+        if let Err(error) = start_handler() {
+            eprintln!("warning: a signal would leave temporary files behind: {error}");
+        }
+    });
+}
+
+/// The handler has a thread of its own, because the command may be waiting for its input or its output.
+fn start_handler() -> io::Result<()> {
+    let (started, result) = std::sync::mpsc::channel();
+    std::thread::Builder::new().name("signals".into()).spawn(move || {
+        let handled = tokio::runtime::Builder::new_current_thread().enable_io().build().and_then(|runtime| {
+            runtime.block_on(async {
+                let (numbers, mut signals) =
+                    (Vec::from_iter(ENDING.into_iter().filter(ends_process)), Vec::new());
+                for number in &numbers {
+                    signals.push(signal(SignalKind::from_raw(*number))?);
+                }
+                let _ = started.send(Ok(()));
+                while !signals.is_empty() {
+                    let (_, index, _) = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))).await;
+                    if !HANDLED.lock().contains(&SignalKind::from_raw(numbers[index])) {
+                        end_by(numbers[index]);
+                    }
+                }
+                Ok(())
+            })
+        });
+        // Only an error still has a reader.
+        let _ = started.send(handled);
+    })?;
+    result.recv().map_err(io::Error::other)?
+}
+
+/// False if it has a handler, or is ignored as under `nohup`.
+fn ends_process(number: &c_int) -> bool {
+    // SAFETY: zeros are a valid value of this structure, and without a new action the call only fills it.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(*number, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_DFL
+    }
+}
+
+/// A shell ends its script only if the command has ended by the signal itself.
+fn end_by(number: c_int) -> ! {
+    temporary::remove_all();
+    // SAFETY: the default action runs no code of this process, and `_exit` runs none while other threads go on.
+    unsafe {
+        libc::signal(number, libc::SIG_DFL);
+        libc::raise(number);
+        // The first process of a container survives that.
+        libc::_exit(Exit::Interrupted.code().into())
+    }
+}
