@@ -3,7 +3,7 @@
 use keyraft_core::atomic_file::{self, AtomicFileError};
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{AuditHeadUpdate, HeldAuditHeads};
+use keyraft_protocol::{ApiResult, AuditHead, AuditHeadUpdate, HeldAuditHeads};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -45,4 +45,18 @@ impl HeadFile {
     fn read(&self) -> Result<BTreeMap<MemberId, HeldAuditHeads>, AtomicFileError> {
         Ok(atomic_file::read(&self.0, limits::AUDIT_HEADS_MAX_BYTES)?.unwrap_or_default())
     }
+}
+
+/// What a head still says about the log of `author`, after the deletions that another member has witnessed. None if its own
+/// record may be deleted. A member that has seen the log change is no witness.
+pub(super) fn without_deleted(
+    head: AuditHead,
+    author: MemberId,
+    holders: &[(MemberId, ApiResult<HeldAuditHeads>)],
+) -> Option<AuditHead> {
+    let others =
+        holders.iter().filter(|(holder, _)| *holder != author).filter_map(|(_, held)| held.as_ref().ok());
+    let witnessed = others.filter(|held| held.abandoned.is_empty()).filter_map(|held| held.latest);
+    let kept_from = witnessed.map(|head| head.kept_from).fold(head.kept_from, u64::max);
+    (kept_from == head.kept_from || head.seq >= kept_from).then_some(AuditHead { kept_from, ..head })
 }

@@ -1,5 +1,6 @@
 //! Writes the audit log in batches, and exchanges its head with the other members.
 
+use super::heads::without_deleted;
 use super::{AuditLog, HeadFile, Record, Writer, kept};
 use crate::audit;
 use crate::blocking::spawn_blocking;
@@ -155,11 +156,14 @@ impl AuditLog {
         }
     }
 
-    /// The oldest record that another member may still expect in the log.
+    /// The oldest record that a majority does not know to be given up. Waiting for all would let the log grow without a
+    /// limit while a member is down.
     fn needed_from(&self) -> u64 {
         let (holders, published) = (self.cx.other_members(), self.published.lock());
         let expected = holders.iter().map(|member| published.get(member).map_or(0, |head| head.kept_from));
-        expected.min().unwrap_or(u64::MAX)
+        let mut expected = Vec::from_iter(expected.chain([u64::MAX]));
+        expected.sort_unstable();
+        expected[(expected.len() - 1) / 2]
     }
 
     /// Sends the head to the members that do not have it.
@@ -199,9 +203,19 @@ impl AuditLog {
         head: AuditHead,
     ) -> ApiResult<bool> {
         let Some(held) = held else { return Ok(true) };
-        let dir = self.dir.clone();
-        let checked = spawn_blocking(move || audit::continues(&dir, holder, held, head)).await.flatten();
-        let continues = checked.map_err(|error| self.head_failure(&error))?;
+        let mut continues = self.continues(holder, held, head).await?;
+        if !continues && held.kept_from < head.kept_from {
+            // Files may have been deleted while the holder was away.
+            let others = self.held_heads(self.cx.me).await;
+            continues = match without_deleted(held, self.cx.me, &others) {
+                Some(rest) => self.continues(holder, rest, head).await?,
+                None => true,
+            };
+            // The holder keeps its head until all have answered, so nothing is lost by waiting.
+            if !continues && let Some(failure) = others.into_iter().find_map(|(_, answer)| answer.err()) {
+                return Err(failure);
+            }
+        }
         if !continues && self.warnings.should_log(Event::AuditLogChanged, self.cx.clock.now()) {
             error!(
                 code = Event::AuditLogChanged.code(), %holder, record = held.seq,
@@ -209,6 +223,12 @@ impl AuditLog {
             );
         }
         Ok(continues)
+    }
+
+    async fn continues(&self, holder: MemberId, held: AuditHead, head: AuditHead) -> ApiResult<bool> {
+        let dir = self.dir.clone();
+        let checked = spawn_blocking(move || audit::continues(&dir, holder, held, head)).await.flatten();
+        checked.map_err(|error| self.head_failure(&error))
     }
 
     async fn call_holder(&self, holder: MemberId, request: AuditHeadRequest) -> ApiResult<HeldAuditHeads> {
@@ -220,9 +240,21 @@ impl AuditLog {
 
     /// What all members hold about the audit log of one.
     pub async fn audit_heads(&self, of: MemberId) -> Answer {
+        let all = self.held_heads(of).await;
+        let present = |held: HeldAuditHeads| match held.abandoned.is_empty() {
+            true => HeldAuditHeads {
+                latest: held.latest.and_then(|head| without_deleted(head, of, &all)),
+                ..held
+            },
+            false => held,
+        };
+        Answer::AuditHeads(all.iter().cloned().map(|(holder, held)| (holder, held.map(present))).collect())
+    }
+
+    async fn held_heads(&self, of: MemberId) -> Vec<(MemberId, ApiResult<HeldAuditHeads>)> {
         let holders = self.cx.other_members().into_iter().chain([self.cx.me]);
         let ask = |holder| async move { (holder, self.call_holder(holder, AuditHeadRequest::Get(of)).await) };
-        Answer::AuditHeads(join_all(holders.map(ask)).await)
+        join_all(holders.map(ask)).await
     }
 
     /// A member can only store its own head.

@@ -258,3 +258,14 @@ fn files_of_a_downgrade_raise_no_alarm_when_they_are_deleted() {
     }
     assert_eq!(read_log(dir, 0).expect("lists").count(), 9);
 }
+
+#[test]
+fn only_another_member_that_has_seen_no_change_witnesses_a_deletion() {
+    let head = |kept_from, seq| AuditHead { kept_from, seq, hash: [7; 32] };
+    let rest = |seq, holder, abandoned| {
+        let held = keyraft_protocol::HeldAuditHeads { latest: Some(head(50, 90)), abandoned };
+        heads::without_deleted(head(1, seq), MemberId(1), &[(MemberId(holder), Ok(held))])
+    };
+    assert_eq!([rest(50, 2, vec![]), rest(49, 2, vec![])], [Some(head(50, 50)), None]);
+    assert_eq!([rest(49, 1, vec![]), rest(49, 2, vec![head(1, 80)])], [Some(head(1, 49)); 2]);
+}

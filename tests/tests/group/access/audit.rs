@@ -334,6 +334,21 @@ async fn crashes_power_failures_and_rotation_raise_no_alarm() {
     assert!(!group.members[1].log().contains(Event::AuditLogChanged.code()));
 }
 
+#[tokio::test]
+async fn member_that_is_down_delays_no_deletion_and_raises_no_alarm() {
+    let mut group = Group::form(&[Embedded; 3]).await;
+    wait_audit_confirmed(&group, 1, 2).await;
+    group.stop(2).await;
+    set_option(&group, 1, "audit_uses", "true").await;
+    oldest_file_is_deleted(&group).await;
+    group.stop(1).await;
+    group.start(2).await;
+    group.start(1).await;
+    group.wait_in_sync().await;
+    wait_audit_confirmed(&group, 1, 2).await;
+    assert!(!group.members[1].log().contains(Event::AuditLogChanged.code()));
+}
+
 async fn oldest_file_is_deleted(group: &Group) {
     set_option(group, 1, "audit_keep_mib", "1").await;
     let socket = &group.members[1].socket;
