@@ -21,6 +21,7 @@ mod members; // a group of members
 mod neighbours; // signatures beside a busy client of another partition
 mod on_demand; // the cost of a hot key in a small token
 mod openbao; // the comparison with OpenBao's transit engine
+mod overwrites; // the disk that one value takes
 mod partitions; // the cost of many partitions
 mod pauses; // pauses when a member is lost
 mod pkcs11; // the limit of a token
@@ -70,6 +71,12 @@ struct Options {
     /// Number of keys in the benchmarks openbao, embedded and large, and of values at the start of values
     #[arg(long)]
     keys: Option<usize>,
+    /// Number of overwrites of a value of 1 KiB in the benchmark overwrites [default: 1000000]
+    #[arg(long, value_name = "N")]
+    small_overwrites: Option<usize>,
+    /// The same for a value of 64 KiB [default: 20000]
+    #[arg(long, value_name = "N")]
+    large_overwrites: Option<usize>,
     /// Directory for the data of the run. Its file system determines the cost of a sync
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     dir: PathBuf,
@@ -89,6 +96,8 @@ enum Bench {
     Counts,
     /// Puts and gets of values through the library, compared with etcd
     Values,
+    /// The size of the data directories while one value is overwritten, compared with its bound
+    Overwrites,
     /// 57,000 key pairs on embedded tokens
     Embedded,
     /// A million key pairs compared with a thousand. Needs 20 GiB of memory, and runs only if it is named
@@ -198,6 +207,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     if options.is_selected(Bench::Values) {
         values::run(options).await?;
     }
+    if options.is_selected(Bench::Overwrites) {
+        overwrites::run(options).await?;
+    }
     if options.is_selected(Bench::Failover) {
         failover::run(options).await?;
     }
@@ -235,6 +247,10 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     if options.is_selected(Bench::Neighbours) {
         neighbours::run(options).await?;
     }
+    further_benches(options).await
+}
+
+async fn further_benches(options: &Options) -> Result<(), CommandError> {
     if options.is_selected(Bench::Scale) {
         scale::run(options).await?;
     }

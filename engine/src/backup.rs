@@ -1,13 +1,14 @@
 //! `backup create`: keeps the state of one log index, and sends it in pages while the group continues.
 
+mod open; // the backups that are being read, and when they end
+
 use crate::blocking;
 use crate::context::{Context, calls, internal, token_failure};
 use crate::keyring::Keyring;
 use crate::local_changes::LocalChanges;
 use crate::quorum::Quorum;
 use crate::router::Router;
-use crate::transport::BackupSigner;
-use crate::transport::random_bytes;
+use crate::transport::{BackupSigner, ConnectionId, random_bytes};
 use keyraft_client::tls::OwnCertificate;
 use keyraft_core::domain::{Feature, Generation, MemberId, WrapAlgorithm};
 use keyraft_core::events::Event;
@@ -16,52 +17,18 @@ use keyraft_custody::backup::{BackupWriter, Signer};
 use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupKeys, BackupRequest, BackupStatus,
-    BackupSummary, ClientRequest, FailureKind, LeftOutObject, OpenedBackup,
+    BackupSummary, ClientRequest, FailureKind, LeftOutObject, MemberAnswer, MemberRequest, OpenedBackup,
+    Request, Response,
 };
 use keyraft_state::State;
 use keyraft_token::Token;
+use open::OpenBackups;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
+use tokio::sync::Notify;
 use tracing::{error, info};
-
-/// The backups that operators are reading from this member, oldest first.
-#[derive(Default)]
-struct OpenBackups(Mutex<VecDeque<OpenBackup>>);
-
-struct OpenBackup {
-    id: BackupId,
-    writer: Arc<BackupWriter>,
-    /// Closes the backup if its reader has disappeared. Aborted when it is dropped.
-    _expiry: JoinSet<()>,
-}
-
-impl OpenBackups {
-    fn open(self: &Arc<Self>, id: BackupId, writer: BackupWriter) {
-        let (mut expiry, backups) = (JoinSet::new(), Arc::downgrade(self));
-        expiry.spawn(async move {
-            tokio::time::sleep(limits::BACKUP_OPEN_TIME).await;
-            if let Some(backups) = backups.upgrade() {
-                backups.close(id);
-            }
-        });
-        let mut open = self.0.lock();
-        if open.len() >= limits::BACKUPS_OPEN_MAX {
-            open.pop_front();
-        }
-        open.push_back(OpenBackup { id, writer: Arc::new(writer), _expiry: expiry });
-    }
-
-    fn writer(&self, id: BackupId) -> Option<Arc<BackupWriter>> {
-        self.0.lock().iter().find(|open| open.id == id).map(|open| open.writer.clone())
-    }
-
-    fn close(&self, id: BackupId) {
-        self.0.lock().retain(|open| open.id != id);
-    }
-}
 
 /// Sends backups to operators.
 #[derive(derive_new::new)]
@@ -74,11 +41,68 @@ pub(crate) struct Backups {
     local_changes: Arc<LocalChanges>,
     certificate: Arc<OwnCertificate>,
     #[new(default)]
-    open: Arc<OpenBackups>,
+    open: Mutex<OpenBackups<Arc<BackupWriter>>>,
+    /// Notified when `open` may have got its first entry.
+    #[new(default)]
+    opened: Notify,
+}
+
+/// The backup of which a request asks for a page.
+pub(crate) fn backup_read_by(request: &Request) -> Option<BackupId> {
+    let request = match request {
+        Request::Client(request) => request,
+        Request::Member(MemberRequest::Forward(request)) => &**request,
+        _ => return None,
+    };
+    if let ClientRequest::Backup(BackupRequest::Page { id, .. }) = request { Some(*id) } else { None }
+}
+
+/// The backup that a response begins.
+pub(crate) fn backup_begun_by(response: &Response) -> Option<BackupId> {
+    let answer = match response {
+        Response::Client(answer) => answer,
+        Response::Member(MemberAnswer::Forwarded(answer)) => &**answer,
+        _ => return None,
+    };
+    match answer {
+        Answer::Backup(BackupAnswer::Begun(id, _)) => Some(*id),
+        Answer::Backup(BackupAnswer::Opened(opened)) => Some(opened.id),
+        _ => None,
+    }
 }
 
 impl Backups {
+    /// Notes the connection with which a backup ends. It may be that of another member, for which this one forwards.
+    pub fn note_reader(&self, id: BackupId, connection: ConnectionId) {
+        self.open.lock().note_reader(id, connection);
+        self.opened.notify_one();
+    }
+
+    pub fn disconnect(&self, connection: ConnectionId) {
+        self.open.lock().disconnect(connection, self.cx.clock.now());
+    }
+
+    /// A backup keeps the envelopes of its state, which takes space and holds up erasures.
+    pub async fn close_abandoned_loop(self: Arc<Self>) {
+        loop {
+            self.opened.notified().await;
+            while !self.open.lock().is_empty() {
+                tokio::time::sleep(limits::KEPT_CHECK_INTERVAL).await;
+                let erasure = self.cx.state.read(State::erasure_point);
+                let abandoned = self.open.lock().expire(erasure, self.cx.clock.now());
+                for id in abandoned.into_iter().filter(|id| id.member != self.cx.me) {
+                    // If this is lost, that member closes the backup when it is in the way.
+                    let end = ClientRequest::Backup(BackupRequest::End(id));
+                    let _ = self.router.forward_to(id.member, end, limits::ATTEMPT).await;
+                }
+            }
+        }
+    }
+
     pub async fn execute_backup(&self, request: BackupRequest) -> ApiResult<Answer> {
+        if let BackupRequest::End(id) = request {
+            self.open.lock().close(id);
+        }
         match request {
             BackupRequest::Begin => {
                 // The answer could not say that the quorum is missing.
@@ -105,10 +129,7 @@ impl Backups {
                 self.router.forward_to(id.member, ClientRequest::Backup(request), limits::OVERALL).await
             }
             BackupRequest::Page { id, from } => self.backup_page(id, from).await.map(Answer::Backup),
-            BackupRequest::End(id) => {
-                self.open.close(id);
-                Ok(Answer::Done)
-            }
+            BackupRequest::End(_) => Ok(Answer::Done),
         }
     }
 
@@ -177,7 +198,8 @@ impl Backups {
         let writer = blocking::spawn_blocking(encode).await.map_err(internal)?.map_err(internal)?;
         let id =
             BackupId { member: self.cx.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };
-        self.open.open(id, writer.confirmed(has_quorum));
+        self.open.lock().open(id, Arc::new(writer.confirmed(has_quorum)), summary.index, self.cx.clock.now());
+        self.opened.notify_one();
         info!(
             code = Event::BackupBegun.code(), index = %summary.index, objects = summary.objects, has_quorum,
             "an operator reads a backup"
@@ -205,10 +227,10 @@ impl Backups {
 
     async fn backup_page(&self, id: BackupId, from: u64) -> ApiResult<BackupAnswer> {
         let me = self.cx.named(self.cx.me);
-        let writer = self.open.writer(id).ok_or_else(|| {
+        let writer = self.open.lock().read(id, self.cx.clock.now()).ok_or_else(|| {
             let text = format!(
-                "{me} no longer has this backup: it was restarted, or the backup took too long. Run 'keyraft \
-                 backup create' again"
+                "{me} no longer has this backup: it was restarted, the connection was lost, or the backup took too long. \
+                 Run 'keyraft backup create' again"
             );
             ApiError::new(FailureKind::Refused, text)
         })?;

@@ -58,6 +58,11 @@ pub fn write(data: &Path, bytes: &[u8]) -> io::Result<()> {
         .map(drop)
 }
 
+/// The length of the file, or 0.
+pub fn length(data: &Path) -> u64 {
+    std::fs::metadata(snapshots_dir(data).join("checkpoint")).map_or(0, |file| file.len())
+}
+
 /// The last checkpoint, if there is one.
 pub fn load(data: &Path) -> Result<Option<Checkpoint>, StorageError> {
     let bytes = match bounded_read::file(snapshots_dir(data).join("checkpoint"), STORED_FILE_MAX_BYTES) {

@@ -1,13 +1,13 @@
+use crate::disk_space::{Claim, DiskSpace, free_bytes};
 use crate::error::StorageError;
-use crate::limits::{FREE_SPACE_MIN_BYTES, LOCK_POLL, LOCK_WAIT, RESERVE_BYTES, START_SPACE_MIN_BYTES};
+use crate::limits::{FREE_SPACE_MIN_BYTES, LOCK_POLL, LOCK_WAIT, RESTART_SPACE_BYTES, SLED_WRITE_BYTES};
 use keyraft_state::events::Event;
-use keyraft_state::free_space::FreeSpace;
+use keyraft_state::limits::DISK_SPARE_BYTES;
 use keyraft_state::store::is_disk_full;
-use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::fs::FlockOperation;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -17,33 +17,10 @@ pub struct DataDir {
     path: PathBuf,
     dir: File,
     disk_full: Arc<AtomicBool>,
-    space: Mutex<FreeSpace>,
+    pub space: DiskSpace,
     /// The first failure.
-    poison: OnceLock<String>,
+    poison: OnceLock<(String, io::ErrorKind)>,
     _lock: File,
-}
-
-/// Whether a member can start with the available disk space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StartPlan {
-    /// Open the store.
-    Open,
-    /// Delete the reserve file, then open the store.
-    OpenWithoutReserve,
-    /// Change nothing. This number of bytes must be free first.
-    Refuse { needed: u64 },
-}
-
-/// Decides before anything is written. `reserve` is the disk space of the reserve file, which is only deleted
-/// if that is sufficient for a start.
-fn plan_start(free: u64, reserve: u64) -> StartPlan {
-    if free >= START_SPACE_MIN_BYTES {
-        StartPlan::Open
-    } else if free.saturating_add(reserve) >= START_SPACE_MIN_BYTES {
-        StartPlan::OpenWithoutReserve
-    } else {
-        StartPlan::Refuse { needed: START_SPACE_MIN_BYTES - reserve }
-    }
 }
 
 impl DataDir {
@@ -56,10 +33,10 @@ impl DataDir {
         let dir = File::open(&path).map_err(io("open the directory"))?;
         let dir = Self {
             _lock: lock(&path)?,
+            space: DiskSpace::open(&path).map_err(io("read the free space"))?,
             path,
             dir,
             disk_full: Arc::default(),
-            space: Mutex::default(),
             poison: OnceLock::new(),
         };
         dir.prepare_free_space()?;
@@ -77,26 +54,33 @@ impl DataDir {
 
     /// Returns an error if an earlier call has failed.
     pub fn check(&self) -> Result<(), StorageError> {
-        let poisoned =
-            |reason: &String| StorageError::Poisoned { dir: self.path.clone(), reason: reason.clone() };
-        self.poison.get().map(poisoned).map_or(Ok(()), Err)
+        self.poison.get().map_or(Ok(()), |(reason, _)| Err(self.poisoned(reason)))
+    }
+
+    fn poisoned(&self, reason: &str) -> StorageError {
+        StorageError::Poisoned { dir: self.path.clone(), reason: reason.into() }
+    }
+
+    /// Like [`DataDir::check`], but a write that has found no space has not harmed the records before it.
+    pub fn check_readable(&self) -> Result<(), StorageError> {
+        if self.poison.get().is_some_and(|(_, kind)| is_disk_full(*kind)) { Ok(()) } else { self.check() }
     }
 
     /// Accesses the disk, unless an earlier call has failed. A failure is logged, and fails all further calls.
     pub fn guard<T>(&self, action: &str, access: impl FnOnce() -> io::Result<T>) -> Result<T, StorageError> {
         self.check()?;
-        access().map_err(|error| {
-            self.note_failure(error.kind());
-            let reason = format!("{action}: {error}");
-            tracing::error!(
-                code = Event::StoreStopped.code(), dir = %self.path.display(), why = reason,
-                "the store stops"
-            );
-            StorageError::Poisoned {
-                dir: self.path.clone(),
-                reason: self.poison.get_or_init(|| reason).clone(),
-            }
-        })
+        access().map_err(|error| self.stop(action, &error))
+    }
+
+    /// Logs a failure, which fails all further calls.
+    pub fn stop(&self, action: &str, error: &io::Error) -> StorageError {
+        self.note_failure(error.kind());
+        let reason = format!("{action}: {error}");
+        tracing::error!(
+            code = Event::StoreStopped.code(), dir = %self.path.display(), why = reason,
+            "the store stops"
+        );
+        self.poisoned(&self.poison.get_or_init(|| (reason, error.kind())).0)
     }
 
     /// Makes the entries of the directory durable, and its own entry in its parent.
@@ -108,18 +92,44 @@ impl DataDir {
     /// An error unless there is space for `bytes` in addition to [`FREE_SPACE_MIN_BYTES`]. A write that fails
     /// halfway stops the store, so writes are refused before that.
     pub fn check_free_space(&self, bytes: usize) -> Result<(), StorageError> {
-        let needed = FREE_SPACE_MIN_BYTES + bytes as u64;
-        let free = self.space.lock().bytes(needed, || self.free_space());
-        let free = free.map_err(StorageError::io(&self.path, "read the free space"))?;
-        if free < needed {
-            self.disk_full.store(true, Ordering::Relaxed);
-            return Err(StorageError::Full { dir: self.path.clone(), free, needed });
-        }
-        Ok(())
+        self.check_available(bytes as u64 + FREE_SPACE_MIN_BYTES)
+            .inspect_err(|error| self.note_refusal(error))
     }
 
-    fn free_space(&self) -> io::Result<u64> {
-        Ok(free_bytes(&rustix::fs::fstatvfs(&self.dir)?))
+    /// The same for a write that can wait, and so leaves space for those that cannot.
+    pub fn check_spare_space(&self, bytes: usize) -> Result<(), StorageError> {
+        self.check_available(bytes as u64 + DISK_SPARE_BYTES)
+    }
+
+    fn check_available(&self, needed: u64) -> Result<(), StorageError> {
+        match self.space.available(needed) {
+            Ok(free) if free < needed => Err(StorageError::Full { dir: self.path.clone(), free, needed }),
+            other => {
+                other.map(drop).map_err(|error| StorageError::io(&self.path, "read the free space")(error))
+            }
+        }
+    }
+
+    /// Frees the space for a write that is made before the result is dropped.
+    pub fn claim(&self, bytes: u64) -> Result<Claim<'_>, StorageError> {
+        let claim = self.space.claim(bytes).map_err(StorageError::io(&self.path, "use the reserved space"));
+        let (free, needed) = (self.space.last_available(), bytes + FREE_SPACE_MIN_BYTES);
+        claim
+            .and_then(|claim| {
+                claim.ok_or_else(|| StorageError::Full { dir: self.path.clone(), free, needed })
+            })
+            .inspect_err(|error| self.note_refusal(error))
+    }
+
+    fn note_refusal(&self, error: &StorageError) {
+        self.disk_full.fetch_or(error.is_full(), Ordering::Relaxed);
+    }
+
+    /// True if a write has failed for lack of space, and too little has been freed since.
+    pub fn waits_for_space(&self) -> bool {
+        self.disk_full.load(Ordering::Relaxed)
+            && (free_bytes(&self.path).is_ok_and(|free| free < RESTART_SPACE_BYTES)
+                || self.space.test_allocation(RESTART_SPACE_BYTES).is_err_and(|e| is_disk_full(e.kind())))
     }
 
     /// Records that a write failed because the disk is full, although [`DataDir::check_free_space`] had found enough
@@ -138,40 +148,10 @@ impl DataDir {
     /// sled writes to its files when it is opened, and a full disk would leave them incomplete. So the free
     /// space is checked first.
     fn prepare_free_space(&self) -> Result<(), StorageError> {
-        let io = |doing| StorageError::io(&self.path, doing);
-        let reserve = self.path.join("reserve");
-        let free = self.free_space().map_err(io("read the free space"))?;
-        let reserved = allocated_bytes(&reserve).map_err(io("read the reserve's size"))?;
-        match plan_start(free, reserved) {
-            StartPlan::Refuse { needed } => {
-                return Err(StorageError::Full { dir: self.path.clone(), free, needed });
-            }
-            StartPlan::OpenWithoutReserve => {
-                tracing::warn!(
-                    code = Event::DiskFull.code(), dir = %self.path.display(), free,
-                    "the disk is nearly full: the reserved space is released to start"
-                );
-                std::fs::remove_file(&reserve).map_err(io("release the reserved space"))?;
-            }
-            StartPlan::Open if reserved < RESERVE_BYTES && free >= START_SPACE_MIN_BYTES + RESERVE_BYTES => {
-                allocate_reserve(&reserve).map_err(io(NO_SPACE))?;
-            }
-            StartPlan::Open => {}
-        }
-        self.test_allocation().map_err(io(NO_SPACE))
-    }
-
-    /// Allocates the minimum disk space and a file, and releases both. Quotas and missing inodes are only
-    /// detected this way.
-    fn test_allocation(&self) -> io::Result<()> {
-        let path = self.path.join("free-space");
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        std::fs::remove_file(&path)?;
-        match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, FREE_SPACE_MIN_BYTES) {
-            // Some file systems, such as NFS and ZFS, do not support this.
-            Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
-            other => Ok(other?),
-        }
+        // The store also works without its reserve, and the test below finds a disk on which it does not.
+        let _ = self.space.refill();
+        let _claim = self.claim(SLED_WRITE_BYTES)?;
+        self.space.test_allocation(SLED_WRITE_BYTES).map_err(StorageError::io(&self.path, NO_SPACE))
     }
 }
 
@@ -180,39 +160,9 @@ const NO_SPACE: &str = "reserve space for the store (free some space, remove fil
 
 /// An error if there is too little free space for any write.
 pub fn check_minimum_space(path: &Path) -> Result<(), StorageError> {
-    let stat =
-        rustix::fs::statvfs(path).map_err(|e| StorageError::io(path, "read the free space")(e.into()))?;
-    let free = free_bytes(&stat);
+    let free = free_bytes(path).map_err(StorageError::io(path, "read the free space"))?;
     let full = || StorageError::Full { dir: path.to_owned(), free, needed: FREE_SPACE_MIN_BYTES };
     if free < FREE_SPACE_MIN_BYTES { Err(full()) } else { Ok(()) }
-}
-
-fn free_bytes(stat: &rustix::fs::StatVfs) -> u64 {
-    stat.f_bavail.saturating_mul(stat.f_frsize)
-}
-
-/// The disk space of a file. In a copy of a data directory, the reserve may be a sparse file.
-fn allocated_bytes(path: &Path) -> io::Result<u64> {
-    /// The unit of `st_blocks`, independent of the block size of the file system.
-    const BLOCK_BYTES: u64 = 512;
-    match std::fs::metadata(path) {
-        Ok(metadata) => Ok((metadata.blocks() * BLOCK_BYTES).min(RESERVE_BYTES)),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(0),
-        Err(e) => Err(e),
-    }
-}
-
-/// Creates the reserve file with all of its blocks.
-fn allocate_reserve(path: &Path) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, RESERVE_BYTES) {
-        // Some file systems, such as NFS and ZFS, do not support this.
-        Err(rustix::io::Errno::OPNOTSUPP) => {
-            io::copy(&mut io::repeat(0).take(RESERVE_BYTES), &mut file)?;
-            file.sync_all()
-        }
-        other => Ok(other?),
-    }
 }
 
 fn lock(path: &Path) -> Result<File, StorageError> {
@@ -243,21 +193,6 @@ fn lock(path: &Path) -> Result<File, StorageError> {
 mod tests {
     use super::*;
 
-    const MIB: u64 = 1024 * 1024;
-
-    #[test]
-    fn reserve_is_released_only_if_it_frees_enough_space() {
-        assert_eq!(plan_start(START_SPACE_MIN_BYTES, 0), StartPlan::Open);
-        assert_eq!(plan_start(START_SPACE_MIN_BYTES, RESERVE_BYTES), StartPlan::Open);
-        let enough = START_SPACE_MIN_BYTES - RESERVE_BYTES;
-        assert_eq!(plan_start(enough, RESERVE_BYTES), StartPlan::OpenWithoutReserve);
-        assert_eq!(plan_start(enough - 1, RESERVE_BYTES), StartPlan::Refuse { needed: enough });
-        assert_eq!(plan_start(0, RESERVE_BYTES), StartPlan::Refuse { needed: enough });
-        assert_eq!(plan_start(enough, 0), StartPlan::Refuse { needed: START_SPACE_MIN_BYTES });
-        assert_eq!(plan_start(u64::MAX, RESERVE_BYTES), StartPlan::Open);
-        const { assert!(START_SPACE_MIN_BYTES > FREE_SPACE_MIN_BYTES && RESERVE_BYTES >= MIB) };
-    }
-
     #[test]
     fn exceeded_quota_counts_as_a_full_disk() {
         let temporary = tempfile::tempdir().expect("a folder");
@@ -269,15 +204,5 @@ mod tests {
         };
         assert!(is_noted(rustix::io::Errno::DQUOT) && is_noted(rustix::io::Errno::NOSPC));
         assert!(!is_noted(rustix::io::Errno::IO));
-    }
-
-    #[test]
-    fn sparse_reserve_file_is_fully_allocated() {
-        let temporary = tempfile::tempdir().expect("a folder");
-        let reserve = temporary.path().join("reserve");
-        File::create(&reserve).and_then(|file| file.set_len(RESERVE_BYTES)).expect("creates a sparse file");
-        assert_eq!(allocated_bytes(&reserve).expect("reads the metadata"), 0);
-        drop(DataDir::open(temporary.path()).expect("opens"));
-        assert_eq!(allocated_bytes(&reserve).expect("reads the metadata"), RESERVE_BYTES);
     }
 }

@@ -150,7 +150,7 @@ impl EnvelopeFiles {
 
     /// Reads an envelope. An error if its record is damaged.
     pub fn get(&self, key: ContentKey) -> Result<Option<Envelope>, StorageError> {
-        self.data_dir.check()?;
+        self.data_dir.check_readable()?;
         let index = self.index.lock();
         let Some(&Location { position, bytes, .. }) = index.locations.get(&key) else { return Ok(None) };
         let decoded = match position.checked_sub(index.written) {
@@ -159,12 +159,12 @@ impl EnvelopeFiles {
                 let (start, file) = index.segment_at(position);
                 drop(index);
                 let mut record = vec![0; bytes as usize];
-                let read = || match file.read_exact_at(&mut record, position - start) {
+                let read = match file.read_exact_at(&mut record, position - start) {
                     // The rest of a record that was cut off stays zero, so it is damaged like any other.
                     Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(()),
                     result => result,
                 };
-                self.data_dir.guard("read an envelope", read)?;
+                read.map_err(|error| self.data_dir.stop("read an envelope", &error))?;
                 let note = |what: &String| {
                     self.index.lock().note_damage(start, describe_damage(start, position - start, what));
                 };
@@ -226,7 +226,10 @@ impl EnvelopeFiles {
 
     /// Rewrites every file that contains a deleted envelope.
     pub fn erase_deleted(&self) -> Result<(), StorageError> {
-        for (start, _) in self.usage()?.into_iter().filter(|(_, usage)| usage.live < usage.total) {
+        let mut files =
+            Vec::from_iter(self.usage()?.into_iter().filter(|(_, usage)| usage.live < usage.total));
+        files.sort_by_key(|(_, usage)| usage.live);
+        for (start, _) in files {
             if let Some(key) = self.rewrite(start)?.first() {
                 return Err(self.needs_repair("copy an envelope", *key, "it cannot be read"));
             }
@@ -280,7 +283,7 @@ impl EnvelopeFiles {
             return Ok(unreadable);
         }
         if !records.is_empty() {
-            self.data_dir.check_free_space(records.iter().map(|(_, _, bytes)| bytes.len()).sum())?;
+            self.data_dir.check_spare_space(records.iter().map(|(_, _, bytes)| bytes.len()).sum())?;
         }
         if self.last_segment().0 == start {
             self.begin_segment(&writing)?;
@@ -329,7 +332,7 @@ impl EnvelopeFiles {
         if bytes.is_empty() {
             return self.data_dir.check();
         }
-        self.data_dir.check_free_space(bytes.len())?;
+        let _claim = self.data_dir.claim(bytes.len() as u64)?;
         if position - self.last_segment().0 >= ENVELOPE_SEGMENT_BYTES {
             self.begin_segment(writing)?;
         }

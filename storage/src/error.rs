@@ -82,7 +82,7 @@ impl StorageError {
         Self::Damaged { dir: dir.to_owned(), what: what.into() }
     }
 
-    fn kind(&self) -> io::ErrorKind {
+    pub(crate) fn kind(&self) -> io::ErrorKind {
         match self {
             Self::InUse { .. } => io::ErrorKind::ResourceBusy,
             Self::Version { .. } => io::ErrorKind::Unsupported,

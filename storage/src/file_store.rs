@@ -4,11 +4,12 @@ use crate::checkpoint;
 use crate::envelope_files::EnvelopeFiles;
 use crate::log::SharedStorage;
 use crate::log_writer::Operation;
-use keyraft_state::domain::{ContentKey, Envelope};
-use keyraft_state::store::{Checkpoint, FileRepair, Inspection, Store, is_disk_full};
+use keyraft_state::domain::{ContentKey, Envelope, LogIndex};
+use keyraft_state::store::{Checkpoint, DiskUse, FileRepair, Inspection, Store, is_disk_full};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 
 /// Stores envelopes and the checkpoint in files.
@@ -17,6 +18,7 @@ pub struct FileStore {
     shared: Arc<SharedStorage>,
     /// Checkpoints are written one at a time.
     checkpoint_lock: Mutex<()>,
+    checkpoint_bytes: AtomicU64,
     /// The checkpoint that was read while the store was opened, until it is loaded or replaced.
     preloaded: Mutex<Option<Checkpoint>>,
 }
@@ -27,7 +29,14 @@ impl FileStore {
         envelopes: EnvelopeFiles,
         preloaded: Option<Checkpoint>,
     ) -> Self {
-        Self { envelopes, shared, checkpoint_lock: Mutex::new(()), preloaded: Mutex::new(preloaded) }
+        let checkpoint_bytes = checkpoint::length(shared.data_dir.path()).into();
+        Self {
+            envelopes,
+            shared,
+            checkpoint_lock: Mutex::new(()),
+            checkpoint_bytes,
+            preloaded: Mutex::new(preloaded),
+        }
     }
 
     /// Waits until the log's writer has executed an operation.
@@ -106,9 +115,34 @@ impl Store for FileStore {
         let (_lock, data_dir) = (self.checkpoint_lock.lock(), &self.shared.data_dir);
         *self.preloaded.lock() = None;
         let bytes = checkpoint::encode(checkpoint)?;
-        data_dir.check_free_space(bytes.len())?;
+        // Also if it is refused, so that the next attempt waits for enough space.
+        self.checkpoint_bytes.store(bytes.len() as u64, Ordering::Relaxed);
+        data_dir.check_spare_space(bytes.len())?;
         self.sync()?;
+        let _claim = data_dir.claim(bytes.len() as u64)?;
         Ok(data_dir.guard("write the checkpoint", || checkpoint::write(data_dir.path(), &bytes))?)
+    }
+
+    fn disk_use(&self) -> Option<DiskUse> {
+        Some(DiskUse {
+            available: self.shared.data_dir.space.last_available(),
+            log: self.shared.files.bytes(),
+            checkpoint: self.checkpoint_bytes.load(Ordering::Relaxed),
+        })
+    }
+
+    fn measure_disk(&self) {
+        if let Err(error) = self.shared.data_dir.space.refill() {
+            tracing::debug!(%error, "the reserve is refilled later");
+        }
+    }
+
+    fn purge_point(&self, bytes: u64) -> Option<LogIndex> {
+        self.shared.files.entry_before_last(bytes).map(LogIndex)
+    }
+
+    fn waits_for_space(&self) -> bool {
+        self.shared.data_dir.waits_for_space()
     }
 
     fn load_checkpoint(&self) -> io::Result<Option<Checkpoint>> {

@@ -2,14 +2,15 @@
 //!
 //! The data directory contains `log/` and `envelopes/` (files that records are appended to), `store/` (sled, with
 //! the vote), `marks` (up to where all this was acknowledged), `snapshots/checkpoint` (the replicated state),
-//! `reserve` (space that is released if the member has to start on a nearly full disk), and `storage.lock`. See
+//! `reserve` (space that is released step by step while the disk is full), and `storage.lock`. See
 //! docs/internals/decisions/0002-sled.md.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod checkpoint; // the replicated state in one file
-mod data_dir; // the data directory: lock, free space, failures
+mod data_dir; // the data directory: lock and failures
+mod disk_space; // the free space, and the reserve
 mod durable; // an fdatasync after each write of sled
 mod envelope_files; // the envelopes on disk
 mod error; // errors, and what to do

@@ -26,14 +26,12 @@ pub const ENVELOPE_BUFFER_BYTES: usize = 512 * 1024;
 pub const INDEX_SLICE_KEYS: usize = 1024;
 /// sled's page cache.
 pub const CACHE_BYTES: u64 = 1024 * 1024;
-/// Disk space that must remain free. Writes are refused below this.
-pub const FREE_SPACE_MIN_BYTES: u64 = 16 * 1024 * 1024;
-/// Disk space that is needed to open the store, including the reserve file. More than [`FREE_SPACE_MIN_BYTES`], so
-/// that a member does not stop again immediately. Less than [`FREE_SPACE_MIN_BYTES`] plus the reserve file: a
-/// member whose own log has filled the disk can start once more and purge the log.
-pub const START_SPACE_MIN_BYTES: u64 = FREE_SPACE_MIN_BYTES + RESERVE_BYTES / 2;
-/// The file that is deleted if its space is needed for a start.
-pub const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
+/// Free space that each write leaves, for the file system's own data and for the member's small files.
+pub const FREE_SPACE_MIN_BYTES: u64 = 256 * 1024;
+/// What sled may write when it is opened, or for a vote.
+pub const SLED_WRITE_BYTES: u64 = 256 * 1024;
+/// Free space that a refill of the reserve leaves. A store that has stopped for lack of space opens again with this.
+pub const RESTART_SPACE_BYTES: u64 = 2 * 1024 * 1024;
 /// How long an open waits if the directory is in use.
 pub const LOCK_WAIT: Duration = Duration::from_secs(2);
 /// How often it checks.

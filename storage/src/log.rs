@@ -1,7 +1,7 @@
 //! openraft's log storage.
 
 use crate::data_dir::DataDir;
-use crate::limits::{QUEUE_MAX_BYTES, READ_MAX_BYTES};
+use crate::limits::{QUEUE_MAX_BYTES, READ_MAX_BYTES, SLED_WRITE_BYTES};
 use crate::log_files::{EncodedEntries, LogFiles};
 use crate::log_tail::LogTail;
 use crate::log_writer::{LogWriter, Operation};
@@ -180,7 +180,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.0.data_dir.check_free_space(0)?;
+        let _claim = self.0.data_dir.claim(SLED_WRITE_BYTES)?;
         self.0.execute(Operation::Vote(*vote)).await?;
         self.0.tail.lock().vote = Some(*vote);
         Ok(())

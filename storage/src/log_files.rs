@@ -14,6 +14,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Encoded entries with consecutive indexes.
 pub struct EncodedEntries {
@@ -86,6 +87,8 @@ impl Segment {
 pub struct LogFiles {
     dir: SegmentDir,
     segments: Mutex<VecDeque<Segment>>,
+    /// See [`LogFiles::count_from`].
+    bytes: AtomicU64,
 }
 
 /// What was found in the files.
@@ -105,7 +108,7 @@ impl LogScan {
     /// Reads the log from the index `first` to the first invalid entry. Changes nothing.
     pub fn read(path: PathBuf, first: u64) -> io::Result<Self> {
         let (dir, numbers) = SegmentDir::open(path)?;
-        let files = LogFiles { dir, segments: Mutex::default() };
+        let files = LogFiles { dir, segments: Mutex::default(), bytes: AtomicU64::new(0) };
         let mut scan =
             Self { files, numbers: numbers.clone(), end: first, last: None, committed: None, damage: None };
         // The files before this one contain only purged entries.
@@ -157,6 +160,33 @@ impl LogScan {
 }
 
 impl LogFiles {
+    /// Counts the bytes of the entries from the index `first` on.
+    pub fn count_from(&self, first: u64) {
+        let rest = |segment: &Segment| {
+            segment.offset(segment.end()) - segment.offset(first.clamp(segment.first, segment.end()))
+        };
+        self.bytes.store(self.segments.lock().iter().map(rest).sum(), Ordering::Relaxed);
+    }
+
+    /// The result of the last count.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The newest entry that is not entirely within the last `bytes` of the files.
+    pub fn entry_before_last(&self, mut bytes: u64) -> Option<u64> {
+        for segment in self.segments.lock().iter().rev() {
+            let length = segment.offset(segment.end());
+            if length > bytes {
+                return Some(
+                    segment.first + segment.ends.partition_point(|end| *end < length - bytes) as u64,
+                );
+            }
+            bytes -= length;
+        }
+        None
+    }
+
     /// Reads the first entries of a range: at least one, and more while they are in the same file and fit into
     /// `budget` bytes. The inner error describes why the first one cannot be read, which is normal if it was just
     /// truncated or purged.
@@ -208,6 +238,21 @@ pub struct LogAppender {
 impl LogAppender {
     pub fn files(&self) -> &Arc<LogFiles> {
         &self.files
+    }
+
+    /// The disk space that these entries need at most. None if they replace the zeros at the end of the last file.
+    pub fn growth_for(&self, entries: &EncodedEntries) -> Option<u64> {
+        let bytes = entries.total_bytes() as u64;
+        let used = self.files.segments.lock().back().map(|segment| segment.offset(segment.end()));
+        let last = used.filter(|used| *used < LOG_SEGMENT_BYTES).zip(self.last_file.as_ref());
+        last.is_none_or(|(used, (_, length))| used + bytes > *length).then_some(bytes + LOG_GROWTH_BYTES)
+    }
+
+    /// The length of the copy that [`LogAppender::erase_before`] makes.
+    pub fn copy_for_erasure(&self, first: u64) -> u64 {
+        let segments = self.files.segments.lock();
+        let split = segments.iter().find(|segment| segment.first < first && first < segment.end());
+        split.map_or(0, |segment| segment.offset(segment.end()) - segment.offset(first))
     }
 
     /// Writes entries after the last one. They are not durable before [`LogAppender::sync`].

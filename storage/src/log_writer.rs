@@ -183,8 +183,8 @@ impl Worker {
         }
         let result = result.and_then(|()| self.finish(durable_end));
         for (done, permit) in callbacks {
-            // After this, all calls fail with the text of the first error.
-            done(result.as_ref().map(|_| ()).map_err(|e| io::Error::other(e.to_string())));
+            // Unless it was only refused, all calls fail with the text of the first error after this.
+            done(result.as_ref().map(|_| ()).map_err(|e| io::Error::new(e.kind(), e.to_string())));
             drop(permit);
         }
     }
@@ -197,7 +197,11 @@ impl Worker {
                     self.write_watermarks(first)?;
                 }
                 *durable_end = Some(end);
-                self.data_dir.guard("write the log", || self.appender.append(entries))
+                self.data_dir.guard("write the log", || {
+                    let growth = self.appender.growth_for(&entries);
+                    let _claim = growth.map(|bytes| self.data_dir.claim(bytes)).transpose()?;
+                    self.appender.append(entries)
+                })
             }
             Operation::Vote(_) if mutant::is_on(Mutant::ForgetTheVote) => Ok(()),
             Operation::Vote(vote) => {
@@ -217,6 +221,9 @@ impl Worker {
                 self.data_dir.guard("purge the log", || self.appender.purge(first))
             }
             Operation::ErasePurged => {
+                let bytes = self.appender.copy_for_erasure(self.marks.first);
+                self.data_dir.check_spare_space(bytes as usize)?;
+                let _claim = self.data_dir.claim(bytes)?;
                 self.data_dir.guard("erase purged entries", || self.appender.erase_before(self.marks.first))
             }
             Operation::EnvelopesSynced { end } => {
@@ -236,6 +243,7 @@ impl Worker {
             self.marks.end = end;
             self.tail.lock().mark_durable(end);
         }
+        self.appender.files().count_from(self.marks.first);
         self.marks.committed = self.tail.lock().committed;
         self.data_dir.guard("write marks", || self.marks_file.write_unsynced(&self.marks))
     }

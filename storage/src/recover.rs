@@ -68,6 +68,7 @@ fn open_all(dir: &Path) -> Result<Storage, StorageError> {
     let envelopes = envelopes?;
     data_dir.sync().map_err(io("sync the directory"))?;
     let (files, tail) = (appender.files().clone(), Arc::new(Mutex::new(tail)));
+    files.count_from(marks.first);
     let worker =
         Worker { appender, votes, tail: tail.clone(), marks_file, marks, data_dir: data_dir.clone() };
     let writer = LogWriter::start(worker).map_err(io("start the writer"))?;

@@ -185,6 +185,8 @@ events! {
     LogTailTruncated = "1505";
     /// The data directory is full, read-only or hangs: another member should be the primary.
     DiskUnhealthy = "1506";
+    /// Purged objects or earlier versions of keys are still in this member's files.
+    ErasurePostponed = "1507";
     /// This member has verified all its envelopes, and the copies in its token.
     ScrubFinished = "1560";
     /// It cannot continue with that now.

@@ -116,8 +116,8 @@ impl From<SetupError> for Error {
 /// a process that was killed, and can be started again.
 ///
 /// If its token goes away, it opens the token anew when that returns. For that, it may finalise and initialise the
-/// token's library, unless the program has initialised the library first. If its disk becomes full, it continues when
-/// there is free space.
+/// token's library, unless the program has initialised the library first. If its disk becomes full, it keeps using its
+/// keys, and takes data again when there is free space.
 ///
 /// It logs through the program's global subscriber of the crate `tracing`, and logs nothing while it is idle. The
 /// errors of openraft arrive there too. Its other messages arrive only if DEBUG is enabled for the target `openraft`.

@@ -37,6 +37,10 @@ pub struct MemberHealthReport {
     pub cannot_hold_keys: bool,
     /// The check value of the join secret that it accepts, if it accepts one.
     pub join_secret: Option<[u8; 4]>,
+    /// Says that its disk is full, and what helps. None if it has room.
+    pub full_disk: Option<String>,
+    /// Why it has not erased what it should have. None if nothing is overdue.
+    pub postponed_erasure: Option<String>,
 }
 
 /// A member in the answer to HealthReports.

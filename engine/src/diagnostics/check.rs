@@ -42,6 +42,7 @@ impl Diagnostics {
         }
         findings.extend(self.key_file.as_deref().and_then(private_key_finding));
         findings.extend(self.primary.disk_finding());
+        findings.extend(self.cx.consensus.postponed_erasure());
         findings.extend(self.audit.audit_finding());
         findings.extend(self.addresses.address_findings());
         findings.extend(self.cx.domain_warnings());

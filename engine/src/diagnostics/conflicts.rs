@@ -3,6 +3,7 @@
 use super::Diagnostics;
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal, ticks, truncated, unexpected_answer};
+use crate::transport::ConnectionId;
 use futures::future::join_all;
 use keyraft_core::domain::{
     ConflictReport, Feature, HistoryDigest, LogIndex, MemberId, ObjectDifference, ObjectId, Position,
@@ -13,8 +14,8 @@ use keyraft_protocol::{ApiError, ApiResult, ConflictAnswer, ConflictRequest, Fai
 use keyraft_state::State;
 use std::sync::Arc;
 
-/// The state that a member in conflict is reading from this one, with its index.
-pub(super) type EncodedState = (LogIndex, Arc<Vec<u8>>);
+/// The state that a member in conflict is reading from this one, with its index and its connection.
+pub(super) type EncodedState = (LogIndex, ConnectionId, Arc<Vec<u8>>);
 
 impl Diagnostics {
     /// If the lost history has a rotation or a join, the two sides refuse each other, and no Raft request arrives. The
@@ -133,8 +134,17 @@ impl Diagnostics {
         self.index.entry(object).map(|entry| truncated(&entry.label))
     }
 
+    /// Drops the state that a member has not read to its end.
+    pub fn forget_comparison(&self, connection: ConnectionId) {
+        self.encoded_state.lock().take_if(|(_, reader, _)| *reader == connection);
+    }
+
     /// Answers a member in conflict.
-    pub async fn answer_conflict_request(&self, request: ConflictRequest) -> ApiResult<ConflictAnswer> {
+    pub async fn answer_conflict_request(
+        &self,
+        connection: ConnectionId,
+        request: ConflictRequest,
+    ) -> ApiResult<ConflictAnswer> {
         let (index, offset) = match request {
             ConflictRequest::Labels(objects) => {
                 let objects = objects.into_iter().take(limits::CONFLICT_ROWS_MAX);
@@ -148,12 +158,12 @@ impl Diagnostics {
                 let state = self.cx.state.read(State::clone);
                 let index = state.applied();
                 let bytes = spawn_blocking(move || codec::encode(&state)).await.map_err(internal)?;
-                *self.encoded_state.lock() = Some((index, Arc::new(bytes.map_err(internal)?)));
+                *self.encoded_state.lock() = Some((index, connection, Arc::new(bytes.map_err(internal)?)));
                 (index, 0)
             }
         };
         let mut encoded = self.encoded_state.lock();
-        let state = encoded.clone().filter(|(at, _)| *at == index).map(|(_, bytes)| bytes);
+        let state = encoded.clone().filter(|(at, ..)| *at == index).map(|(.., bytes)| bytes);
         let rest = state.as_ref().and_then(|state| state.get(usize::try_from(offset).ok()?..));
         let rest =
             rest.ok_or_else(|| ApiError::new(FailureKind::Busy, "another comparison has begun: try again"))?;

@@ -79,6 +79,8 @@ impl Diagnostics {
             reconcile_failures: (self.unexpected_failures().len() + unsupported) as u64,
             rate: *self.rate.lock(),
             pending: self.operation_log.metrics().pending(),
+            full_disk: self.primary.full_disk_finding(),
+            postponed_erasure: self.cx.consensus.postponed_erasure(),
             audit_problem: self.audit.audit_finding(),
             addresses: self.addresses.address_states(),
             started: self.operation_log.started(),

@@ -57,6 +57,11 @@ impl CandidateTable {
         self.0.retain(|member, _| on_roster(*member));
     }
 
+    /// The members whose last report says that their disk is full, read-only or hangs.
+    pub fn with_unhealthy_disk(&self) -> Vec<MemberId> {
+        self.0.iter().filter(|(_, entry)| !entry.fitness.disk_healthy).map(|(member, _)| *member).collect()
+    }
+
     /// The current candidates: members that were heard recently and are fit according to the replicated
     /// state.
     pub fn candidates(

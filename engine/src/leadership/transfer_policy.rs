@@ -22,7 +22,7 @@ pub struct TransferPolicy {
 pub struct LeadershipView {
     /// The primary itself.
     pub me: MemberId,
-    /// False if its token has failed: then any other candidate is better.
+    /// False if its token has failed, or only its disk is full: then any other candidate is better.
     pub fit: bool,
     /// The best candidate.
     pub best: Option<MemberId>,

@@ -223,6 +223,8 @@ pub(super) fn assemble(
     tasks.spawn(diagnostics.clone().compare_with_refusing_members());
     tasks.spawn(approvals.clone().expire_requests_loop());
     tasks.spawn(scrubber.clone().run());
+    tasks.spawn(cx.consensus.clone().reclaim_disk_loop());
+    tasks.spawn(backups.clone().close_abandoned_loop());
     primary.spawn_tasks(tasks);
     serving.spawn_tasks(tasks);
     rotation.spawn_tasks(tasks);

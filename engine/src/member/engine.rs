@@ -325,11 +325,13 @@ impl Engine {
     pub async fn failed_with_probe(&self, probe: &TokenProbe) -> FatalError {
         let mut fatal = self.service.0.cx.consensus.fatal();
         let mut given_up = self.progress.given_up();
+        let raft_stopped = async {
+            let reason = fatal.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+            self.service.0.cx.consensus.wait_until_restart_has_space().await;
+            reason.unwrap_or_else(|| "Raft has stopped".to_string())
+        };
         let reason = tokio::select! {
-            fatal = fatal.wait_for(Option::is_some) => match fatal {
-                Ok(reason) => reason.clone().unwrap_or_default(),
-                Err(_) => "Raft has stopped".to_string(),
-            },
+            reason = raft_stopped => reason,
             unsupported = unsupported_level(&self.service.0.cx) => unsupported.to_string(),
             reason = token_reopening::wait_until_needed(&self.progress, &self.config, probe) => {
                 return FatalError { reason, restart_helps: true };

@@ -6,10 +6,11 @@ use keyraft_core::domain::LogIndex;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_state::State;
+use keyraft_state::store::is_disk_full;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 
 /// After an erasure for a locked key, the next one waits this many times as long as it took.
 const PAUSE_FACTOR: u32 = 10;
@@ -26,7 +27,7 @@ fn marks_of(state: &State) -> Marks {
 impl Objects {
     /// Begins anew after a start, because the last process may have been interrupted.
     pub(super) async fn erase_unused_envelopes(self: Arc<Self>) {
-        let mut schedule = ErasureSchedule::default();
+        let (mut schedule, mut due_since) = (ErasureSchedule::default(), None);
         loop {
             let marks = self.cx.state.read(marks_of);
             // Meanwhile the other members receive these entries, so that they need no snapshot.
@@ -35,14 +36,39 @@ impl Objects {
             if !schedule.is_due(marks, start) {
                 continue;
             }
-            match self.cx.consensus.erase_up_to(last(marks)).await {
-                Ok(true) => schedule.record(marks, start, self.cx.clock.now()),
-                Err(error @ ConsensusError::Store(_)) => {
+            let due = *due_since.get_or_insert(start);
+            let result = self.cx.consensus.erase_up_to(last(marks)).await;
+            let why = match &result {
+                Ok(true) => {
+                    schedule.record(marks, start, self.cx.clock.now());
+                    due_since = None;
+                    self.cx.consensus.set_postponed_erasure(None);
+                    continue;
+                }
+                Ok(false) => "a backup or another member still reads an earlier state: let that end".into(),
+                Err(error) => error.to_string(),
+            };
+            if self.cx.clock.now().saturating_duration_since(due) >= limits::ERASE_OVERDUE {
+                self.report_postponed_erasure(&why);
+            }
+            match result {
+                Err(ConsensusError::Store(error)) if !is_disk_full(error.kind()) => {
                     error!(code = Event::ContentsNotDeleted.code(), %error, "unused envelopes could not be erased");
+                    self.report_postponed_erasure(&why);
                     sleep(limits::KEPT_AGING_INTERVAL).await;
                 }
-                result => debug!(?result, "the erasure of unused envelopes is repeated"),
+                _ => debug!(why, "the erasure of unused envelopes is repeated"),
             }
+        }
+    }
+
+    fn report_postponed_erasure(&self, why: &str) {
+        let me = self.cx.named(self.cx.me);
+        let text = format!(
+            "{me} cannot erase purged objects and earlier versions of keys from its files yet: {why}"
+        );
+        if self.cx.consensus.set_postponed_erasure(Some(text.clone())).is_none() {
+            warn!(code = Event::ErasurePostponed.code(), "{text}");
         }
     }
 }

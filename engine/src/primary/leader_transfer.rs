@@ -51,6 +51,10 @@ impl Primary {
             candidate_table.retain(|member| state.member(member).is_some());
             self.leaders.lock().retain(|member| state.member(member).is_some());
             let mut candidates = candidate_table.candidates(now, fit);
+            // A primary with a full disk refuses data, so neither its role nor an operator's choice may keep it in place.
+            if candidates.iter().any(|candidate| candidate.disk_healthy) {
+                candidates.retain(|candidate| candidate.disk_healthy);
+            }
             // Two nearly equal members must not transfer the leadership back and forth.
             if let Some(own) = candidates.iter_mut().find(|candidate| candidate.member == self.cx.me) {
                 own.uptime += limits::LEADER_TRANSFER_BIAS;
@@ -146,15 +150,21 @@ impl Primary {
             self.record_own_report();
             let ranking = self.rank_candidates(now);
             let best = ranking.first().copied();
+            let lacks_space =
+                self.cx.consensus.is_disk_full() == Some(true) && !ranking.contains(&self.cx.me);
             *self.ranking.lock() = ranking;
             let (elected, policy) = leading.get_or_insert_with(|| (now, TransferPolicy::new(now)));
-            let fit = self.progress.token() == TokenHealth::Healthy;
+            let fit = self.progress.token() == TokenHealth::Healthy && !lacks_space;
             let all_reported = self.have_all_reported_since(*elected);
             let Some(to) = policy.decide(LeadershipView { me: self.cx.me, fit, best, all_reported }, now)
             else {
                 continue;
             };
-            let reason = if fit { "a better candidate for primary" } else { "a candidate whose token works" };
+            let reason = match (fit, lacks_space) {
+                (true, _) => "a better candidate for primary",
+                (false, true) => "a candidate whose disk has room",
+                (false, false) => "a candidate whose token works",
+            };
             info!(code = Event::LeadershipTransferred.code(), %to, "transferring leadership to {reason}");
             if let Err(error) = self.cx.consensus.step_down(to).await {
                 debug!(%to, %error, "the leadership transfer did not succeed");

@@ -141,6 +141,6 @@ impl Primary {
     }
 
     pub fn disk_finding(&self) -> Option<String> {
-        self.node_health.disk_finding()
+        self.full_disk_finding().or_else(|| self.node_health.disk_finding())
     }
 }

@@ -4,7 +4,7 @@
 use super::Primary;
 use crate::blocking;
 use crate::blocking::BlockingTask;
-use crate::context::ticks;
+use crate::context::{calls, ticks};
 use keyraft_core::bounded_read;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -75,12 +75,7 @@ impl NodeHealth {
     pub(super) fn disk_finding(&self) -> Option<String> {
         let unfit = self.state.lock().last.is_some_and(|(status, _)| !status.disk_healthy);
         unfit.then(|| {
-            format!(
-                "the disk of {} has less than {} MiB free, is read-only, or hangs: free some space there, \
-                 or see the system's log",
-                self.dir.display(),
-                limits::DISK_FREE_MIN_BYTES >> 20
-            )
+            format!("the disk of {} is read-only, or hangs: see the system's log", self.dir.display())
         })
     }
 
@@ -99,6 +94,29 @@ impl NodeHealth {
 }
 
 impl Primary {
+    /// Says that this member's disk is full, and what helps.
+    pub fn full_disk_finding(&self) -> Option<String> {
+        self.cx.consensus.is_disk_full()?.then(|| {
+            format!(
+                "the disk of {} is full: free some space for {}, or delete keys or values and purge them",
+                self.cx.named(self.cx.me),
+                self.node_health.dir.display()
+            )
+        })
+    }
+
+    /// At the primary: finds out which of the disks that members report as unhealthy are full.
+    async fn find_full_members(&self) {
+        let asks = self.cx.leads() && self.cx.consensus.is_disk_full().is_some();
+        let suspects = if asks { self.candidates.lock().with_unhealthy_disk() } else { Vec::new() };
+        let answers = suspects.into_iter().filter(|member| *member != self.cx.me).map(|member| async move {
+            let report = self.cx.call_member(member, calls::health_report(), limits::MEMBER_DEAD).await;
+            report.ok()?.full_disk.map(|_| member)
+        });
+        let full = futures::future::join_all(answers).await;
+        self.cx.consensus.set_full_members(full.into_iter().flatten().collect());
+    }
+
     /// The configured interfaces and those of all virtual addresses. The order of an address does not matter, or its
     /// members would be preferred as the primary.
     fn monitored_interfaces(&self) -> Vec<String> {
@@ -121,7 +139,11 @@ impl Primary {
             // A check that hangs blocks its thread, so there is only one at a time.
             let check = running_check.get_or_insert_with(|| {
                 let (dir, interfaces) = (self.node_health.dir.clone(), self.monitored_interfaces());
-                blocking::spawn_blocking(move || check_machine(&dir, &interfaces))
+                let store = self.cx.state.store();
+                blocking::spawn_blocking(move || {
+                    store.measure_disk();
+                    check_machine(&dir, &interfaces)
+                })
             });
             let result = tokio::time::timeout(limits::ATTEMPT, check).await;
             if result.is_ok() {
@@ -130,7 +152,8 @@ impl Primary {
             let is_stalled = stall.update(self.cx.consensus.apply_lag(), self.cx.clock.now());
             let status = match result {
                 Ok(Ok(status)) => {
-                    MachineStatus { disk_healthy: status.disk_healthy && !is_stalled, ..status }
+                    let is_full = self.cx.consensus.is_disk_full() == Some(true);
+                    MachineStatus { disk_healthy: status.disk_healthy && !is_stalled && !is_full, ..status }
                 }
                 // The disk hangs.
                 Ok(Err(_)) | Err(_) => MachineStatus {
@@ -149,6 +172,7 @@ impl Primary {
             was_healthy = status.disk_healthy;
             let token_works = self.progress.token() == TokenHealth::Healthy;
             self.node_health.update(status, token_works, self.cx.clock.now());
+            self.find_full_members().await;
         }
     }
 }
@@ -161,10 +185,7 @@ fn check_machine(dir: &Path, interfaces: &[String]) -> MachineStatus {
         // A loopback or tunnel interface does not know its state and always works.
         state.is_ok_and(|state| matches!(state.trim(), "up" | "unknown"))
     };
-    let is_usable = |disk: rustix::fs::StatVfs| {
-        disk.f_bavail.saturating_mul(disk.f_frsize) >= limits::DISK_FREE_MIN_BYTES
-            && !disk.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY)
-    };
+    let is_usable = |disk: rustix::fs::StatVfs| !disk.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY);
     MachineStatus {
         disk_healthy: rustix::fs::statvfs(dir).is_ok_and(is_usable),
         ports: u32::try_from(interfaces.iter().filter(up).count()).unwrap_or(u32::MAX),

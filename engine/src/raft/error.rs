@@ -36,6 +36,17 @@ pub enum ConsensusError {
         /// The limit, bytes.
         limit: usize,
     },
+    /// Not executed: the leader or a majority has no space for more data.
+    #[error(
+        "the disk of {members} is full, so the group takes no more data. Nothing was changed. Free some space there, or \
+         delete keys or values, and purge those that are kept with 'keyraft key purge'"
+    )]
+    DiskFull {
+        /// Their names.
+        members: String,
+        /// True if space is being freed, or another member can become the leader.
+        is_temporary: bool,
+    },
     /// Not executed: some members could not decode the command.
     #[error("the change needs {0}: upgrade the members that 'keyraft status' shows with an older version")]
     MissingFeature(MissingFeature),
@@ -127,8 +138,10 @@ impl ConsensusError {
             | Self::Unknown
             | Self::Deadline(_)
             | Self::ChangeInProgress
+            | Self::DiskFull { is_temporary: true, .. }
             | Self::Behind { .. } => RetryAdvice::RetrySame,
             Self::TooLarge { .. }
+            | Self::DiskFull { is_temporary: false, .. }
             | Self::MissingFeature(_)
             | Self::NotAMember(_)
             | Self::NotAVoter(_)

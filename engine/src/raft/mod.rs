@@ -8,6 +8,8 @@
 mod applied_state; // the applied state
 mod conflicts; // what the comparison of histories has found
 mod data_journal; // the changes of data objects, for the index of values
+mod disk_budget; // when space is freed, and when data is refused
+mod disk_keeper; // keeps the use of the disk within its bound
 mod error; // errors, and whether a retry helps
 mod fast_election; // faster elections after a crash
 mod force_new_cluster; // a new cluster epoch after a lost majority

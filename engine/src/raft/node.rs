@@ -1,9 +1,11 @@
 use super::ConsensusError;
 use super::applied_state::AppliedState;
+use super::disk_budget::growth_of;
+use super::disk_keeper::DiskKeeper;
 use super::force_new_cluster::check_no_gap;
 use super::history_check::HistoryCheck;
 use super::leader_transfers::LeaderTransfers;
-use super::leadership::{Leadership, Metrics, has_quorum, watch_metrics};
+use super::leadership::{Leadership, has_quorum, watch_metrics};
 use super::proposals::{ExpectedProposal, Proposal, Proposals, TermMarker};
 use super::rollback_detector::RollbackDetector;
 use super::rpc_client::{NetworkFactory, RaftTransport};
@@ -43,7 +45,10 @@ pub(super) struct Inner {
     pub(super) me: MemberId,
     pub(super) raft: Raft<TypeConfig, StateMachine>,
     proposals: Proposals,
-    snapshot_store: Arc<SnapshotStore>,
+    pub(super) snapshot_store: Arc<SnapshotStore>,
+    pub(super) disk: Arc<DiskKeeper>,
+    /// The entries up to this one are not sent any more, because their purge is overdue.
+    pub(super) withheld: Arc<AtomicU64>,
     pub(super) rpc_server: RpcServer,
     rollback_detector: Arc<RollbackDetector>,
     pub(super) history: Arc<HistoryCheck>,
@@ -54,7 +59,7 @@ pub(super) struct Inner {
     pub(super) lease: Duration,
     heartbeat: Duration,
     pub(super) leadership: watch::Receiver<Leadership>,
-    fatal: watch::Receiver<Option<String>>,
+    pub(super) fatal: watch::Receiver<Option<String>>,
     /// The voters are changed by one caller at a time.
     pub(super) changing: tokio::sync::Mutex<()>,
     is_shut_down: AtomicBool,
@@ -78,6 +83,7 @@ impl Consensus {
         timings: Timings,
     ) -> Result<Self, ConsensusError> {
         let config = Arc::new(config(timings)?);
+        let (disk, withheld) = (Arc::new(DiskKeeper::new(store.clone())), Arc::<AtomicU64>::default());
         let snapshot_store = Arc::new(blocking(move || SnapshotStore::open(store)).await?);
         check_no_gap(&mut log, snapshot_store.state().live().last).await?;
         let rollback_detector = Arc::new(RollbackDetector::default());
@@ -90,6 +96,7 @@ impl Consensus {
             rollback_detector.clone(),
             history.clone(),
             leader_transfers.clone(),
+            withheld.clone(),
         );
         let machine = StateMachine::new(snapshot_store.clone());
         let raft = Raft::new(me.0, config, networks, log, machine).await.map_err(ConsensusError::stopped)?;
@@ -99,6 +106,7 @@ impl Consensus {
         let rpc_server = RpcServer::new(
             raft.clone(),
             snapshot_store.clone(),
+            disk.clone(),
             rollback_detector.clone(),
             history.clone(),
             leader_transfers.clone(),
@@ -114,6 +122,8 @@ impl Consensus {
             ),
             raft,
             snapshot_store,
+            disk,
+            withheld,
             rpc_server,
             rollback_detector,
             history,
@@ -195,6 +205,8 @@ impl Consensus {
         if bytes > APPEND_MAX_BYTES {
             return Err(ConsensusError::TooLarge { bytes, limit: APPEND_MAX_BYTES });
         }
+        let growth = self.state().read(|state| growth_of(&command, state));
+        let _admitted = self.admit_proposal(growth, bytes).await?;
         let _announcement = self.state().announce(command.new_objects().iter().map(|object| (object, None)));
         let (responder, committed, written) = ProgressResponder::<TypeConfig, _>::new();
         // This handle is kept until the result is there, because openraft warns if nobody listens.
@@ -251,10 +263,7 @@ impl Consensus {
     pub async fn erase_up_to(&self, index: LogIndex) -> Result<bool, ConsensusError> {
         self.check_not_shut_down()?;
         self.persist_applied(index).await?;
-        self.inner.raft.trigger().purge_log(index.0).await.map_err(ConsensusError::stopped)?;
-        let is_purged = |metrics: &Metrics| metrics.purged.is_some_and(|last| last.index >= index.0);
-        let purged = self.inner.raft.wait(Some(OVERALL)).metrics(is_purged, "the log is purged").await;
-        purged.map_err(|_| ConsensusError::Deadline("purging the log"))?;
+        self.purge_log(index).await?;
         let snapshot_store = self.inner.snapshot_store.clone();
         let is_erased = blocking(move || snapshot_store.erase_up_to(index)).await?;
         self.inner.erased.fetch_max(if is_erased { index.0 } else { 0 }, Ordering::Relaxed);
@@ -352,7 +361,10 @@ impl Consensus {
             let recent = voters.iter().filter(|voter| **voter == self.inner.me || is_recent(**voter));
             return recent.count() > voters.len() / 2;
         }
-        leadership.leader.is_some_and(is_recent) && !self.inner.history.is_leader_cut_off_for(within)
+        // A member that has no space for its leader's entries misses changes, like one that is cut off.
+        leadership.leader.is_some_and(is_recent)
+            && !self.inner.disk.is_behind()
+            && !self.inner.history.is_leader_cut_off_for(within)
     }
 
     /// Members whose data is older than what they have acknowledged, as found by this member. Their answers

@@ -68,6 +68,7 @@ pub(super) struct NetworkFactory {
     rollback_detector: Arc<RollbackDetector>,
     history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
+    withheld: Arc<AtomicU64>,
     #[new(default)]
     next_snapshot_id: Arc<AtomicU64>,
 }
@@ -82,6 +83,7 @@ impl NetworkFactory {
             rollback_detector: self.rollback_detector.clone(),
             history: self.history.clone(),
             leader_transfers: self.leader_transfers.clone(),
+            withheld: self.withheld.clone(),
             next_snapshot_id: self.next_snapshot_id.clone(),
         }
     }
@@ -108,6 +110,8 @@ pub(super) struct Network {
     rollback_detector: Arc<RollbackDetector>,
     history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
+    /// Entries before this index are not sent. openraft purges none while it sends them, but does after an error.
+    withheld: Arc<AtomicU64>,
     next_snapshot_id: Arc<AtomicU64>,
 }
 
@@ -213,6 +217,11 @@ impl Network {
         let mut entries = entries.into_iter().peekable();
         let mut sent_some = false;
         loop {
+            if entries.peek().is_some_and(|entry| entry.log_id.index < self.withheld.load(Ordering::Relaxed))
+            {
+                let why = format!("{} is too slow for the entries that are being purged", self.target);
+                return Err(RPCError::Unreachable(Unreachable::from_string(why)));
+            }
             let (encoded, last) = next_batch(&mut entries).map_err(|e| codec_error(&e))?;
             let append =
                 AppendRequest { vote, previous: prev_log_id, committed: leader_commit, entries: encoded };

@@ -1,6 +1,8 @@
 //! Handles Raft requests from other members.
 
 use super::ConsensusError;
+use super::disk_budget::{Growth, growth_of};
+use super::disk_keeper::DiskKeeper;
 use super::history_check::{Admission, HistoryCheck, entries_contradict, snapshot_contradicts};
 use super::leader_transfers::LeaderTransfers;
 use super::message::{
@@ -37,6 +39,7 @@ type MyRaft = Raft<TypeConfig, StateMachine>;
 pub(super) struct RpcServer {
     raft: MyRaft,
     snapshot_store: Arc<SnapshotStore>,
+    disk: Arc<DiskKeeper>,
     rollback_detector: Arc<RollbackDetector>,
     history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
@@ -44,7 +47,7 @@ pub(super) struct RpcServer {
     lease: Duration,
     #[new(default)]
     receiving: Arc<tokio::sync::Mutex<Option<IncomingSnapshot>>>,
-    /// True after a full disk was reported, until a snapshot was received successfully.
+    /// True after a full disk was reported, until entries or a snapshot were received successfully.
     #[new(default)]
     disk_full_logged: AtomicBool,
     #[new(default)]
@@ -199,6 +202,13 @@ impl RpcServer {
         if let Some(vote) = self.vote_above_second_leader(&append.vote) {
             return Ok(AppendResponse::HigherVote(vote));
         }
+        let commands = entries.iter().filter_map(command_of);
+        if let Some(growth) =
+            self.snapshot_store.state().read(|state| commands.map(|c| growth_of(c, state)).max())
+        {
+            self.check_space(growth, body.len()).await?;
+            self.disk_full_logged.store(false, Ordering::Relaxed);
+        }
         if !self.history.may_apply(&append.vote) {
             append.committed = None;
         }
@@ -315,6 +325,10 @@ impl RpcServer {
             return Ok(SnapshotChunkResponse::Ended(own_vote));
         }
         let mut slot = self.receiving.lock().await;
+        // The last part makes Raft write the state.
+        let unwritten =
+            slot.as_ref().filter(|_| matches!(chunk.part, Part::End { .. })).map_or(0, |r| r.total);
+        self.check_space(Growth::Adds, body.len().max(unwritten / 2)).await.inspect_err(|_| *slot = None)?;
         if let Part::State { total, offset: 0, .. } = &chunk.part {
             let total = usize::try_from(*total).unwrap_or(usize::MAX);
             if total > SNAPSHOT_STATE_MAX_BYTES {
@@ -382,6 +396,10 @@ impl RpcServer {
             self.raft.install_full_snapshot(vote, snapshot).await.map_err(ConsensusError::stopped)?;
         self.disk_full_logged.store(false, Ordering::Relaxed);
         Ok(SnapshotChunkResponse::Ended(response.vote))
+    }
+
+    async fn check_space(&self, growth: Growth, bytes: usize) -> io::Result<()> {
+        self.disk.admit_from_leader(growth, bytes).await.inspect_err(|error| _ = self.log_disk_full(error))
     }
 
     /// Reports that the disk has no space for the group's state. Only once, because the leader keeps sending
@@ -467,7 +485,7 @@ impl IncomingSnapshot {
         }
         let checkpoint = Arc::new(checkpoint);
         // Before the first envelope arrives, so that none of them is deleted as unused.
-        snapshot_store.use_snapshot(&checkpoint);
+        snapshot_store.use_incoming(&checkpoint);
         self.checkpoint = Some(checkpoint);
         Ok(())
     }

@@ -9,6 +9,8 @@ use super::applied_state::{AppliedState, ChangeSet};
 use super::data_journal::DataEntry;
 use crate::blocking;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
+use keyraft_core::limits::DISK_SPARE_BYTES;
+use keyraft_state::State;
 use keyraft_state::store::{Checkpoint, Store};
 use parking_lot::Mutex;
 use std::cell::RefCell;
@@ -28,6 +30,8 @@ pub(super) struct SnapshotStore {
     saving: tokio::sync::Mutex<()>,
     /// Snapshots in use. The envelopes that they refer to are not deleted.
     used: Mutex<Vec<Weak<Checkpoint>>>,
+    /// Those of them that may have envelopes which neither the live state nor the checkpoint on disk refers to.
+    spared: Mutex<Vec<Weak<Checkpoint>>>,
     collecting: Mutex<()>,
     gate: Mutex<Gate>,
     deleted: Notify,
@@ -89,6 +93,7 @@ impl SnapshotStore {
             requested: Mutex::default(),
             saving: tokio::sync::Mutex::new(()),
             used: Mutex::new(Vec::new()),
+            spared: Mutex::default(),
             collecting: Mutex::new(()),
             gate: Mutex::new(Gate::default()),
             deleted: Notify::new(),
@@ -114,7 +119,16 @@ impl SnapshotStore {
 
     /// The last entry in the checkpoint on disk.
     pub(super) fn saved_index(&self) -> LogIndex {
-        self.current.lock().as_ref().map(|checkpoint| checkpoint.state.applied()).unwrap_or_default()
+        self.read_saved(State::applied)
+    }
+
+    /// Reads the state of the checkpoint on disk.
+    pub(super) fn read_saved<T: Default>(&self, read: impl FnOnce(&State) -> T) -> T {
+        self.current.lock().as_ref().map(|checkpoint| read(&checkpoint.state)).unwrap_or_default()
+    }
+
+    pub(super) fn has_space_for_checkpoint(&self) -> bool {
+        self.store.disk_use().is_none_or(|disk| disk.has(DISK_SPARE_BYTES))
     }
 
     /// Checkpoints are not postponed until one contains this entry.
@@ -133,6 +147,17 @@ impl SnapshotStore {
         // The live state of an idle group may be pinned any number of times.
         used.retain(|snapshot| snapshot.strong_count() > 0 && snapshot.as_ptr() != Arc::as_ptr(checkpoint));
         used.push(Arc::downgrade(checkpoint));
+    }
+
+    /// The same for a snapshot that is being received, and may never be installed.
+    pub(super) fn use_incoming(&self, checkpoint: &Arc<Checkpoint>) {
+        self.use_snapshot(checkpoint);
+        self.spared.lock().push(Arc::downgrade(checkpoint));
+    }
+
+    /// True if a backup or a snapshot has ended whose envelopes may be left.
+    pub(super) fn has_released_contents(&self) -> bool {
+        self.spared.lock().iter().any(|snapshot| snapshot.strong_count() == 0)
     }
 
     /// The live state. It counts as in use from now on.
@@ -243,7 +268,14 @@ impl SnapshotStore {
             needed.iter().any(|checkpoint| checkpoint.state.has_content(key))
         };
         let unreferenced = RefCell::new(Vec::new());
-        let needed = self.needed();
+        self.spared.lock().retain(|snapshot| snapshot.strong_count() > 0);
+        let (needed, saved) = (self.needed(), self.saved_index());
+        for older in needed.iter().filter(|checkpoint| checkpoint.state.applied() < saved).map(Arc::downgrade)
+        {
+            let mut spared = self.spared.lock();
+            spared.retain(|known| !known.ptr_eq(&older));
+            spared.push(older);
+        }
         self.store.retain_contents(&|key| {
             if !is_referenced(&needed, key) {
                 unreferenced.borrow_mut().push(key);

@@ -12,7 +12,7 @@ use keyraft_core::limits::{
     APPLY_CONTENTS_MAX_BYTES, APPLY_ENTRIES_MAX, SNAPSHOT_EVERY_ENTRIES, SNAPSHOT_OBJECTS_PER_ENTRY,
 };
 use keyraft_state::raft::{LogId, Membership, TypeConfig, is_routine};
-use keyraft_state::store::Checkpoint;
+use keyraft_state::store::{Checkpoint, is_disk_full};
 use keyraft_state::{CommandResult, EntryDigest};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -157,7 +157,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (live, saved) = (self.snapshot_store.state().live(), self.snapshot_store.saved_index());
         let entries = live.state.applied().0.saturating_sub(saved.0);
         let is_wanted = force || saved < self.snapshot_store.requested_index();
-        match is_wanted || is_checkpoint_due(entries, live.state.object_count() as u64) {
+        let is_due = is_wanted || is_checkpoint_due(entries, live.state.object_count() as u64);
+        match is_due && (force || self.snapshot_store.has_space_for_checkpoint()) {
             true => Some(self.get_snapshot_builder().await),
             false => None,
         }
@@ -213,7 +214,16 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointWriter {
     type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, Snapshot>, io::Error> {
-        let saved = self.snapshot_store.save(self.checkpoint.clone()).await?;
+        let saved = match self.snapshot_store.save(self.checkpoint.clone()).await {
+            // An error would stop Raft. It ignores a snapshot that is not newer than the last one.
+            Err(error) if is_disk_full(error.kind()) && !self.snapshot_store.has_space_for_checkpoint() => {
+                let last = self.snapshot_store.current().unwrap_or_default();
+                return Ok(Snapshot::new(last, self.snapshot_store.clone()).with_metadata());
+            }
+            saved => saved?,
+        };
+        // It may be older than the one on disk, and would keep its envelopes.
+        self.checkpoint = saved.clone();
         self.snapshot_store.use_snapshot(&saved);
         let snapshot_store = self.snapshot_store.clone();
         let dropped = blocking(move || snapshot_store.collect_garbage()).await?;

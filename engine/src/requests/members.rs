@@ -126,7 +126,7 @@ impl Dispatcher {
                 MemberAnswer::LocalChangesResolved(self.own_slot.resolve_local_changes().boxed().await)
             }
             MemberRequest::Conflict(request) => {
-                MemberAnswer::Conflict(self.diagnostics.answer_conflict_request(request).await?)
+                MemberAnswer::Conflict(self.diagnostics.answer_conflict_request(connection, request).await?)
             }
             MemberRequest::ScrubStatus => MemberAnswer::ScrubStatus(Box::new(self.scrubber.status())),
             MemberRequest::Envelope(name) => {

@@ -14,7 +14,7 @@ use crate::addresses::Addresses;
 use crate::admission::Admission;
 use crate::approvals::Approvals;
 use crate::audit::AuditLog;
-use crate::backup::Backups;
+use crate::backup::{Backups, backup_begun_by, backup_read_by};
 use crate::ceremony::Ceremonies;
 use crate::context::Context;
 use crate::diagnostics::Diagnostics;
@@ -71,7 +71,7 @@ impl Service {
 
     /// The large futures are boxed, because each Raft message would otherwise copy the largest one.
     async fn respond(
-        self,
+        &self,
         connection: ConnectionId,
         caller: Caller,
         mut request: Request,
@@ -163,7 +163,14 @@ impl Handler for Service {
     ) -> BoxFuture<'static, Response> {
         let service = self.clone();
         Box::pin(async move {
-            service.respond(connection, caller, request).await.unwrap_or_else(Response::Failed)
+            let read = backup_read_by(&request);
+            let response = service.respond(connection, caller, request).await;
+            if let Some(backup) =
+                response.as_ref().ok().and_then(|response| read.or(backup_begun_by(response)))
+            {
+                service.0.backups.note_reader(backup, connection);
+            }
+            response.unwrap_or_else(Response::Failed)
         })
     }
 
@@ -205,6 +212,8 @@ impl Handler for Service {
         self.0.responder.iter().for_each(|responder| responder.forget(connection));
         self.0.operation_log.forget_dependence(connection);
         self.0.objects.disconnect_streams(connection);
+        self.0.backups.disconnect(connection);
+        self.0.diagnostics.forget_comparison(connection);
     }
 
     fn observe(&self, connection: ConnectionId, caller: &Caller, codec: Codec, request: &Request) {

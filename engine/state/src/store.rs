@@ -3,7 +3,8 @@
 
 use super::raft::{LogId, Membership};
 use crate::State;
-use keyraft_core::domain::{ContentKey, Envelope};
+use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
+use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -22,6 +23,29 @@ pub struct Checkpoint {
 /// True for errors of a disk that has no free space or no free inode, or if the user's quota is used up.
 pub fn is_disk_full(error: io::ErrorKind) -> bool {
     matches!(error, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// What a store knows about its disk, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskUse {
+    /// The free space when it was last measured, and the store's reserve.
+    pub available: u64,
+    /// The entries of the log that are not purged.
+    pub log: u64,
+    /// The last checkpoint. The next one is written before this one is deleted.
+    pub checkpoint: u64,
+}
+
+impl DiskUse {
+    /// True if more than this is available beside the next checkpoint.
+    pub fn has(self, bytes: u64) -> bool {
+        self.available > bytes.saturating_add(self.checkpoint)
+    }
+
+    /// True if the rest of the disk is needed for deletions, elections, and the copies that free space.
+    pub fn is_full(self) -> bool {
+        !self.has(limits::DISK_FULL_BYTES)
+    }
 }
 
 /// What is stored under the key of an envelope.
@@ -50,7 +74,8 @@ pub struct FileRepair {
 }
 
 /// Stores envelopes and checkpoints. An envelope never changes under its key, so writing it twice is
-/// harmless. After an error of `sync` or `save_checkpoint`, all further calls fail and the member must stop.
+/// harmless. After an error of `sync` or `save_checkpoint`, all further calls fail and the member must stop, unless the
+/// call was refused for lack of space.
 pub trait Store: Send + Sync + 'static {
     /// Stores envelopes. They are durable after the next [`Store::sync`] or [`Store::save_checkpoint`].
     fn put_contents(&self, contents: &[(ContentKey, Envelope)]) -> io::Result<()>;
@@ -103,6 +128,24 @@ pub trait Store: Send + Sync + 'static {
 
     /// Makes all envelopes durable, then replaces the checkpoint durably.
     fn save_checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<()>;
+
+    /// Makes no system call. None if this store has no disk.
+    fn disk_use(&self) -> Option<DiskUse> {
+        None
+    }
+
+    /// Updates what [`Store::disk_use`] knows about the free space, and refills the reserve.
+    fn measure_disk(&self) {}
+
+    /// The last entry that has to be purged so that the log takes at most `bytes`. None if it is that short.
+    fn purge_point(&self, _bytes: u64) -> Option<LogIndex> {
+        None
+    }
+
+    /// True if a write has failed for lack of space, and the store might not open again yet.
+    fn waits_for_space(&self) -> bool {
+        false
+    }
 
     /// Reads the last saved checkpoint.
     fn load_checkpoint(&self) -> io::Result<Option<Checkpoint>>;

@@ -226,7 +226,7 @@ impl FaultInjector<'_> {
                 if !no_power {
                     cluster.disk(member)?.delete_filler()?;
                 }
-                // A member that cannot write exits, and is started again once there is free space.
+                // The reserve may have been too small, and the member may be restarting.
                 cluster.kill(member);
             }
             Fault::SlowDisk => cluster.disk(member)?.speed_up(),

@@ -101,6 +101,9 @@ fn member_step(member: &MemberStatus, report: Option<&MemberHealthReport>) -> Op
         (text, "keyraft check".into(), Some(Event::TokenFailed))
     } else if member.awaits_operator {
         (format!("Check {named}, then let it rejoin."), format!("keyraft member readmit {id}"), None)
+    } else if report.full_disk.is_some() {
+        let text = format!("Free some space on the disk of {named}.");
+        (text, "keyraft check".into(), Some(Event::DiskUnhealthy))
     } else if report.audit_problem.is_some() {
         let text = format!("Check the disk with the audit log of {named}.");
         (text, "keyraft check".into(), Some(Event::AuditNotWritten))

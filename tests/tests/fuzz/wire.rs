@@ -418,6 +418,8 @@ fn health_report() -> MemberHealthReport {
         last_contacts: vec![(MEMBER, 300)],
         clock: UnixMillis(6),
         cannot_hold_keys: true,
+        full_disk: None,
+        postponed_erasure: None,
         join_secret: None,
     }
 }

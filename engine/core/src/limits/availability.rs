@@ -27,8 +27,6 @@ pub const PRIORITY_DEFAULT: u8 = 128;
 pub const UPTIME_MARGIN_MAX_SECONDS: u32 = 86_400;
 /// Network interfaces that a member may monitor.
 pub const INTERFACES_MAX: usize = 32;
-/// Free space that the file system of the data directory needs before the member may lead, bytes.
-pub const DISK_FREE_MIN_BYTES: u64 = 16 * 1024 * 1024;
 /// How long a candidate must be better than the primary before the primary transfers the leadership to it.
 pub const LEADER_TRANSFER_STEADY: Duration = Duration::from_secs(3);
 /// By how much longer another candidate must have been up before the primary transfers the leadership for

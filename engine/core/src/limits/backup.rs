@@ -6,6 +6,10 @@ use std::time::Duration;
 pub const BACKUPS_OPEN_MAX: usize = 4;
 /// How long a member keeps the state of a backup that is not finished.
 pub const BACKUP_OPEN_TIME: Duration = Duration::from_secs(3600);
+/// How long a backup outlasts the connection of its reader, which may continue on another one.
+pub const BACKUP_RECONNECT_TIME: Duration = Duration::from_secs(10);
+/// A backup that nobody has read for this long is closed if an erasure waits for it.
+pub const BACKUP_STALLED_TIME: Duration = Duration::from_secs(30);
 /// By how much the date of the last backup may be ahead of a clock, because clocks differ.
 pub const BACKUP_DATE_AHEAD_MAX: Duration = Duration::from_secs(600);
 /// A page of a backup ends with the record that reaches this length.

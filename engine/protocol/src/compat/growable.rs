@@ -104,7 +104,7 @@ growable! {
         1 => refuses, 2 => serves, 3 => token, 4 => reached, 5 => reconcile_failures, 6 => rate, 7 => pending,
         8 => audit_problem, 9 => addresses, 10 => started, 11 => last_contacts, 12 => clock
     }
-    optional { 13 => cannot_hold_keys, 14 => join_secret }
+    optional { 13 => cannot_hold_keys, 14 => join_secret, 15 => full_disk, 16 => postponed_erasure }
     tag Some(String::new())
 }
 

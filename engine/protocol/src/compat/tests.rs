@@ -178,6 +178,8 @@ fn sealed_pin_and_refused_keys_are_read_from_the_texts_of_an_older_peer() {
         last_contacts: Vec::new(),
         clock: UnixMillis(2),
         cannot_hold_keys,
+        full_disk: None,
+        postponed_erasure: None,
         join_secret: None,
     };
     let response = || Response::Member(MemberAnswer::HealthReport(report(true).into()));

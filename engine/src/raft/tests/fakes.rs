@@ -207,6 +207,8 @@ pub(super) struct FakeNetwork {
     blocked: Mutex<BTreeSet<(MemberId, MemberId)>>,
     pub(super) snapshot_chunks: AtomicUsize,
     pub(super) longest: AtomicUsize,
+    /// The member to which each bulk request takes this long.
+    pub(super) slow: Mutex<Option<(MemberId, Duration)>>,
 }
 
 impl FakeNetwork {
@@ -264,7 +266,7 @@ impl RaftTransport for Link {
     fn call(
         &self,
         to: MemberId,
-        _channel: Channel,
+        channel: Channel,
         call: RaftCall,
         body: Vec<u8>,
         deadline: Duration,
@@ -276,6 +278,10 @@ impl RaftTransport for Link {
             self.network.snapshot_chunks.fetch_add(1, Ordering::Relaxed);
         }
         Box::pin(async move {
+            let slow = self.network.slow.lock().filter(|(slow, _)| *slow == to && channel == Channel::Bulk);
+            if let Some((_, delay)) = slow {
+                tokio::time::sleep(delay).await;
+            }
             let answer = self.network.call(self.from, to, call, body);
             tokio::time::timeout(deadline, answer).await.unwrap_or(Err(LinkFailure::Deadline))
         })

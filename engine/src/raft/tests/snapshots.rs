@@ -209,3 +209,20 @@ async fn invalid_snapshot_parts_are_refused() {
     assert!(matches!(ended, SnapshotChunkResponse::Ended(_)), "{ended:?}");
     assert_eq!(*m3.state().live(), checkpoint);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_member_gets_a_snapshot_instead_of_holding_up_a_purge() {
+    let group = Group::of_three(SLOW_TIMINGS).await;
+    group.assert_equal().await;
+    // At this rate, it needs several seconds for the entries below.
+    *group.network.slow.lock() = Some((M3, Duration::from_millis(700)));
+    let proposals =
+        (0..12 * keyraft_core::limits::APPEND_ENTRIES_MAX).map(|_| group.propose(samples::reserve_one()));
+    let last = futures::future::join_all(proposals).await.into_iter().map(|(index, _)| index).max();
+    let last = last.expect("there are entries");
+    assert!(group.members[&M1].erase_up_to(last).await.is_ok());
+    assert_eq!(group.disks[&M1].log.purged().map(|id| id.index), Some(last.0));
+    *group.network.slow.lock() = None;
+    group.assert_equal().await;
+    assert!(group.network.snapshot_chunks.load(Ordering::Relaxed) > 0, "the purge has waited for it");
+}

@@ -86,6 +86,15 @@ impl State {
         self.deleted.kept.usage(&Scope::Partition(partition), Pool::ALL)
     }
 
+    /// What the existing and the kept objects take on a disk, bytes. The size of an object that was last written before
+    /// the group had partitions is unknown.
+    pub fn live_bytes(&self) -> u64 {
+        let placed: u64 = self.partitions().map(|(id, _)| self.partition_usage(id).bytes).sum();
+        let kept = self.deleted.kept.usage(&Scope::Group, Pool::ALL);
+        let objects = self.objects.len() as u64 + kept.objects;
+        placed + kept.bytes + objects * keyraft_core::limits::OBJECT_OVERHEAD_BYTES
+    }
+
     /// How many deleted keys have left early for lack of room.
     pub fn evicted_keys(&self) -> u64 {
         self.deleted.evicted_keys

@@ -45,6 +45,12 @@ impl State {
         &self.erasure
     }
 
+    /// The last entry that has left something to erase.
+    pub fn erasure_point(&self) -> LogIndex {
+        let kept = self.kept_marks();
+        self.erasure.restricted.max(self.erasure.locked).max(kept.purged).max(kept.expired)
+    }
+
     /// The members that may still store an unlocked version of a locked key.
     pub fn members_with_unlocked_versions(&self) -> impl Iterator<Item = MemberId> {
         self.members.keys().copied().filter(|member| self.erasure.erased_by(*member) < self.erasure.locked)

@@ -21,6 +21,8 @@ pub(crate) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> Member
     MemberHealthReport {
         audit_problem: None,
         cannot_hold_keys: false,
+        full_disk: None,
+        postponed_erasure: None,
         join_secret: None,
         refuses: None,
         serves: token == TokenHealth::Healthy,

@@ -5,6 +5,7 @@ use crate::power::Drive;
 use crate::support::{append, content, entry, envelope, id};
 use crate::{disk, root};
 use futures::executor::block_on;
+use keyraft_state::domain::Envelope;
 use keyraft_state::raft::{Entry, Vote};
 use keyraft_state::store::{Checkpoint, Store};
 use keyraft_storage::Storage;
@@ -19,21 +20,25 @@ fn full_disk_refuses_writes_and_keeps_data() {
     let Some(drive) = Drive::new(64) else { return };
     let dir = drive.path().join("data");
     let filler = drive.path().join("filler");
-    let mut entry_count = 0;
+    let entry_count = 100;
     {
         let mut storage = Storage::open(&dir).expect("opens");
-        let error = loop {
-            match append(&mut storage.log, vec![entry(1, entry_count, entry_count, 60_000)]) {
-                Ok(()) => entry_count += 1,
-                Err(error) => break error.to_string(),
-            }
-        };
-        assert!(entry_count > 50 && error.contains("free some space"), "{entry_count} entries, then {error}");
         disk::fill(&filler);
+        // These fit into the reserve.
+        for index in 0..entry_count {
+            append(&mut storage.log, vec![entry(1, index, index, 60_000)]).expect("appends");
+        }
+        // Votes take the rest of the reserve.
+        let has_ended = (2..100).any(|term| {
+            disk::fill(&filler);
+            block_on(storage.log.save_vote(&Vote::new(term, 1))).is_err()
+        });
+        assert!(has_ended && storage.store.waits_for_space());
+        let large = Envelope { sealed: vec![7; 600_000], ..envelope(1, 1) };
         for refused in [
-            append(&mut storage.log, vec![entry(1, entry_count, entry_count, 10)]).err(),
-            block_on(storage.log.save_vote(&Vote::new(9, 1))).err(),
-            storage.store.put_contents(&[(content(1), envelope(1, 1))]).err(),
+            append(&mut storage.log, vec![entry(1, entry_count, entry_count, 600_000)]).err(),
+            block_on(storage.log.save_vote(&Vote::new(100, 1))).err(),
+            storage.store.put_contents(&[(content(1), large)]).err(),
             storage.store.save_checkpoint(&Checkpoint::default()).err(),
         ] {
             let error = refused.expect("must be refused").to_string();
@@ -43,11 +48,8 @@ fn full_disk_refuses_writes_and_keeps_data() {
     }
     let refused = Storage::open(&dir).err().expect("must be refused");
     assert!(refused.is_full() && refused.to_string().contains("free some space"), "{refused}");
-    assert!(dir.join("reserve").exists(), "the reserve file alone is not sufficient");
     std::fs::remove_file(&filler).expect("frees space");
-    // The free space is not sufficient for a start, but it is together with that of the reserve file.
     let mut storage = Storage::open(&dir).expect("opens");
-    assert!(!dir.join("reserve").exists(), "the reserve was needed");
     let found = block_on(storage.log.try_get_log_entries(..)).expect("reads");
     assert!(found == (0..entry_count).map(|i| entry(1, i, i, 60_000)).collect::<Vec<_>>());
     block_on(storage.log.purge(id(1, entry_count - 2))).expect("purges");
@@ -95,7 +97,7 @@ fn restarts_on_a_full_tmpfs_lose_nothing() {
     });
 }
 
-/// Twenty starts without free space. Some are killed, and sometimes the disk becomes full during the start.
+/// Twenty starts without free space, which take theirs from the reserve. Some are killed, and sometimes the disk becomes full during the start.
 fn restart_on_a_full_disk(disk: &Path, fill: &dyn Fn() -> PathBuf) {
     let dir = disk.join("data");
     let entries: Vec<Entry> = (0..200).map(|i| one(1, i, i)).collect();
@@ -111,8 +113,13 @@ fn restart_on_a_full_disk(disk: &Path, fill: &dyn Fn() -> PathBuf) {
         let time = Duration::from_millis(random.below(30));
         match round % 4 {
             0 | 2 => {
-                let refused = Storage::open(&dir).err().expect("there is no space");
-                assert!(refused.is_full(), "round {round}: {refused}");
+                let mut storage = Storage::open(&dir).unwrap_or_else(|e| panic!("round {round}: {e}"));
+                assert!(
+                    block_on(storage.log.try_get_log_entries(..)).expect("reads") == entries,
+                    "round {round}"
+                );
+                drop(storage);
+                fill();
             }
             1 => drop(Worker::start("opener", round, &dir).work(time, kill)),
             _ => {

@@ -1,11 +1,16 @@
 //! Deleted keys in the files of members and in backups.
 
 use keyraft_core::domain::{ContentKey, KeyAlgorithm, PartitionChange, PartitionId, PartitionSettings};
+use keyraft_core::events::Event;
+use keyraft_node::engine::SocketClient;
+use keyraft_node::exit::Exit;
+use keyraft_node::member_client::request;
+use keyraft_protocol::typed;
 use keyraft_state::State;
 use keyraft_state::store::Store;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key, restore};
-use keyraft_tests::commands::run_json;
+use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::keys::{CreatedKey, create_at, delete, objects, show};
 use keyraft_tests::replication::with_cloning;
 use keyraft_tests::rotation::wait_for_rotation;
@@ -166,6 +171,44 @@ async fn join_with_kept_keys() {
         let mut files =
             group.members.iter().flat_map(|member| files_with(&member.data().join("audit"), b"key expire"));
         files.next().ok_or("no expiry is recorded".to_string())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn backup_ends_with_its_connection_and_is_reported_while_it_holds_up_an_erasure() {
+    let mut group = Group::prepare(&[Embedded; 2]);
+    let (public, _) = new_key(&group, "recovery");
+    group.create_group_with(&["--recovery-key", &public]).await;
+    run_json(&group, "partition set default --keep-deleted 1d").await;
+    let socket = group.members[0].socket.clone();
+    let key = create_at(&socket, "purged", AES).await.expect("is created");
+    delete(&objects(&socket, STEP_LIMIT), &key).await.expect("is deleted");
+    let name = |state: &State| state.kept(key.token_object()).expect("is kept").content;
+    let envelope = stop_and_read_envelope(&mut group, 1, name).await;
+    group.start(1).await;
+    group.wait_in_sync().await;
+
+    // The backup of one member is read through the other.
+    let connect = |member: usize| SocketClient::new(group.members[member].socket.path().into());
+    let (id, _) = request(&connect(1), STEP_LIMIT, typed::begin_backup()).await.expect("begins");
+    let reader = connect(0);
+    let read = async || request(&reader, STEP_LIMIT, typed::backup_page(id, 0)).await.expect("is read");
+    read().await;
+    change(&group, PartitionChange::Purge(key.ids())).await;
+    eventually(async || {
+        read().await;
+        let log = group.members[1].log();
+        log.contains(Event::ErasurePostponed.code()).then_some(()).ok_or(log)
+    })
+    .await;
+    assert!(group.run(0, &["status"]).await.text().contains("cannot erase purged objects"));
+    assert!(run(&group, 1, "check", Exit::CheckFailed).await.contains("a backup or another member"));
+    drop(reader);
+    wait_erased(&group, 1, &envelope).await;
+    eventually(async || {
+        let output = group.run(1, &["check"]).await;
+        (output.code == 0).then_some(()).ok_or(output.text())
     })
     .await;
 }

@@ -81,9 +81,6 @@ async fn cause_fault(
             let filler = disk.fill();
             tokio::time::sleep(duration).await;
             std::fs::remove_file(filler).expect("is removed");
-            // A member that cannot write exits, and is started again once there is free space.
-            group.kill(index);
-            group.start(index).await;
         }
     }
     group.wait_in_sync().await;

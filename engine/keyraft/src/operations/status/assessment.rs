@@ -242,11 +242,20 @@ fn findings(status: &GroupStatus, rows: &[MemberRow], risks: &Risks) -> Vec<Find
     let audit = |row: &MemberRow| {
         Some(Cause::Audit.finding(row.member.member, row.health_report()?.audit_problem.clone()?))
     };
+    let disk = |row: &MemberRow| {
+        Some(Cause::FullDisk.finding(row.member.member, printable(row.health_report()?.full_disk.as_ref()?)))
+    };
+    let erasure = |row: &MemberRow| {
+        let text = printable(row.health_report()?.postponed_erasure.as_ref()?);
+        Some(Cause::PostponedErasure.finding(row.member.member, text))
+    };
     leaderless
         .map(|text| Cause::NoPrimary.finding(None, text))
         .into_iter()
         .chain(causes::member_findings(rows, risks))
+        .chain(rows.iter().filter_map(disk))
         .chain(rows.iter().filter_map(audit))
+        .chain(rows.iter().filter_map(erasure))
         .chain(clock_findings(rows))
         .collect()
 }

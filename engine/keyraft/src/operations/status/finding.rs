@@ -32,6 +32,8 @@ pub enum Cause {
     NotReconciled,
     FailedLookup,
     Audit,
+    FullDisk,
+    PostponedErasure,
     Clock,
     Damage,
     /// With the step that is due.
@@ -61,6 +63,8 @@ impl Cause {
             Self::TokenFailed => Event::TokenFailed,
             Self::LeftInSync => Event::LeftInSync,
             Self::NotReconciled => Event::ObjectNotReconciled,
+            Self::FullDisk => Event::DiskUnhealthy,
+            Self::PostponedErasure => Event::ErasurePostponed,
             Self::Damage => Event::DamageNotRepaired,
             _ => return None,
         })
