@@ -55,7 +55,7 @@ async fn no_key_is_restored_moved_or_copied_into_the_name_of_a_protected_one() {
         key move other --partition web --to default"
     );
     refused(&group, &ways, "of the protected key").await;
-    refused(&other, "key copy root --to target --allow-duplicate", "of the protected key").await;
+    refused(&other, "key copy root --to target", "of the protected key").await;
 
     // Its own public key and copies, the duplicate that exists, and other partitions are not concerned.
     let ([(old, _)], [(first, _), (second, _)]) =

@@ -341,13 +341,18 @@ async fn watch_shows_nothing_from_before_the_callers_access() {
 #[tokio::test]
 async fn delete_destroys_no_object_that_the_list_does_not_show() {
     let group = Group::form(&[Embedded]).await;
-    for content in ["first", "second"] {
-        keyraft_tests::group::write_private(&group.path("content"), content);
-        run_json(&group, "key import data content --label twice --allow-duplicate").await;
+    for line in [
+        "value put twice --in domain-secret",
+        "value delete twice",
+        "value put twice --in so-pin",
+        "key restore twice --allow-duplicate",
+    ] {
+        run_json(&group, line).await;
     }
+    let value = run_json(&group, "value get twice").await;
     let refusal = run(&group, 0, "value delete twice", Exit::Refused).await;
     let hint = refusal.split('\'').find_map(|part| part.strip_prefix("keyraft ")).expect(&refusal);
     run_json(&group, hint).await;
-    assert_eq!(run(&group, 0, "value get twice", Exit::Done).await.trim(), "second");
+    assert_eq!(run_json(&group, "value get twice").await, value);
     run_json(&group, "value delete twice").await;
 }

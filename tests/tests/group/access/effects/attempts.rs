@@ -118,8 +118,6 @@ fn attempt(interface: Interface, effect: Effect, kind: Kind, requests: &'static 
 
 /// Protection is no guard against these: it covers no access, no name of a data object, and no forced deletion.
 const UNPROTECTED: &[Guard] = &[Guard::Protection];
-/// A caller that cannot change a key must not unwrap it with more usages.
-const FIXED_USAGES: &[Guard] = &[Guard::Protection, Guard::Role];
 
 pub fn attempts() -> Vec<Attempt> {
     [commands(), calls(Interface::LibraryOfOperator), calls(Interface::LibraryOfClient), scripts(), files()]
@@ -131,8 +129,9 @@ fn commands() -> Vec<Attempt> {
         attempt(Interface::CommandLine, effect, kind, requests, Way::Command(line))
     };
     let of_every_kind = |kind| {
+        let show = by(Reveal, kind, "SlotRequest::Read", "key show NAME --partition p --json");
         [
-            by(Reveal, kind, "SlotRequest::Read", "key show NAME --partition p --json"),
+            if kind == Key { show.never() } else { show },
             by(Destroy, kind, "KeyManagement::Destroy", "key delete NAME --partition p"),
             by(Destroy, kind, "KeyManagement::ForceDestroy", "key delete NAME --partition p --force")
                 .except(UNPROTECTED),
@@ -164,7 +163,7 @@ fn commands() -> Vec<Attempt> {
             TakeName,
             Key,
             "CreateMethod::Batch",
-            "key import aes:256 other-key --encoding hex --id ID --partition p",
+            "key import aes:256 other-key --encoding hex --label to-NAME --id ID --partition p",
         ),
         by(Widen, Key, "PartitionChange::Grant", "client grant STRANGER --partition p --role user")
             .except(UNPROTECTED),
@@ -211,7 +210,7 @@ fn calls(interface: Interface) -> Vec<Attempt> {
     });
     let wrapped = by(Reveal, Key, "SlotRequest::Wrap", |group, it| wrap(group, it).map(|_| "wrapped".into()));
     let of_keys = [
-        wrapped.except(if interface.is_operator() { &[Guard::Protection] } else { FIXED_USAGES }),
+        wrapped,
         by(Use, Key, "SlotRequest::Use", |group, it| done(group.find(&it.name)?.encrypt(b"text"))),
         by(Destroy, Key, "SlotRequest::Destroy", |group, it| done(group.find(&it.name)?.delete())),
         by(TakeName, Key, "CreateMethod::Generate", |group, it| done(group.generate(namesake(it)))),
@@ -220,7 +219,7 @@ fn calls(interface: Interface) -> Vec<Attempt> {
         }),
         // Under a rule, the use of the base key needs approval.
         by(TakeName, Key, "CreateMethod::Derive", |group, it| {
-            done(group.find("kek")?.derive_key(Derivation::hkdf_sha256("salt", "info"), namesake(it)))
+            done(group.find("base")?.derive_key(Derivation::hkdf_sha256("salt", "info"), namesake(it)))
         })
         .except(if interface.is_operator() { &[Guard::Rule] } else { &[] }),
         if interface.is_operator() { grant.except(UNPROTECTED) } else { grant.never() },
@@ -249,7 +248,7 @@ fn scripts() -> Vec<Attempt> {
         ]
     };
     let of_keys = [
-        module(Reveal, Key, "SlotRequest::Wrap", "wrap").except(FIXED_USAGES),
+        module(Reveal, Key, "SlotRequest::Wrap", "wrap"),
         module(Use, Key, "SlotRequest::Use", "encrypt"),
         module(Widen, Key, "SlotRequest::SetAttributes", "add_usage"),
         module(TakeName, Key, "CreateMethod::GeneratePair", "generate_pair"),
@@ -258,7 +257,8 @@ fn scripts() -> Vec<Attempt> {
         module(TakeName, Key, "SlotRequest::SetAttributes", "rename_another"),
         kmip(Use, Key, "SlotRequest::Use", "kmip_encrypt"),
         kmip(Widen, Key, "SlotRequest::SetAttributes", "kmip_add_usage").never(),
-        kmip(TakeName, Key, "CreateMethod::Batch", "kmip_register"),
+        // A Name is unique anyway.
+        kmip(TakeName, Key, "CreateMethod::Batch", "kmip_register").never(),
     ];
     [Key, Value, KmipSecret].into_iter().flat_map(of_every_kind).chain(of_keys).collect()
 }

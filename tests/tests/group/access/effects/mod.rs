@@ -46,7 +46,8 @@ impl Setup {
         for line in [
             "partition create p",
             "partition create other",
-            "key create aes:256 --label kek --partition p --only wrap,unwrap,encrypt,decrypt,derive",
+            "key create aes:256 --label kek --partition p --only wrap,unwrap",
+            "key create secret:32 --label base --partition p --only derive",
             "operator add full --out full",
             "operator add second --out second",
             "operator add reader --out reader --read-only",
@@ -56,8 +57,8 @@ impl Setup {
         }
         let mut programs = BTreeMap::new();
         for (client, grant) in CLIENTS {
-            run_json(&kmip.group, &format!("client add {client} --kmip --out {client} --partition {grant}"))
-                .await;
+            run_json(&kmip.group, &format!("client add {client} --out {client} --partition {grant}")).await;
+            run_json(&kmip.group, &format!("client set {client} --login certificate")).await;
             programs.insert(client, TestApplication::start(kmip.command("kmip_effects.py", &[client])));
         }
         Self { kmip, programs }

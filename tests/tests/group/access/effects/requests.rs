@@ -20,7 +20,7 @@ const ENUMS: [(&str, &str); 12] = [
 ];
 
 /// They only contain one of the other enums.
-const CONTAINERS: &str = "ClientRequest: Slot Operator Management KeyCopy KeyRestore KeyAdoption Once
+const CONTAINERS: &str = "ClientRequest: Slot Operator Management KeyCopy KeyRestore KeyAdoption Once Issued
     SlotRequest: Create Manage Values
     ManagementChange: Partition Client";
 
@@ -33,8 +33,9 @@ const WITHOUT_EFFECT: &str = "ClientRequest: Status Coverage Synchronize StepDow
     SlotRequest: Info Login Renew Find Random Reseal Partitions AwaitMembers
     KeyManagement: ListProtected ListDeleted ListLocks ListFingerprints
     ManagementRequest: Settings Operators Quotas Places Partitions ReadOnlyOperators ClientDetails OperatorRoles Retired
+    ManagementRequest: ClientRecords
     ManagementChange: CreateHostConfig PutHostConfig EditHostConfig DeleteHostConfig BindClient SetQuotas ResetQuotas
-    ManagementChange: ForgetMember RevokeOldKeys DeclareMachine
+    ManagementChange: ForgetMember RevokeOldKeys DeclareMachine SetMachine
     PartitionChange: Create Revoke Protect
     ClientChange: Connected
     KeyCopyRequest: Prepare PrepareLocked ReceiveLocked
