@@ -8,8 +8,11 @@ use serde_json::{Value, json};
 const SAMPLE: &str = include_str!("declared.toml");
 
 fn member_with(file: &str) -> Member {
-    let mut member = Member::new();
-    member.json("init --create-token --so-pin-file so-pin");
+    start_with(Member::new(), "", file)
+}
+
+fn start_with(mut member: Member, options: &str, file: &str) -> Member {
+    member.json(&format!("init --create-token --so-pin-file so-pin {options}"));
     member.serve();
     declare(&member, file);
     member
@@ -35,7 +38,7 @@ fn file_is_applied_once_and_its_export_builds_an_equal_group() {
     let planned: Value = serde_json::from_slice(&dry_run.stdout).expect("is JSON");
     assert_eq!((dry_run.status.code(), &planned["differs"]), (Some(15), &json!(true)));
     fs::write(member.path("g.toml"), SAMPLE.replace('"', "'").replace("'user'", "'usr'")).expect("writes");
-    member.expect_error("apply g.toml --out out", 2, "g.toml, line 29");
+    member.expect_error("apply g.toml --out out", 2, "g.toml, line 37");
     assert_eq!(export(&member), before);
 
     assert_eq!(member.json("apply f.toml --prune --out out")["changes"], planned["changes"]);
@@ -358,13 +361,19 @@ fn revocations_come_first_and_all_requests_are_opened_together() {
         let tables = partitions.iter().map(|it| format!("{{ partition = '{it}', role = 'user' }},"));
         format!("login = 'certificate'\ngrants = [{}]\n", String::from_iter(tables))
     };
-    let member = member_with(&format!(
-        "[partitions.ca]\n[partitions.dns]\n[partitions.web]\n[clients.app]\n{}[clients.ocsp]\n{}[clients.old]\n{}\
+    let member = Member::new();
+    member.json("recovery-key create --out vault");
+    let member = start_with(
+        member,
+        "--recovery-key vault/recovery.pem",
+        &format!(
+            "[partitions.ca]\n[partitions.dns]\n[partitions.web]\n[clients.app]\n{}[clients.ocsp]\n{}[clients.old]\n{}\
          [clients.'uid:7']\ngrants = [{{ partition = 'ca', role = 'user' }}]",
-        grants(&["web"]),
-        grants(&["ca", "dns", "web"]),
-        grants(&["ca"]),
-    ));
+            grants(&["web"]),
+            grants(&["ca", "dns", "web"]),
+            grants(&["ca"]),
+        ),
+    );
     run_all(
         &member,
         "partition create ca; partition create dns; partition create web; client add leaked --partition web --out 1; \
@@ -446,7 +455,7 @@ fn failures_stop_only_the_changes_that_depend_on_them() {
 #[test]
 fn file_ends_a_replaced_tls_key_at_once() {
     let member = member_with("");
-    run_all(&member, "key create aes:128 --label k; client add now --out now; client add later --out later");
+    run_all(&member, "key create ec:p256 --label k; client add now --out now; client add later --out later");
     let table = |name| {
         let key = member.json(&format!("client show {name}"))["key"].take();
         let grants = "grants = [{ partition = 'default', role = 'officer' }]";
@@ -458,7 +467,9 @@ fn file_ends_a_replaced_tls_key_at_once() {
     let works = |folder: &str| {
         let options =
             ConnectOptions::from_file(member.path(folder).join("client.toml")).expect("is complete");
-        Group::connect_with(options.timeout(Duration::from_secs(3))).and_then(|group| group.find("k")).is_ok()
+        Group::connect_with(options.pin("").timeout(Duration::from_secs(3)))
+            .and_then(|group| group.find("k"))
+            .is_ok()
     };
     let file = format!("{}overlap = '0s'\n{}", table("now"), table("later"));
     declare(&member, &file);

@@ -139,12 +139,20 @@ struct Planner<'a> {
     /// The group's options after the plan.
     options: Options,
     plan: Plan,
+    /// The steps that need `--prune`.
+    prunable: Vec<Step>,
 }
 
 /// Compares a file with a group.
 pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan> {
-    let mut planner =
-        Planner { file, group, context, options: group.settings.options, plan: Plan::default() };
+    let mut planner = Planner {
+        file,
+        group,
+        context,
+        options: group.settings.options,
+        plan: Plan::default(),
+        prunable: Vec::new(),
+    };
     planner.set_options()?;
     planner.put_host_configs()?;
     planner.put_partitions()?;
@@ -153,18 +161,19 @@ pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan
     planner.prune_clients()?;
     planner.prune_host_configs();
     planner.prune_partitions();
-    planner.plan.steps.sort_by_key(|step| !step.is_urgent());
-    Ok(planner.plan)
+    let Planner { mut plan, mut prunable, .. } = planner;
+    [&mut plan.steps, &mut prunable]
+        .into_iter()
+        .for_each(|steps| steps.sort_by_key(|step| !step.is_urgent()));
+    Ok(Plan { prunable: prunable.into_iter().map(|step| step.change).collect(), ..plan })
 }
 
 impl Planner<'_> {
     /// All steps pass through here, so none removes anything without `--prune`.
     fn add(&mut self, change: Change, request: Request) {
-        if change.action == Verb::Remove && !self.context.prune {
-            self.plan.prunable.push(change);
-        } else {
-            self.plan.steps.push(Step { change, request, is_requested_early: false, precedes_grants: false });
-        }
+        let is_left_out = change.action == Verb::Remove && !self.context.prune;
+        let steps = if is_left_out { &mut self.prunable } else { &mut self.plan.steps };
+        steps.push(Step { change, request, is_requested_early: false, precedes_grants: false });
     }
 
     fn manage(&mut self, change: Change, request: ManagementChange) {

@@ -54,7 +54,7 @@ fn fault_is_reported_with_its_line() {
         ("[partitions.a.keys]\n'web '.type = 'aes:256'", 2, "ends with a space"),
         ("\n[partitions.a.keys.www.example.com]\ntype = 'aes:256'", 2, "in quotes"),
         ("[partitions.a.keys]\nwww.example.com.type = 'aes:256'", 2, "in quotes"),
-        ("[clients.c]\noverlap = '0'", 2, "with a unit"),
+        ("[clients.c]\noverlap = '7'", 2, "with a unit"),
         ("[host_configs.h]\nservers = [\n'a:1',\n'nobody']", 4, "no member 'nobody'"),
         ("\n[host_configs.h]\ncall_deadline = '1s'", 2, "below the deadline"),
         ("[clients.c]\ngrants = [\n{ partition = 'b', role = 'user' }]", 3, "[partitions.b]"),
