@@ -1,7 +1,10 @@
 //! Backups on standard input and standard output.
 
 use crate::exit::{CommandError, Result};
+use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
+use keyraft_core::limits::BACKUP_RECORD_MAX_BYTES;
+use keyraft_custody::backup::Header;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
@@ -65,7 +68,10 @@ pub(crate) fn input() -> io::Result<File> {
     }
     let mut copy = tempfile::tempfile()
         .map_err(|error| io::Error::other(format!("no temporary file can be created in $TMPDIR: {error}")))?;
-    if io::copy(&mut input.by_ref().take(PIPED_MAX_BYTES + 1), &mut copy)? > PIPED_MAX_BYTES {
+    let start = bounded_read::part(&mut input, 2 * BACKUP_RECORD_MAX_BYTES)?;
+    // The reader of the copy says why this is no backup, so the rest need not fill the disk.
+    let rest_bytes = if Header::read(&mut &start[..]).is_ok() { PIPED_MAX_BYTES } else { 0 };
+    if io::copy(&mut Read::chain(&start[..], input.take(rest_bytes)), &mut copy)? > PIPED_MAX_BYTES {
         return Err(io::Error::other(format!("a pipe may have at most {} GiB", PIPED_MAX_BYTES >> 30)));
     }
     copy.rewind()?;

@@ -93,6 +93,7 @@ async fn endless_files_are_refused_under_a_cap_on_memory_and_time() {
         refused $K key decrypt aes --in sparse
         refused $K audit find sparse
         refused $K pin set --role user --pin-file /dev/stdin
-        rm sparse"#;
+        rm sparse
+        yes | prlimit --fsize=10000000 $K backup verify - 2>&1 | grep 'not a.* backup'"#;
     shell(&group, script).await;
 }
