@@ -1,12 +1,14 @@
 //! `key delete`, `key restore` and `key purge`.
 
-use super::lookup::KeyLookup;
+use super::lookup::{KeyLookup, KeyName, parse_key_name};
 use super::selection::ids_of;
 use crate::command::prelude::*;
 use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
 use futures::future::join_all;
 use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, PartitionChange, RingVersion};
+use keyraft_policy::names::value_name;
+use keyraft_protocol::DeletedObject;
 
 /// Delete a key. A label selects both keys of a pair, and the certificate that was imported with them. An object id
 /// selects only one object
@@ -125,12 +127,16 @@ impl Action for KeyRestore {
 /// Erase deleted keys, so that they cannot be restored
 #[derive(Debug, Args)]
 pub struct KeyPurge {
-    /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them
+    /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them. The name of a value
+    /// selects all of its kept contents
     #[arg(required_unless_present = "all", value_name = "KEY")]
     pub keys: Vec<String>,
     /// All deleted keys of the partition
     #[arg(long, conflicts_with = "keys")]
     pub all: bool,
+    /// Take each KEY as the name of a value, even if it is a number, or a deleted key has that label too
+    #[arg(long, conflicts_with = "all")]
+    pub values: bool,
     /// Do not ask on a terminal
     #[arg(long)]
     pub yes: bool,
@@ -144,7 +150,7 @@ impl Action for KeyPurge {
         let (objects, partition) = (&client.objects()?, &global.partition());
         let rows = match self.all {
             true => objects.deleted().await?.iter().map(output::deleted_row).collect(),
-            false => find_deleted_keys(objects, &self.keys).await?.concat(),
+            false => self.find_named(objects).await?,
         };
         let (ids, list) = (ids_of(&rows), describe_objects(&rows));
         let json = Purged { purged: ids.clone() };
@@ -160,6 +166,49 @@ impl Action for KeyPurge {
             objects.change_partition(partition, PartitionChange::Purge(part.to_vec())).await?;
         }
         Ok(CommandOutput::new(format!("purged:{list}"), json))
+    }
+}
+
+impl KeyPurge {
+    /// Unlike a key's label, a value's name recurs: each deletion keeps another object with it.
+    async fn find_named(&self, objects: &Objects<'_>) -> Result<Vec<ObjectRow>> {
+        let (deleted, mut found) = (objects.deleted().await?, BTreeMap::new());
+        for name in &self.keys {
+            let label = match parse_key_name(name) {
+                _ if self.values => Some(name.clone()),
+                KeyName::Label(label) => Some(label),
+                KeyName::Object(_) => None,
+            };
+            let has_label = |kept: &&DeletedObject| {
+                label
+                    .as_ref()
+                    .is_some_and(|label| kept.record.bytes(AttributeType::LABEL) == label.as_bytes())
+            };
+            let (values, others): (Vec<_>, Vec<_>) =
+                deleted.iter().filter(has_label).partition(|kept| value_name(&kept.record).is_some());
+            let rows = match (values.is_empty(), others.first()) {
+                (true, _) if self.values => {
+                    let help = "'keyraft key list --deleted' shows those that are kept";
+                    return Err(CommandError::new(
+                        Exit::NotFound,
+                        format!("there is no deleted value '{}'", printable(name)),
+                        help,
+                    ));
+                }
+                (true, _) => KeyLookup::new(objects).among(&deleted).find_with_certificates(name).await?,
+                (false, Some(other)) if !self.values => {
+                    let other = describe_object(&output::deleted_row(other));
+                    let what = format!("'{}' could mean a deleted value or {other}", printable(name));
+                    return Err(CommandError::usage(
+                        what,
+                        "add --values for the value, or use the object ids of the key",
+                    ));
+                }
+                (false, _) => values.into_iter().map(output::deleted_row).collect(),
+            };
+            found.extend(rows.into_iter().map(|row| (row.object, row)));
+        }
+        Ok(found.into_values().collect())
     }
 }
 

@@ -356,3 +356,28 @@ async fn delete_destroys_no_object_that_the_list_does_not_show() {
     assert_eq!(run_json(&group, "value get twice").await, value);
     run_json(&group, "value delete twice").await;
 }
+
+#[tokio::test]
+async fn value_is_purged_by_its_name_however_often_it_was_deleted() {
+    let group = Group::form(&[Embedded]).await;
+    run_json(&group, "partition set default --keep-deleted 7d").await;
+    for name in ["db", "shared", "7", "stays"].repeat(3) {
+        put(&group, name, CONTENT).await;
+        run_json(&group, &format!("value delete {name}")).await;
+    }
+    run_json(&group, "key create aes:256 --label shared").await;
+    run_json(&group, "key delete shared").await;
+    put(&group, "db", b"present").await;
+    assert!(run(&group, 0, "key purge shared", Exit::Usage).await.contains("--values"));
+    for names in ["db label:db", "shared --values", "7 --values"] {
+        let purged = run_json(&group, &format!("key purge {names}")).await;
+        assert_eq!(purged["purged"].as_array().map(Vec::len), Some(3), "{names}");
+    }
+    run(&group, 0, "key purge shared --values", Exit::NotFound).await;
+    let kept = run_json(&group, "key list --deleted").await;
+    let mut labels =
+        Vec::from_iter(kept["objects"].as_array().expect("is a list").iter().map(|it| it["label"].as_str()));
+    labels.sort_unstable();
+    assert_eq!(labels, ["shared", "stays", "stays", "stays"].map(Some));
+    assert_eq!(get(&group, "db").await, b"present");
+}
