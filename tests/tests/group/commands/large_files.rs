@@ -94,6 +94,6 @@ async fn endless_files_are_refused_under_a_cap_on_memory_and_time() {
         refused $K audit find sparse
         refused $K pin set --role user --pin-file /dev/stdin
         rm sparse
-        yes | prlimit --fsize=10000000 $K backup verify - 2>&1 | grep 'not a.* backup'"#;
+        yes | prlimit --fsize=10000000 $K backup verify - 2>&1 | grep 'this is not a file that'"#;
     shell(&group, script).await;
 }
