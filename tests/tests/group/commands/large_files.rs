@@ -1,7 +1,7 @@
 //! Long files are signed, encrypted and decrypted with little memory, and endless ones are refused.
 
 use keyraft_tests::Group;
-use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::commands::shell;
 
 /// `within KIB COMMAND` fails if the command needs that much more memory than a signature of a few bytes.
@@ -64,6 +64,19 @@ async fn ciphers_need_at_most_twice_the_file() {
         if $K key decrypt aes --encoding raw --in cut --out opened; then exit 1; fi
         grep -x kept opened"#;
     shell(&group, &format!("{WITHIN}{script}")).await;
+}
+
+#[tokio::test]
+async fn encryption_of_a_file_or_a_pipe_outlasts_its_member() {
+    for encrypt in ["$K --json key encrypt aes --in long", "cat long | $K --json key encrypt aes"] {
+        let group = Group::form(&[Embedded, Shim, Embedded]).await;
+        let prepare = r#"$K key create aes:256 --label aes; $K member standby a; $K member standby c
+            head -c 3M /dev/urandom >long; $K --json key encrypt aes --in long --out sealed | grep '"m2"'"#;
+        shell(&group, prepare).await;
+        group.members[1].set_token_faults("C_EncryptUpdate abort from 7");
+        let check = r#"grep -E '"by": "m[13]"' result; $K key decrypt aes --at a --in sealed | cmp - long"#;
+        shell(&group, &format!("{encrypt} --out sealed >result; {check}")).await;
+    }
 }
 
 #[tokio::test]
