@@ -5,6 +5,9 @@ use crate::key_dates::is_created_by_kmip;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, ObjectClass, ObjectId, RingVersion};
 use keyraft_protocol::check_value_name;
 
+/// A new version of a ring skips the numbers of deleted ones. With the last number, it would end all rotations.
+const SKIPPED_NUMBERS_MAX: u32 = 1000;
+
 /// The name of an object that is a value. KMIP clients find their objects by ids, and give several of them one name.
 pub fn value_name(record: &AttributeRecord) -> Option<&str> {
     let is_value = record.class == ObjectClass::Data && record.flag(A::PRIVATE) && !belongs_to_kmip(record);
@@ -82,18 +85,33 @@ impl Claim<'_> {
         is_new && !self.record.bytes(name).is_empty()
     }
 
-    /// Decides whether a key may share its label or its id with the protected keys that have it.
+    /// True if an application that asks for the secret `other` by its label could get this object instead. Values and KMIP's
+    /// Locate both choose the newest.
+    pub fn hides(&self, id: ObjectId, other: &AttributeRecord) -> bool {
+        let classes = [self.record.class, other.class];
+        let is_secret = self.record.class.is_resident() || self.record.class == ObjectClass::Data;
+        let is_copy = matches!(self.origin, Origin::CopyOf(of) if of == id);
+        classes == [ObjectClass::Data; 2]
+            || is_secret && !is_copy && belongs_to_kmip(other) && other.class != ObjectClass::PublicKey
+    }
+
+    /// Decides whether a key may share its label or its id with the protected keys that have it. `newest` is the highest
+    /// number among all versions with that name.
     ///
     /// # Errors
     /// What an application could mistake the key for.
-    pub fn check(&self, name: A, holders: &[Holder]) -> Result<(), Conflict> {
+    pub fn check(&self, name: A, holders: &[Holder], newest: u32) -> Result<(), Conflict> {
         let original = holders.iter().find(|it| matches!(self.origin, Origin::CopyOf(of) if of == it.object));
         let is_in = |version: &RingVersion| {
             holders.iter().filter_map(|it| it.version.as_ref()).any(|other| other.ring == version.ring)
         };
         if let Some(version) = version_of(self.record).filter(|version| name == A::ID && is_in(version)) {
             let is_permitted = match self.origin {
-                Origin::Generated => !self.record.flag(A::EXTRACTABLE),
+                Origin::Generated => {
+                    [A::ENCRYPT, A::DECRYPT, A::EXTRACTABLE].map(|flag| self.record.flag(flag))
+                        == [true, true, false]
+                        && version.number.saturating_sub(newest) <= SKIPPED_NUMBERS_MAX
+                }
                 Origin::Kept => true,
                 Origin::CopyOf(_) => original.is_some_and(|it| it.version.as_ref() == Some(&version)),
                 Origin::Changed(_) | Origin::Elsewhere => false,
@@ -130,7 +148,9 @@ mod tests {
 
     fn version(number: u32, is_extractable: bool) -> AttributeRecord {
         let label = format!("key-ring/r/v{number}-0000000000000000");
-        record(SecretKey, label.as_bytes(), (A::EXTRACTABLE, V::Bool(is_extractable)))
+        let mut key = record(SecretKey, label.as_bytes(), (A::EXTRACTABLE, V::Bool(is_extractable)));
+        key.attributes.extend([A::ENCRYPT, A::DECRYPT].map(|usage| (usage, V::Bool(true))));
+        key
     }
 
     fn holder(id: u64, class: ObjectClass, has_same_public_key: bool) -> Holder {
@@ -154,8 +174,11 @@ mod tests {
     #[test]
     fn only_a_copy_and_the_other_half_share_the_name_of_a_protected_key() {
         let check = |class, origin, holders: &[Holder]| {
-            Claim { record: &record(class, b"root", (A::TOKEN, V::Bool(true))), origin }
-                .check(A::LABEL, holders)
+            Claim { record: &record(class, b"root", (A::TOKEN, V::Bool(true))), origin }.check(
+                A::LABEL,
+                holders,
+                0,
+            )
         };
         let pair = |is_same| [holder(1, PublicKey, is_same), holder(2, PrivateKey, is_same)];
         let refused = Err(Conflict::Key(ObjectId(2)));
@@ -175,14 +198,19 @@ mod tests {
     #[test]
     fn protected_ring_gains_only_generated_and_kept_versions() {
         let ring = [Holder { version: version_of(&version(1, false)), ..holder(1, SecretKey, false) }];
-        let gains = |record, origin| Claim { record: &record, origin }.check(A::ID, &ring).is_ok();
+        let gains = |record, origin| Claim { record: &record, origin }.check(A::ID, &ring, 1).is_ok();
         let (copy, plain) = (Origin::CopyOf(ObjectId(1)), record(SecretKey, b"x", (A::TOKEN, V::Bool(true))));
         assert!(gains(version(2, false), Origin::Generated) && gains(version(2, true), Origin::Kept));
         assert!(gains(version(1, false), copy) && gains(plain.clone(), copy));
         assert!(!gains(version(2, true), Origin::Generated) && !gains(plain.clone(), Origin::Generated));
         assert!(!gains(version(2, false), copy) && !gains(version(2, false), Origin::Elsewhere));
+        let mut only_encrypts = version(2, false);
+        only_encrypts.attributes.remove(&A::DECRYPT);
+        assert!(
+            !gains(version(u32::MAX, false), Origin::Generated) && !gains(only_encrypts, Origin::Generated)
+        );
         let renamed = Claim { record: &version(2, false), origin: Origin::Changed(&plain) };
-        assert!(renamed.takes(A::ID) && renamed.check(A::ID, &ring).is_err());
+        assert!(renamed.takes(A::ID) && renamed.check(A::ID, &ring, 1).is_err());
     }
 
     #[test]

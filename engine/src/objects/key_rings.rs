@@ -8,18 +8,17 @@ use cryptoki_sys::CKM_AES_KEY_GEN;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ManagementChange,
-    Mechanism, ObjectClass, ObjectId, PartitionChange, PartitionId, RingVersion,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism,
+    ObjectClass, ObjectId, PartitionId, RingVersion,
 };
 use keyraft_core::limits;
-use keyraft_policy::names::{Origin, version_of};
+use keyraft_policy::names::version_of;
 use keyraft_policy::object_flags::FLAGS;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind,
-    ManagementRequest, Persistence, RetryAdvice, SlotAnswer, SlotRequest,
+    Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind, Persistence,
+    RetryAdvice, SlotAnswer, SlotRequest,
 };
 use std::collections::BTreeSet;
-use tokio::sync::MutexGuard;
 
 /// The flags that only a token sets, or that only the security officer may.
 const NOT_INHERITED: [A; 4] = [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE, A::TRUSTED];
@@ -111,27 +110,13 @@ impl Objects {
         prevent.boxed()
     }
 
-    /// The same before a request that moves objects to another partition, where they must also be able to have their
-    /// names. They get no others until the result is dropped.
-    pub async fn prepare_move(&self, request: &ManagementRequest) -> ApiResult<Option<MutexGuard<'_, ()>>> {
-        let ManagementRequest::Change {
-            change: ManagementChange::Partition(from, PartitionChange::Move(objects, to)),
-            ..
-        } = request
-        else {
-            return Ok(None);
-        };
-        let (turn, _) = self.lock_names().await?;
-        let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
-        // Any other request is refused, or changes nothing.
-        let Some((from, to)) = id_of(from).zip(id_of(to)).filter(|(from, to)| from != to) else {
-            return Ok(None);
-        };
-        let objects = &objects[..objects.len().min(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)];
-        let permit = self.operator_permit(to)?;
-        for name in objects.iter().filter_map(|object| self.cx.active_content(from, *object)) {
-            self.check_known_names(&self.keyring.content(name)?, Origin::Elsewhere, &permit)?;
-        }
+    /// The same before objects move to another partition.
+    pub(super) async fn prevent_fallback_by_move(
+        &self,
+        from: PartitionId,
+        objects: &[ObjectId],
+        to: PartitionId,
+    ) -> ApiResult<()> {
         for object in objects {
             self.prevent_fallback(from, *object, false).await?;
             if let Some(record) = self.record_if_changeable(from, *object, false)
@@ -140,7 +125,7 @@ impl Objects {
                 self.remove_usage(from, *object, A::ENCRYPT).await?;
             }
         }
-        Ok(Some(turn))
+        Ok(())
     }
 
     /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that

@@ -2,17 +2,20 @@
 //! log, so the primary decides, for every way in which an object gets a name in a partition.
 
 use super::Objects;
-use crate::context::quoted_label;
+use crate::context::{quoted_label, rejection_failure};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass, ObjectId, PartitionId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ManagementChange,
+    ObjectClass, ObjectId, PartitionChange, PartitionId,
 };
+use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::names::{Claim, Conflict, Holder, Origin, belongs_to_kmip, is_key};
-use keyraft_protocol::{ApiError, ApiResult, FailureKind};
-use keyraft_state::{Phase, State};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, ManagementRequest};
+use keyraft_state::{PartitionRejection, Phase, Rejection, State};
 use keyraft_token::fingerprint_without_token;
 use std::sync::atomic::Ordering;
+use tokio::sync::MutexGuard;
 
 /// True for an object that the partition has or is about to have.
 pub(super) fn is_in(state: &State, partition: PartitionId, id: ObjectId) -> bool {
@@ -40,7 +43,46 @@ impl Objects {
         Ok(())
     }
 
-    /// The same by what this member has indexed.
+    /// Precedes a change of a partition. Objects that it moves must be able to have their names there, and get no others until
+    /// the result is dropped.
+    pub async fn prepare_partition_change(
+        &self,
+        request: &ManagementRequest,
+    ) -> ApiResult<Option<MutexGuard<'_, ()>>> {
+        let ManagementRequest::Change { id, change: ManagementChange::Partition(from, change) } = request
+        else {
+            return Ok(None);
+        };
+        let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
+        let objects =
+            &change.objects()[..change.objects().len().min(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)];
+        let to = match (change, id_of(from)) {
+            (PartitionChange::Move(_, to), _) if to != from => to,
+            (PartitionChange::Protect(_), Some(partition))
+                if self.cx.state.read(|state| state.is_guarded(partition)) =>
+            {
+                return self.check_values_stay(partition, objects).await.map(|()| None);
+            }
+            _ => return Ok(None),
+        };
+        let (turn, _) = self.lock_names().await?;
+        if self.cx.state.read(|state| state.request(id.request).is_some()) {
+            return Ok(None);
+        }
+        let [from, to] =
+            self.cx.state.read(|state| [from, to].map(|name| state.partition_named(name).map(|(id, _)| id)));
+        let missing = |rejection: PartitionRejection| rejection_failure(&rejection.into());
+        let (from, permit) = (from.map_err(missing)?, self.operator_permit(to.map_err(missing)?)?);
+        for object in objects {
+            // One that is still being created would arrive unchecked.
+            let name = self.cx.active_content(from, *object);
+            let name = name.ok_or_else(|| rejection_failure(&Rejection::NoSuchObject(*object)))?;
+            self.check_known_names(&self.keyring.content(name)?, Origin::Elsewhere, &permit)?;
+        }
+        self.prevent_fallback_by_move(from, objects, permit.partition()).await.map(|()| Some(turn))
+    }
+
+    /// Like [`Objects::check_names`], by what this member has indexed.
     pub fn check_known_names(
         &self,
         content: &EnvelopeContent,
@@ -49,21 +91,41 @@ impl Objects {
     ) -> ApiResult<()> {
         let (record, partition) = (&content.record, permit.partition());
         let claim = Claim { record, origin };
-        if record.class == ObjectClass::Data && claim.takes(A::LABEL) && permit.is_operator() {
-            return self.check_hides_no_secret(partition, record.bytes(A::LABEL));
+        // PyKMIP gives all objects without a name the same one, by which nobody selects them.
+        let is_unnamed =
+            belongs_to_kmip(record) && !keyraft_kmip::is_unique_name(record.bytes(A::LABEL), None);
+        if permit.is_operator()
+            && claim.takes(A::LABEL)
+            && !is_unnamed
+            && self.cx.state.read(|state| state.is_guarded(partition))
+            && let Some(object) =
+                self.find_namesake(partition, record.bytes(A::LABEL), |id, other| claim.hides(id, other))
+        {
+            let text = format!(
+                "object {object} has the label {}, and under an approval rule an operator cannot add another that \
+                 applications would get instead: choose another label, or first run 'keyraft key delete id:{object}'",
+                quoted_label(&record.label())
+            );
+            return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
         }
         for name in [A::LABEL, A::ID].into_iter().filter(|name| is_key(record.class) && claim.takes(*name)) {
             let template = [(name, V::Bytes(record.bytes(name).into()))].into();
             let holders = self.protected_matches(partition, &template).into_iter();
             let holders = holders.filter_map(|object| self.holder(object, content).transpose());
-            let checked = claim.check(name, &holders.collect::<ApiResult<Vec<_>>>()?);
+            let holders = holders.collect::<ApiResult<Vec<_>>>()?;
+            let versions = match holders.iter().any(|holder| holder.version.is_some()) {
+                true => self.matches(partition, &template),
+                false => Vec::new(),
+            };
+            let newest = versions.into_iter().filter_map(|id| Some(self.version_by_label(id)?.number)).max();
+            let checked = claim.check(name, &holders, newest.unwrap_or(0));
             checked.map_err(|conflict| refusal(&conflict, name, &record.label()))?;
         }
         Ok(())
     }
 
     /// Steps through the matches and the protected objects in turn, because either can be many.
-    pub(super) fn protected_matches(&self, partition: PartitionId, template: &Attributes) -> Vec<ObjectId> {
+    fn protected_matches(&self, partition: PartitionId, template: &Attributes) -> Vec<ObjectId> {
         let before = |id: ObjectId| id.0.checked_sub(1).map(ObjectId);
         self.cx.state.read(|state| {
             let (mut found, mut after) = (Vec::new(), None);
@@ -94,35 +156,30 @@ impl Objects {
         }))
     }
 
-    /// The newest data object with a label is the one that applications get, so adding one replaces the secret.
-    fn check_hides_no_secret(&self, partition: PartitionId, label: &[u8]) -> ApiResult<()> {
-        let class = (A::CLASS, V::Number(ObjectClass::Data.number()));
-        let template = [class, (A::LABEL, V::Bytes(label.into()))].into();
-        let hidden = self.cx.state.read(|state| {
-            let search = || self.index.search(&template, true, None, 1, |id| is_in(state, partition, id));
-            state.is_guarded(partition).then(search)?.objects.pop()
-        });
-        hidden.map_or(Ok(()), |object| {
-            let text = format!(
-                "the data object {object} has the label {}, and under an approval rule an operator cannot add a second \
-                 one: delete it first with 'keyraft key delete id:{object}'",
-                quoted_label(&String::from_utf8_lossy(label))
-            );
-            Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text))
+    fn matches(&self, partition: PartitionId, template: &Attributes) -> Vec<ObjectId> {
+        self.cx.state.read(|state| {
+            self.index
+                .search(template, true, None, state.content_count(), |id| is_in(state, partition, id))
+                .objects
+        })
+    }
+
+    fn find_namesake(
+        &self,
+        partition: PartitionId,
+        label: &[u8],
+        is_wanted: impl Fn(ObjectId, &AttributeRecord) -> bool,
+    ) -> Option<ObjectId> {
+        self.matches(partition, &[(A::LABEL, V::Bytes(label.into()))].into()).into_iter().find(|id| {
+            let content = self.cx.active_content(partition, *id);
+            content
+                .is_some_and(|content| self.keyring.record(content).is_ok_and(|other| is_wanted(*id, &other)))
         })
     }
 
     /// Refuses a new value that a KMIP client would locate in place of its own object.
     pub(super) fn check_not_named_by_kmip(&self, partition: PartitionId, name: &str) -> ApiResult<()> {
-        let template = [(A::LABEL, V::Bytes(name.into()))].into();
-        let namesakes = self.cx.state.read(|state| {
-            self.index.search(&template, true, None, state.content_count(), |id| is_in(state, partition, id))
-        });
-        let is_of_kmip = |id: &ObjectId| {
-            let content = self.cx.active_content(partition, *id);
-            content.is_some_and(|content| self.keyring.record(content).is_ok_and(|it| belongs_to_kmip(&it)))
-        };
-        namesakes.objects.into_iter().find(is_of_kmip).map_or(Ok(()), |object| {
+        self.find_namesake(partition, name.as_bytes(), |_, other| belongs_to_kmip(other)).map_or(Ok(()), |object| {
             let text = format!(
                 "{} is the name of object {object}, which belongs to a KMIP client and is no value: choose another name",
                 quoted_label(name)
@@ -143,8 +200,8 @@ fn refusal(conflict: &Conflict, name: A, label: &str) -> ApiError {
             )
         }
         Conflict::Ring(version) => format!(
-            "the key ring '{}' is protected, and gains only versions that the group generates as not extractable: \
-             first run 'keyraft key unprotect {}'",
+            "the key ring '{}' is protected, and gains only the versions of 'keyraft key-ring rotate', which are not \
+             extractable: first run 'keyraft key unprotect {}'",
             version.ring,
             version.id()
         ),

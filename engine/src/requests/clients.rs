@@ -230,7 +230,7 @@ impl Dispatcher {
                 self.primary.wait_until_final(removed).await
             }
             ClientRequest::Management(request) => {
-                let _names = self.objects.prepare_move(&request).boxed().await?;
+                let _names = self.objects.prepare_partition_change(&request).boxed().await?;
                 self.access.execute_management(*request, id, issuer).await
             }
             ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,

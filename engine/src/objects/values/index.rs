@@ -107,6 +107,11 @@ impl NameIndex {
         changed
     }
 
+    /// The value with the name of an object, if that is another object.
+    pub fn value_in_front_of(&self, object: ObjectId) -> Option<ObjectId> {
+        Some(self.value(self.names.get(&object)?)?.id()).filter(|value| *value != object)
+    }
+
     fn value(&self, name: &Name) -> Option<&Holder> {
         self.holders.get(name)?.first()
     }

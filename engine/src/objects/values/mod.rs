@@ -55,6 +55,27 @@ impl Objects {
         .await
     }
 
+    /// Refuses the protection of a data object that is hidden behind the value with its name, which it would replace.
+    pub(super) async fn check_values_stay(
+        &self,
+        partition: PartitionId,
+        protected: &[ObjectId],
+    ) -> ApiResult<()> {
+        self.quorum.wait_read_index_with_retry().await?;
+        let is_data = |id: &&ObjectId| self.cx.state.read(|state| state.data_object(**id).is_some());
+        for object in protected.iter().filter(is_data) {
+            let value = self.read_view(partition, |view, _| view.index.value_in_front_of(*object)).await?;
+            if let Some(value) = value.filter(|value| !protected.contains(value)) {
+                let text = format!(
+                    "object {object} would replace the value {value}, which has the same name. Under an approval rule, \
+                     first run 'keyraft key delete id:{value}'"
+                );
+                return Err(ApiError::new(FailureKind::Refused, text));
+            }
+        }
+        Ok(())
+    }
+
     /// Executes a request about values. Writes run at the primary.
     pub(super) async fn slot_values(
         &self,

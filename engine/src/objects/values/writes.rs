@@ -13,6 +13,7 @@ use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_policy::key_uses::may_touch;
+use keyraft_policy::names::Origin;
 use keyraft_policy::{ObjectFlags, Permit};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, SecretBytes, ValueCondition};
 use keyraft_state::command::FIRST_VERSION;
@@ -156,7 +157,9 @@ impl Objects {
         let object = self.primary.take_ids(1).await?.pop().ok_or_else(|| internal("no id was reserved"))?;
         set_token_attributes(&mut record, object);
         let content = ContentKey { object, version: FIRST_VERSION, generation };
-        let mut new = self.seal(content, &EnvelopeContent { record, wrapped: None }, &BTreeMap::new())?;
+        let body = EnvelopeContent { record, wrapped: None };
+        self.check_known_names(&body, Origin::Elsewhere, permit)?;
+        let mut new = self.seal(content, &body, &BTreeMap::new())?;
         self.quotas.assign_owner(std::slice::from_mut(&mut new), &permit.author())?;
         Ok(new)
     }

@@ -47,7 +47,9 @@ pub(crate) async fn restore_keys(
             "restore it as a group of its own, then use 'keyraft key copy'",
         ));
     }
-    let keys = find_keys(&mut backup, names)?;
+    let mut keys = find_keys(&mut backup, names)?;
+    // Once a protected key is back, the keys that have shared its name are refused.
+    keys.sort_by_key(|key| key.iter().any(|object| object.protected));
     let partitions = client.objects()?.partitions().await?;
     let (_dir, token) = temporary_token()?;
     let mut restore = KeyRestore {
@@ -106,8 +108,9 @@ impl<'a> KeyRestore<'a> {
                     let result = self
                         .restore(&[BackupObject { protected: false, ..version.clone() }], partition)
                         .await;
-                    let new = self.rows[done..].iter().filter(|row| row.restored).map(|row| row.object);
-                    versions.entry(partition.clone()).or_default().extend(new);
+                    // Also one that exists, because an interrupted run may have left it unprotected.
+                    let there = self.rows[done..].iter().filter(|row| row.partition == partition.to_string());
+                    versions.entry(partition.clone()).or_default().extend(there.map(|row| row.object));
                     result
                 }
                 _ => self.restore(part, partition).await,

@@ -311,4 +311,8 @@ async fn value_is_read_replaced_and_deleted_once_for_each_approval() {
     run_json(&group, "value put disk --in domain-secret").await;
     let refusal = run(&group, 0, "key restore disk --allow-duplicate", Refused).await;
     assert!(refusal.contains("under an approval rule"), "{refusal}");
+    run_approved(&group, "approval reset", "remove the approval rule").await;
+    let hidden = run_json(&group, "value list").await["values"][0]["object"].clone();
+    run_all(&group, "", &format!("key restore disk --allow-duplicate\n{RULE}"), Done).await;
+    assert!(run(&group, 0, &format!("key protect id:{hidden}"), Refused).await.contains("would replace"));
 }

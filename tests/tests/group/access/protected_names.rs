@@ -86,8 +86,9 @@ async fn protected_ring_gains_only_generated_and_kept_versions_until_it_is_unpro
     let later = "key-ring/r/v9-0123456789abcdef";
     let name = format!("--label {later} --id {}", data_encoding::HEXLOWER.encode(b"key-ring/r"));
     let import = format!("key import aes:256 known --encoding hex {name}");
-    refused(&group, &format!("{import}\nkey create aes:256 --extractable {name}"), "unprotect key-ring/r")
-        .await;
+    let last = name.replace("v9", "v4294967295");
+    let created = format!("key create aes:256 --extractable {name}\nkey create aes:256 {last}");
+    refused(&group, &format!("{import}\n{created}"), "unprotect key-ring/r").await;
     assert!(!copy(&group, *first, later).await && copy(&group, *first, "spare").await);
     let (objects, (spare, _)) =
         (keys::objects(&group.members[0].socket, STEP_LIMIT), &labels(&group, "spare").await[0]);

@@ -169,7 +169,16 @@ fn commands() -> Vec<Attempt> {
             .except(UNPROTECTED),
     ];
     let all = [Key, Value, KmipSecret].into_iter().flat_map(of_every_kind);
-    all.chain([Value, KmipSecret].into_iter().flat_map(of_data)).chain(of_keys).collect()
+    let in_front = by(
+        TakeName,
+        KmipSecret,
+        "CreateMethod::Batch",
+        "key create aes:256 --label NAME --partition p --allow-duplicate",
+    );
+    all.chain([in_front.except(UNPROTECTED)])
+        .chain([Value, KmipSecret].into_iter().flat_map(of_data))
+        .chain(of_keys)
+        .collect()
 }
 
 fn done<T>(result: Result<T, Error>) -> Result<String, Error> {
