@@ -84,7 +84,7 @@ async fn records_in_the_syntax_of_zone_files_and_short_secrets_are_imported() {
         for (name, text) in [("K.private", private), ("K.key", record)] {
             fs::write(group.path(name), text).expect("writes");
         }
-        shell(&group, "keyraft --json key import K.private 2>&1 || echo refused")
+        shell(&group, "keyraft --json key import K.private --allow-duplicate 2>&1 || echo refused")
     };
     // BIND has dropped two bytes of zeros, so the base64 has no padding.
     let secret = BASE64.encode(&[0x91; 30]);
