@@ -6,13 +6,16 @@ use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use keyraft::ConnectOptions;
-use keyraft_core::limits::{DISK_USE_BASE_BYTES, DISK_USE_FACTOR, OBJECT_OVERHEAD_BYTES};
+use keyraft_core::limits::OBJECT_OVERHEAD_BYTES;
 use keyraft_node::exit::CommandError;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 const MIB: f64 = (1 << 20) as f64;
+/// The bound in docs/reference/disk.md: a multiple of the live data, and a constant.
+const DISK_USE_FACTOR: u64 = 3;
+const DISK_USE_BASE_BYTES: u64 = 192 << 20;
 const CALLERS: usize = 8;
 /// How often the directories are measured.
 const INTERVAL: Duration = Duration::from_millis(50);

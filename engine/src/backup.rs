@@ -18,7 +18,7 @@ use keyraft_custody::envelope::EnvelopeKey;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, BackupAnswer, BackupId, BackupKeys, BackupRequest, BackupStatus,
     BackupSummary, ClientRequest, FailureKind, LeftOutObject, MemberAnswer, MemberRequest, OpenedBackup,
-    Request, Response,
+    ProcessRequest, Request, Response,
 };
 use keyraft_state::State;
 use keyraft_token::Token;
@@ -51,7 +51,8 @@ pub(crate) struct Backups {
 pub(crate) fn backup_read_by(request: &Request) -> Option<BackupId> {
     let request = match request {
         Request::Client(request) => request,
-        Request::Member(MemberRequest::Forward(request)) => &**request,
+        Request::Member(MemberRequest::Forward(request))
+        | Request::Process(ProcessRequest::Call(_, MemberRequest::Forward(request))) => &**request,
         _ => return None,
     };
     if let ClientRequest::Backup(BackupRequest::Page { id, .. }) = request { Some(*id) } else { None }

@@ -1,7 +1,7 @@
 //! The free space of the data directory, and the reserve: a file that gives its space to the store's writes while the disk
 //! is full. It shrinks only by what a write needs, because whatever has filled the disk may take the rest.
 
-use crate::limits::{FREE_SPACE_MIN_BYTES, RESTART_SPACE_BYTES};
+use crate::limits::{FREE_SPACE_MIN_BYTES, REFILL_LEAVES_BYTES};
 use keyraft_state::free_space::FreeSpace;
 use keyraft_state::limits::DISK_RESERVE_BYTES;
 use parking_lot::Mutex;
@@ -44,8 +44,7 @@ fn reserve_after_release(free: u64, reserve: u64, needed: u64) -> Option<u64> {
 }
 
 fn reserve_after_refill(free: u64, reserve: u64) -> u64 {
-    // Twice, so that small changes of the free space do not keep a stopped store from opening.
-    reserve.saturating_add(free.saturating_sub(2 * RESTART_SPACE_BYTES)).min(DISK_RESERVE_BYTES)
+    reserve.saturating_add(free.saturating_sub(REFILL_LEAVES_BYTES)).min(DISK_RESERVE_BYTES)
 }
 
 impl DiskSpace {
@@ -149,7 +148,7 @@ mod tests {
     fn reserve_gives_only_what_is_missing_and_grows_back() {
         let rests = [10, 7, 5, 4].map(|free| reserve_after_release(free, 5, 10));
         assert_eq!(rests, [Some(5), Some(2), Some(0), None]);
-        let lengths = [0, 2 * RESTART_SPACE_BYTES + 3, u64::MAX].map(|free| reserve_after_refill(free, 5));
+        let lengths = [0, REFILL_LEAVES_BYTES + 3, u64::MAX].map(|free| reserve_after_refill(free, 5));
         assert_eq!(lengths, [5, 8, DISK_RESERVE_BYTES]);
     }
 

@@ -30,7 +30,9 @@ pub const CACHE_BYTES: u64 = 1024 * 1024;
 pub const FREE_SPACE_MIN_BYTES: u64 = 256 * 1024;
 /// What sled may write when it is opened, or for a vote.
 pub const SLED_WRITE_BYTES: u64 = 256 * 1024;
-/// Free space that a refill of the reserve leaves. A store that has stopped for lack of space opens again with this.
+/// Free space that a refill of the reserve leaves. Whatever has filled the disk would take more.
+pub const REFILL_LEAVES_BYTES: u64 = FREE_SPACE_MIN_BYTES + SLED_WRITE_BYTES;
+/// A store that has stopped for lack of space opens again with this.
 pub const RESTART_SPACE_BYTES: u64 = 2 * 1024 * 1024;
 /// How long an open waits if the directory is in use.
 pub const LOCK_WAIT: Duration = Duration::from_secs(2);

@@ -19,7 +19,7 @@ pub fn consensus_failure(error: &ConsensusError) -> ApiError {
         }
         ConsensusError::Stopped(_) => FailureKind::Stopping,
         ConsensusError::ChangeInProgress | ConsensusError::Behind { .. } => FailureKind::Busy,
-        ConsensusError::DiskFull { is_temporary: true, .. } => FailureKind::Busy,
+        ConsensusError::Reclaiming | ConsensusError::DiskFull { is_temporary: true, .. } => FailureKind::Busy,
         ConsensusError::DiskFull { .. } => FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY },
         ConsensusError::NotAMember(_)
         | ConsensusError::NotAVoter(_)

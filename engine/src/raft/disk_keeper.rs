@@ -68,17 +68,17 @@ impl DiskKeeper {
             .is_ok()
     }
 
-    /// At a follower: checks that there is space for `bytes` from the leader.
-    pub(super) async fn admit_from_leader(&self, growth: Growth, bytes: usize) -> io::Result<()> {
+    /// At a follower: checks that data from the leader leaves `needed` bytes. The next checkpoint does not count, because
+    /// the leader may have accepted this data before it learnt of a full disk, and deletions would wait behind it.
+    pub(super) async fn admit_from_leader(&self, growth: Growth, needed: u64) -> io::Result<()> {
         if let Some(disk) = self.store.disk_use().filter(|_| growth > Growth::Slight) {
             self.wait_for_space(disk).await;
         }
-        // Entries are stored twice: in the log, and as envelopes.
-        let needed = limits::DISK_EXHAUSTED_BYTES + 2 * bytes as u64;
-        let lacks = self.store.disk_use().filter(|disk| growth == Growth::Adds && !disk.has(needed));
+        let lacks = self.store.disk_use().filter(|disk| growth == Growth::Adds && disk.available < needed);
         self.is_behind.store(lacks.is_some(), Relaxed);
         lacks.map_or(Ok(()), |disk| {
-            let text = format!("only {} bytes are left: free some space", disk.available);
+            let text =
+                format!("only {} bytes are left: free some space, or enlarge the disk", disk.available);
             Err(io::Error::new(io::ErrorKind::StorageFull, text))
         })
     }
@@ -120,6 +120,9 @@ impl Consensus {
             Some(disk) => keeper.wait_for_space(disk).await,
             None => true,
         };
+        if !has_reclaimed && self.is_disk_full() == Some(false) {
+            return Err(ConsensusError::Reclaiming);
+        }
         let pending = keeper.admitted_bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64;
         let admitted = Admitted(&keeper.admitted_bytes, bytes as u64);
         if let Some(disk) = keeper.store.disk_use().filter(|_| growth == Growth::Adds) {

@@ -47,6 +47,9 @@ pub enum ConsensusError {
         /// True if space is being freed, or another member can become the leader.
         is_temporary: bool,
     },
+    /// Not executed: the log has reached its bound.
+    #[error("changes arrive faster than the primary frees its disk space. Nothing was changed: try again")]
+    Reclaiming,
     /// Not executed: some members could not decode the command.
     #[error("the change needs {0}: upgrade the members that 'keyraft status' shows with an older version")]
     MissingFeature(MissingFeature),
@@ -138,6 +141,7 @@ impl ConsensusError {
             | Self::Unknown
             | Self::Deadline(_)
             | Self::ChangeInProgress
+            | Self::Reclaiming
             | Self::DiskFull { is_temporary: true, .. }
             | Self::Behind { .. } => RetryAdvice::RetrySame,
             Self::TooLarge { .. }

@@ -16,7 +16,10 @@ use super::voter_leases::promised_lease;
 use keyraft_core::codec;
 use keyraft_core::domain::{ContentKey, Envelope, Feature, MemberId};
 use keyraft_core::events::Event;
-use keyraft_core::limits::{ENVELOPE_MAX_BYTES, SNAPSHOT_IDLE, SNAPSHOT_STATE_MAX_BYTES, TERMS_BEHIND_MAX};
+use keyraft_core::limits::{
+    DISK_EXHAUSTED_BYTES, DISK_SPARE_BYTES, ENVELOPE_MAX_BYTES, SNAPSHOT_IDLE, SNAPSHOT_STATE_MAX_BYTES,
+    TERMS_BEHIND_MAX,
+};
 use keyraft_protocol::RaftCall;
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote, command_of};
 use keyraft_state::store::{Checkpoint, is_disk_full};
@@ -206,7 +209,8 @@ impl RpcServer {
         if let Some(growth) =
             self.snapshot_store.state().read(|state| commands.map(|c| growth_of(c, state)).max())
         {
-            self.check_space(growth, body.len()).await?;
+            // Entries are stored twice: in the log, and as envelopes.
+            self.check_space(growth, DISK_EXHAUSTED_BYTES + 2 * body.len() as u64).await?;
             self.disk_full_logged.store(false, Ordering::Relaxed);
         }
         if !self.history.may_apply(&append.vote) {
@@ -325,10 +329,8 @@ impl RpcServer {
             return Ok(SnapshotChunkResponse::Ended(own_vote));
         }
         let mut slot = self.receiving.lock().await;
-        // The last part makes Raft write the state.
-        let unwritten =
-            slot.as_ref().filter(|_| matches!(chunk.part, Part::End { .. })).map_or(0, |r| r.total);
-        self.check_space(Growth::Adds, body.len().max(unwritten / 2)).await.inspect_err(|_| *slot = None)?;
+        let needed = self.space_for_chunk(slot.as_ref(), &chunk.part, body.len());
+        self.check_space(Growth::Adds, needed).await.inspect_err(|_| *slot = None)?;
         if let Part::State { total, offset: 0, .. } = &chunk.part {
             let total = usize::try_from(*total).unwrap_or(usize::MAX);
             if total > SNAPSHOT_STATE_MAX_BYTES {
@@ -398,8 +400,19 @@ impl RpcServer {
         Ok(SnapshotChunkResponse::Ended(response.vote))
     }
 
-    async fn check_space(&self, growth: Growth, bytes: usize) -> io::Result<()> {
-        self.disk.admit_from_leader(growth, bytes).await.inspect_err(|error| _ = self.log_disk_full(error))
+    /// A snapshot with less data may use nearly all space: it is how deletions reach a member that has fallen behind for
+    /// lack of space. The envelopes that this member has already are not stored again.
+    fn space_for_chunk(&self, receiving: Option<&IncomingSnapshot>, part: &Part, bytes: usize) -> u64 {
+        let own_bytes = self.snapshot_store.state().read(|state| state.live_bytes());
+        let checkpoint = receiving.and_then(|receiving| receiving.checkpoint.as_ref());
+        let grows = checkpoint.is_some_and(|checkpoint| checkpoint.state.live_bytes() >= own_bytes);
+        // The last part makes Raft write the state.
+        let written = receiving.filter(|_| matches!(part, Part::End { .. })).map_or(bytes, |r| r.total);
+        written as u64 + if grows { DISK_EXHAUSTED_BYTES } else { 2 * DISK_SPARE_BYTES }
+    }
+
+    async fn check_space(&self, growth: Growth, needed: u64) -> io::Result<()> {
+        self.disk.admit_from_leader(growth, needed).await.inspect_err(|error| _ = self.log_disk_full(error))
     }
 
     /// Reports that the disk has no space for the group's state. Only once, because the leader keeps sending

@@ -16,12 +16,6 @@ pub const CHECKPOINT_LOG_BYTES: u64 = 32 << 20;
 pub const CHECKPOINT_LOG_MIN_BYTES: u64 = 1 << 20;
 /// What an object takes on disk in addition to its ciphertext, at most: a record's header, and its rows in a checkpoint.
 pub const OBJECT_OVERHEAD_BYTES: u64 = 256;
-/// A data directory without its audit log takes at most this multiple of the live data, and [`DISK_USE_BASE_BYTES`]. The
-/// envelopes take twice the live data. The log and the envelopes that it has replaced each take twice the size at
-/// which a checkpoint is due.
-pub const DISK_USE_FACTOR: u64 = 3;
-/// See [`DISK_USE_FACTOR`]. It includes the reserve, and the copy of one file.
-pub const DISK_USE_BASE_BYTES: u64 = 4 * CHECKPOINT_LOG_BYTES + (64 << 20);
 /// How often a member without writes checks whether it can free space, and the pause after it could not.
 pub const DISK_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a write waits while space is being freed. Less than [`APPEND`](super::APPEND).

@@ -352,8 +352,8 @@ async fn member_that_is_down_delays_no_deletion_and_raises_no_alarm() {
 async fn oldest_file_is_deleted(group: &Group) {
     set_option(group, 1, "audit_keep_mib", "1").await;
     let socket = &group.members[1].socket;
-    // JSON needs six bytes for each of these characters, so few records fill the files.
-    let key = create_at(socket, &"\u{1}".repeat(200), P256).await.expect("creates");
+    // JSON needs two bytes for each of these characters, so fewer records fill the files.
+    let key = create_at(socket, &"\"".repeat(200), P256).await.expect("creates");
     eventually(async || {
         for _ in 0..50 {
             sign_once(socket, &key, None, STEP_LIMIT).await.map_err(|kind| format!("{kind:?}"))?;

@@ -88,12 +88,16 @@ async fn overwritten_value_fills_neither_a_large_nor_a_small_disk_while_a_member
     group.create_group().await;
     make_primary(&group, 0).await;
     group.pause(2);
-    let (data, mut largest) = (group.members[0].data(), 0);
-    for _ in 0..1_500 {
+    let count = limits::CHECKPOINT_LOG_BYTES as usize / limits::VALUE_MAX_BYTES + 32;
+    for _ in 0..count {
         put(&group, "hot").await.expect("is written");
-        largest = largest.max(bytes_in(&data.join("log")) + bytes_in(&data.join("envelopes")));
     }
-    assert!(largest <= limits::DISK_USE_BASE_BYTES - 2 * limits::DISK_RESERVE_BYTES, "{largest}");
+    let data = group.members[0].data();
+    eventually(async || {
+        let bytes = bytes_in(&data.join("log")) + bytes_in(&data.join("envelopes"));
+        (bytes < limits::CHECKPOINT_LOG_BYTES).then_some(()).ok_or(format!("it keeps {bytes} bytes"))
+    })
+    .await;
     group.resume(2);
     group.wait_in_sync().await;
     assert_never_restarted(&group);
@@ -109,7 +113,7 @@ async fn data_is_refused_before_the_disk_is_full_and_deletions_make_room() {
     group.create_group().await;
     run_json(&group, "partition set default --keep-deleted off").await;
     let key = create_at(&group.members[0].socket, "kept", P256).await.expect("there is space");
-    let puts = futures::stream::iter(0..1_000).map(async |number| put(&group, &number.to_string()).await);
+    let puts = futures::stream::iter(0..550).map(async |number| put(&group, &number.to_string()).await);
     let (stored, refused): (Vec<_>, Vec<_>) =
         puts.buffered(8).collect::<Vec<_>>().await.into_iter().partition(Result::is_ok);
     assert!(stored.len() > 400 && !refused.is_empty(), "{} were stored", stored.len());
@@ -179,7 +183,7 @@ async fn members_on_disks_that_something_else_has_filled_serve_and_recover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn follower_without_space_falls_behind_and_catches_up() {
+async fn follower_without_space_falls_behind_and_catches_up_after_deletions() {
     if !root("mounting a small file system") {
         return;
     }
@@ -188,14 +192,24 @@ async fn follower_without_space_falls_behind_and_catches_up() {
     group.create_group().await;
     make_primary(&group, 0).await;
     let key = create_at(&group.members[0].socket, "kept", P256).await.expect("there is space");
-    let filler = disk.fill();
-    for number in 0..300 {
+    disk.fill();
+    for number in 0..160 {
         put(&group, &number.to_string()).await.expect("the others continue");
     }
     let log = || group.members[2].log();
     eventually(async || log().contains("needs to catch up").then_some(()).ok_or_else(log)).await;
     check_usable_at(&group, 2, &key).await;
-    std::fs::remove_file(filler).expect("is removed");
+
+    // Deletions reach it although its disk stays full. The purge drops the entries that it has refused.
+    run_json(&group, "partition set default --keep-deleted off").await;
+    let client = objects(&group.members[0].socket, STEP_LIMIT);
+    for number in 1..160 {
+        client.delete_value(&number.to_string(), None).await.expect("is deleted");
+    }
+    run_json(&group, "partition set default --keep-deleted 1d").await;
+    let purged = create_at(&group.members[0].socket, "purged", KeyAlgorithm::Aes { bits: 256 }).await;
+    delete(&client, &purged.expect("is created")).await.expect("is deleted");
+    run_json(&group, "key purge purged --yes").await;
     group.wait_applied().await;
     group.wait_in_sync().await;
     assert_never_restarted(&group);
