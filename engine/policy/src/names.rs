@@ -2,7 +2,9 @@
 //! the first one without touching it.
 
 use crate::key_dates::is_created_by_kmip;
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, ObjectClass, ObjectId, RingVersion};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, KeyAlgorithm, ObjectClass, ObjectId, RingVersion,
+};
 use keyraft_protocol::check_value_name;
 
 /// A new version of a ring skips the numbers of deleted ones. With the last number, it would end all rotations.
@@ -41,6 +43,8 @@ pub struct Holder {
     pub object: ObjectId,
     /// Its class.
     pub class: ObjectClass,
+    /// Its type and size.
+    pub algorithm: Option<KeyAlgorithm>,
     /// Its version, if its label is one of a key ring.
     pub version: Option<RingVersion>,
     /// True if it has the same public key as the object that claims its name.
@@ -111,6 +115,9 @@ impl Claim<'_> {
                     [A::ENCRYPT, A::DECRYPT, A::EXTRACTABLE].map(|flag| self.record.flag(flag))
                         == [true, true, false]
                         && version.number.saturating_sub(newest) <= SKIPPED_NUMBERS_MAX
+                        && holders
+                            .iter()
+                            .any(|it| it.version.is_some() && it.algorithm <= self.record.algorithm)
                 }
                 Origin::Kept => true,
                 Origin::CopyOf(_) => original.is_some_and(|it| it.version.as_ref() == Some(&version)),
@@ -138,7 +145,7 @@ pub fn version_of(record: &AttributeRecord) -> Option<RingVersion> {
 mod tests {
     use super::*;
     use ObjectClass::{Data, PrivateKey, PublicKey, SecretKey};
-    use keyraft_core::domain::{AttributeValue as V, KeyAlgorithm};
+    use keyraft_core::domain::AttributeValue as V;
 
     fn record(class: ObjectClass, label: &[u8], more: (A, V)) -> AttributeRecord {
         let id = (A::ID, V::Bytes(b"key-ring/r".into()));
@@ -154,7 +161,8 @@ mod tests {
     }
 
     fn holder(id: u64, class: ObjectClass, has_same_public_key: bool) -> Holder {
-        Holder { object: ObjectId(id), class, version: None, has_same_public_key }
+        let algorithm = Some(KeyAlgorithm::Aes { bits: 256 });
+        Holder { object: ObjectId(id), class, algorithm, version: None, has_same_public_key }
     }
 
     #[test]
@@ -209,6 +217,9 @@ mod tests {
         assert!(
             !gains(version(u32::MAX, false), Origin::Generated) && !gains(only_encrypts, Origin::Generated)
         );
+        let mut shorter = version(2, false);
+        shorter.algorithm = Some(KeyAlgorithm::Aes { bits: 128 });
+        assert!(!gains(shorter, Origin::Generated));
         let renamed = Claim { record: &version(2, false), origin: Origin::Changed(&plain) };
         assert!(renamed.takes(A::ID) && renamed.check(A::ID, &ring, 1).is_err());
     }

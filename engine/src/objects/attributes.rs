@@ -5,8 +5,8 @@ use crate::context::{rejection_failure, unexpected};
 use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
-    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, Feature, ObjectId,
-    PartitionId, Version, WrapAlgorithm,
+    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, Feature, ObjectId, Version,
+    WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{may_change, may_touch};
@@ -117,18 +117,20 @@ impl Objects {
         }
     }
 
-    /// Takes a usage from a key, as an operator would. Runs at the primary.
+    /// Takes a usage from a key in the name of a caller, because no approval rule restricts an application. One that has not
+    /// logged in as the user, as for C_InitToken, acts as an operator. Runs at the primary.
     pub(super) async fn remove_usage(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         object: ObjectId,
         usage: A,
     ) -> ApiResult<()> {
         let change = Change { request: self.cx.own_request()?, watermark: 0 };
-        let (attributes, permit) =
-            ([(usage, AttributeValue::Bool(false))].into(), self.operator_permit(partition)?);
+        let (attributes, operator) =
+            ([(usage, AttributeValue::Bool(false))].into(), self.operator_permit(permit.partition())?);
+        let permit = if permit.sees_private() { permit } else { &operator };
         let until = self.cx.clock.now() + limits::OVERALL;
-        self.set_object_attributes(change, object, &attributes, &permit, until).await.map(drop)
+        self.set_object_attributes(change, object, &attributes, permit, until).await.map(drop)
     }
 
     /// Records that a locked key has an unlocked copy in another group. Runs at the primary.
@@ -238,7 +240,7 @@ impl Objects {
                 condition.get_or_insert_default();
             }
             if version_of(&before).is_some_and(|version| version_of(&content.record) != Some(version)) {
-                self.prevent_fallback(permit.partition(), object, false).await?;
+                self.prevent_fallback(permit, object, false).await?;
             }
             let generation =
                 self.cx.run_until(swap.until, Box::pin(self.keyring.writable_generation())).await?;

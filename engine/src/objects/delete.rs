@@ -23,7 +23,7 @@ impl Objects {
         permit: &Permit<'_>,
         kind: DeletionKind,
     ) -> SlotResult {
-        self.prevent_fallback(permit.partition(), object, kind == DeletionKind::Forced).await?;
+        self.prevent_fallback(permit, object, kind == DeletionKind::Forced).await?;
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
         let removal = match self.new_tombstone(object, permit) {

@@ -12,6 +12,7 @@ use keyraft_core::domain::{
     ObjectClass, ObjectId, PartitionId, RingVersion,
 };
 use keyraft_core::limits;
+use keyraft_policy::Permit;
 use keyraft_policy::names::version_of;
 use keyraft_policy::object_flags::FLAGS;
 use keyraft_protocol::{
@@ -75,12 +76,13 @@ impl Objects {
 
     /// Precedes the deletion of an object, and any other change after which it is no version of its ring. Older versions
     /// count too, because the newer ones may be deleted at the same time.
-    pub(super) fn prevent_fallback(
-        &self,
-        partition: PartitionId,
+    pub(super) fn prevent_fallback<'a>(
+        &'a self,
+        permit: &'a Permit<'_>,
         object: ObjectId,
         is_forced: bool,
-    ) -> BoxFuture<'_, ApiResult<()>> {
+    ) -> BoxFuture<'a, ApiResult<()>> {
+        let partition = permit.partition();
         let prevent = async move {
             let record = self.record_if_changeable(partition, object, is_forced);
             let Some(version) = record.as_ref().and_then(version_of) else { return Ok(()) };
@@ -92,7 +94,7 @@ impl Objects {
                 return Ok(());
             }
             let is_newest = versions.last().is_some_and(|(_, newest)| *newest == object);
-            match self.remove_usage(partition, *id, A::ENCRYPT).await {
+            match self.remove_usage(permit, *id, A::ENCRYPT).await {
                 Err(failure) if failure.retry_advice() != RetryAdvice::Fail => Err(failure),
                 Err(failure) if is_newest && !failure.is_not_found() => {
                     let text = format!(
@@ -117,12 +119,13 @@ impl Objects {
         objects: &[ObjectId],
         to: PartitionId,
     ) -> ApiResult<()> {
+        let permit = &self.operator_permit(from)?;
         for object in objects {
-            self.prevent_fallback(from, *object, false).await?;
+            self.prevent_fallback(permit, *object, false).await?;
             if let Some(record) = self.record_if_changeable(from, *object, false)
                 && self.is_superseded(to, &record, false).await?
             {
-                self.remove_usage(from, *object, A::ENCRYPT).await?;
+                self.remove_usage(permit, *object, A::ENCRYPT).await?;
             }
         }
         Ok(())
@@ -170,7 +173,7 @@ impl Objects {
         let next =
             RingVersion { number, random: u64::from_be_bytes(random_bytes().map_err(internal)?), ..version };
         let mut template = successor_template(&record, bits, &next);
-        if self.cx.state.read(|state| objects.iter().any(|id| state.placement(*id).protected)) {
+        if self.is_in_protected_ring(placement.partition, &record) {
             template.extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))]);
         }
         let key = BatchPart::Generate(Mechanism::plain(CKM_AES_KEY_GEN), template);
@@ -178,7 +181,7 @@ impl Objects {
         let condition = Condition { unused: [(A::ID, next.id().into())].into(), except: objects };
         let request = SlotRequest::Create {
             change: Change { request: self.cx.own_request()?, watermark: 0 },
-            keep: if placement.protected { Persistence::Protected } else { Persistence::Replicated },
+            keep: Persistence::Replicated,
             by: Box::new(CreateMethod::Batch(Batch { parts: vec![key], condition })),
         };
         if let Answer::Slot(reply) = self.slot_here(&by_operator(placement.partition, request)).await?

@@ -10,7 +10,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_policy::Permit;
-use keyraft_policy::names::{Claim, Conflict, Holder, Origin, belongs_to_kmip, is_key};
+use keyraft_policy::names::{Claim, Conflict, Holder, Origin, belongs_to_kmip, is_key, version_of};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, ManagementRequest};
 use keyraft_state::{PartitionRejection, Phase, Rejection, State};
 use keyraft_token::fingerprint_without_token;
@@ -124,6 +124,17 @@ impl Objects {
         Ok(())
     }
 
+    /// True for a version of a ring that has a protected one.
+    pub(super) fn is_in_protected_ring(&self, partition: PartitionId, record: &AttributeRecord) -> bool {
+        version_of(record).is_some_and(|version| {
+            let protected =
+                self.protected_matches(partition, &[(A::ID, V::Bytes(version.id().into()))].into());
+            protected
+                .into_iter()
+                .any(|id| self.version_by_label(id).is_some_and(|it| it.ring == version.ring))
+        })
+    }
+
     /// Steps through the matches and the protected objects in turn, because either can be many.
     fn protected_matches(&self, partition: PartitionId, template: &Attributes) -> Vec<ObjectId> {
         let before = |id: ObjectId| id.0.checked_sub(1).map(ObjectId);
@@ -151,6 +162,7 @@ impl Objects {
         Ok(Some(Holder {
             object,
             class: row.class,
+            algorithm: self.index.entry(object).and_then(|entry| entry.algorithm),
             version: self.version_by_label(object),
             has_same_public_key,
         }))

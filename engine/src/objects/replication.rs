@@ -62,15 +62,18 @@ impl Objects {
             drop(expected);
             self.quotas.assign_owner(&mut objects, &author)?;
             step_ended("generate");
-            let change = match source {
-                ObjectSource::Kept(kept) => ObjectChange::Restore {
-                    deleted: kept.iter().map(|(name, _)| name.object).collect(),
-                    objects,
-                },
-                _ if to.is_recorded => ObjectChange::CreateRecorded { objects, protected: to.protected },
-                _ => ObjectChange::Create { objects, protected: to.protected },
-            };
-            let put = names.map(|()| Command::of_objects(context, author.clone(), change));
+            let put = names.map(|is_in_protected_ring| {
+                let protected = to.protected || is_in_protected_ring;
+                let change = match source {
+                    ObjectSource::Kept(kept) => ObjectChange::Restore {
+                        deleted: kept.iter().map(|(name, _)| name.object).collect(),
+                        objects,
+                    },
+                    _ if to.is_recorded => ObjectChange::CreateRecorded { objects, protected },
+                    _ => ObjectChange::Create { objects, protected },
+                };
+                Command::of_objects(context, author.clone(), change)
+            });
             let outcome = match (to.condition, put) {
                 (Some(condition), put) => {
                     Box::pin(self.propose_if(condition, to.permit, &context, put, until)).await?
@@ -107,12 +110,13 @@ impl Objects {
         Err(ApiError::new(FailureKind::Busy, "the group's SMK keeps changing: try again"))
     }
 
-    /// Generates the objects in the token, and encrypts them. Also returns whether they may have their names.
+    /// Generates the objects in the token, and encrypts them. Also returns the refusal of their names, or whether
+    /// they are a new version of a protected ring, which is then protected too.
     async fn new_objects(
         &self,
         source: &ObjectSource,
         &Destination { permit, origin, .. }: &Destination<'_>,
-    ) -> ApiResult<(Vec<NewObject>, ApiResult<()>)> {
+    ) -> ApiResult<(Vec<NewObject>, ApiResult<bool>)> {
         self.check_key_type(source.key_algorithm())?;
         self.check_limits()?;
         if source.needs_token() {
@@ -135,6 +139,8 @@ impl Objects {
         for content in &created {
             names = names.and(self.check_names(content, origin, permit).await);
         }
+        let is_version = |new: &EnvelopeContent| self.is_in_protected_ring(permit.partition(), &new.record);
+        let names = names.map(|()| matches!(origin, Origin::Generated) && created.iter().any(is_version));
         self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
         let sealed = ids.iter().zip(&mut created).map(|(id, content)| {

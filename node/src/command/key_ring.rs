@@ -82,7 +82,7 @@ impl Action for KeyRingCommand {
                 (ring, true)
             }
             (Self::Retire { below, .. }, Ok(ring)) => {
-                ring.retire_below(*below).await?;
+                keyraft::operations::key_rings::retire(&ring, *below).await??;
                 (ring, false)
             }
             (Self::Show(_), Ok(ring)) => (ring, false),

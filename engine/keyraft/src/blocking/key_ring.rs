@@ -348,6 +348,11 @@ impl KeyRing {
     /// [`Error::Unavailable`] names a member that is down or cut off, and could still encrypt with these versions. Versions
     /// are deleted one by one, the oldest first, so after another error some may be gone. The call can be repeated.
     pub fn retire_below(&self, number: u32) -> Result<Vec<KeyVersion>, Error> {
+        Ok(self.try_to_retire(number)??)
+    }
+
+    /// The inner error is that of a deletion, which can name a request for approval.
+    pub(crate) fn try_to_retire(&self, number: u32) -> Result<Result<Vec<KeyVersion>, ApiError>, Error> {
         let _call = Call::begin();
         let listing = self.keys.confirmed()?;
         let (name, newest) = (self.name(), self.keys.newest(&listing)?.name.number());
@@ -359,7 +364,7 @@ impl KeyRing {
         if listing.versions.iter().any(|version| version.name.number() < number) {
             self.wait_for_other_programs()?;
         }
-        let mut retired = Vec::new();
+        let (mut retired, mut unapproved) = (Vec::new(), None);
         for version in listing.versions.iter().filter(|version| version.name.number() < number) {
             let (partition, object) = (&self.keys.group.0, version.row.object);
             // What an operator deletes in this way stays kept, however much else is deleted later.
@@ -369,9 +374,11 @@ impl KeyRing {
                 run_blocking(partition.objects()?.delete(object))
             };
             match deleted {
+                // The deletions that follow join its request.
+                Err(failure) if failure.approval.is_some() => unapproved = Some(failure),
                 Err(failure) if !failure.is_not_found() => {
                     let message = format!("cannot retire '{}': {failure}", version.key.label());
-                    return Err(ApiError { message, ..failure }.into());
+                    return Ok(Err(ApiError { message, ..failure }));
                 }
                 _ => retired.push(version.name),
             }
@@ -380,7 +387,7 @@ impl KeyRing {
         if !retired.is_empty() {
             self.keys.group.0.confirm_revocation()?;
         }
-        Ok(retired)
+        Ok(unapproved.map_or(Ok(retired), Err))
     }
 
     /// Waits until nobody takes an earlier version for the newest. A member that is behind may start without the others,

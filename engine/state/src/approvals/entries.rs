@@ -9,7 +9,7 @@ use crate::{
     RotationChange, State, ValueAction,
 };
 use keyraft_core::domain::{
-    Certification, Feature, Fingerprint, GuardedAction as A, Name, OperatorRole, PartitionId,
+    Certification, Feature, Fingerprint, GuardedAction as A, Name, OperatorRole, PartitionChange, PartitionId,
 };
 
 impl State {
@@ -29,11 +29,23 @@ impl State {
         let Some(action) = self.action_of(command).filter(|action| self.needs_approval(action)) else {
             return Ok(None);
         };
-        // A locked key is marked when it is copied to a group that is not locked.
-        let marks =
-            |copy: &A| matches!((&action, copy), (A::Modify(_, key), A::Copy(all, _)) if all.contains(key));
+        let only_restricts = self.supports(Feature::KeyUses)
+            && matches!(command, Command::ChangeObjects { change: ObjectChange::Restrict { .. }, .. });
+        let includes = |approved: &A| match (&action, approved) {
+            // A locked key is marked when it is copied to a group that is not locked.
+            (A::Modify(_, key), A::Copy(all, _)) => all.contains(key),
+            // A version of a key ring stops encrypting before the next one leaves. Only the primary sees which they are.
+            (
+                A::Modify(own, _),
+                A::Delete(name, _)
+                | A::ForceDelete(name, _)
+                | A::Modify(name, _)
+                | A::Partition(name, PartitionChange::Move(..)),
+            ) => only_restricts && own == name,
+            _ => false,
+        };
         match self.find_begun(|_, step| step.action == action) {
-            None if self.find_begun(|_, step| marks(&step.action)).is_none() => {
+            None if self.find_begun(|_, step| includes(&step.action)).is_none() => {
                 Err(ApprovalRejection::Missing(Box::new(action)).into())
             }
             step => Ok(step),

@@ -118,7 +118,7 @@ impl<'a> KeyLookup<'a, '_> {
                         "{} has the same label, so applications could get either. Nothing was changed",
                         output::describe_object(other)
                     ),
-                    "move or delete that object first, or use --allow-duplicate",
+                    "move or delete that object first, or use --allow-duplicate if it is not protected",
                 ));
             }
         }

@@ -43,6 +43,8 @@ impl Action for ValueGet {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let (name, file) = (self.name.clone(), streams::out_file(self.out.as_deref()));
+        // The read may use up an approval.
+        streams::check_writable(self.out.as_deref(), Secrecy::Secret)?;
         let value = client.objects()?.get_value(&name, self.read.consistency()).await?;
         let value = value.ok_or_else(|| not_found(&name))?;
         let (revision, bytes) = (value.revision.0, value.data.0.len());

@@ -289,6 +289,7 @@ async fn value_is_read_replaced_and_deleted_once_for_each_approval() {
     run_all(&group, "", free, Done).await;
     run(&group, 0, "value put disk --in new --if-absent", Exit::ConditionFailed).await;
     assert!(run(&group, 0, "value watch", Refused).await.contains("use a client"));
+    run(&group, 0, "value get disk --out new/got", Exit::Usage).await;
     for _ in 0..2 {
         run_approved(&group, "value put disk --in new", "replace its content by 3 bytes").await;
         run_approved(&group, "value get disk --out got", "read its content").await;
@@ -315,4 +316,24 @@ async fn value_is_read_replaced_and_deleted_once_for_each_approval() {
     let hidden = run_json(&group, "value list").await["values"][0]["object"].clone();
     run_all(&group, "", &format!("key restore disk --allow-duplicate\n{RULE}"), Done).await;
     assert!(run(&group, 0, &format!("key protect id:{hidden}"), Refused).await.contains("would replace"));
+}
+
+#[tokio::test]
+async fn versions_of_a_key_ring_are_deleted_and_retired_after_one_request() {
+    let group = form(1).await;
+    run_all(&group, "", &format!("key-ring create r{}\n{RULE}", "\nkey-ring rotate r".repeat(3)), Done).await;
+    let versions = run_json(&group, "key-ring show r").await["versions"].clone();
+    run_approved(
+        &group,
+        &format!("key delete key-ring/r/{}", versions[3].as_str().expect("is text")),
+        "delete",
+    )
+    .await;
+    assert_eq!(run_json(&group, "key-ring show r").await["current"], Value::Null);
+
+    run(&group, 0, "key-ring retire r --below 3", NeedsApproval).await;
+    let request = &run_json(&group, "approval list").await["requests"][0];
+    approve(&group, "bob", request).await;
+    approve(&group, "eve", request).await;
+    assert_eq!(run_json(&group, "key-ring retire r --below 3").await["versions"], json!([versions[2]]));
 }

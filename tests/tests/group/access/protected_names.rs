@@ -103,5 +103,7 @@ async fn protected_ring_gains_only_generated_and_kept_versions_until_it_is_unpro
     for version in [v1, v2] {
         assert_eq!(run_json(&group, &format!("key show {version}")).await["protected"], true);
     }
+    run_json(&group, &format!("key create aes:256 {}", name.replace("v9", "v3"))).await;
+    assert_eq!(run_json(&group, &format!("key show {}", later.replace("v9", "v3"))).await["protected"], true);
     run_all(&group, "", &format!("key unprotect key-ring/r\n{import}"), Done).await;
 }
