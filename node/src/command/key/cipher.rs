@@ -121,8 +121,7 @@ impl<'a> CipherJob<'a> {
     /// After the loss of its member, long data goes to another one. Only that of a pipe needs a copy in memory for this.
     async fn run(&self) -> Result<Output> {
         let (mut input, name) = streams::open(self.options.streams.input.as_deref())?;
-        let is_file = input.metadata().is_ok_and(|found| found.is_file());
-        let mut start = input.stream_position().ok().filter(|_| is_file);
+        let mut start = input.stream_position().ok().filter(|_| is_file(&input));
         let mut objects = self.client.objects()?.at(self.at);
         if start.is_some() {
             objects = objects.without_replay();
@@ -157,7 +156,13 @@ impl<'a> CipherJob<'a> {
     /// The request, and what precedes its result. Each call chooses a new IV, because the file may have changed.
     fn read(&self, input: &File, name: &str) -> Result<(KeyOperation, Vec<u8>)> {
         let Self { object, named, at, options, .. } = *self;
-        let (aad, max) = (options.aad.as_bytes(), data_max_bytes(named));
+        // The length of a pipe is unknown, and may be endless.
+        let max = if is_file(input) {
+            data_max_bytes(named)
+        } else {
+            data_max_bytes(named).min(limits::WHOLE_MESSAGE_MAX_BYTES)
+        };
+        let aad = options.aad.as_bytes();
         if self.kind == UseKind::Encrypt {
             let help = match named.prefix_bytes() {
                 0 => "encrypt the data with an AES key",
@@ -224,10 +229,16 @@ async fn cbc_in_pieces(
     Ok((SecretBytes(data), by))
 }
 
+fn is_file(input: &File) -> bool {
+    input.metadata().is_ok_and(|found| found.is_file())
+}
+
 /// The longest plaintext, which is read into memory.
 fn data_max_bytes(named: NamedMechanism) -> usize {
     match named {
-        NamedMechanism::AesGcm | NamedMechanism::AesCbcPad => limits::WHOLE_MESSAGE_MAX_BYTES,
+        NamedMechanism::AesGcm => limits::WHOLE_MESSAGE_MAX_BYTES,
+        // No limit but the memory. The length of its encodings still fits into a number.
+        NamedMechanism::AesCbcPad => usize::MAX / 4,
         _ => limits::OPERATION_DATA_MAX_BYTES,
     }
 }
@@ -260,6 +271,12 @@ pub(crate) fn decryption(
     input.drain(..named.prefix_bytes());
     if input.len() > data_max_bytes(named) + limits::CIPHER_OVERHEAD_MAX_BYTES {
         return Err(CommandError::usage("the ciphertext is too long", USE_OUTPUT));
+    }
+    // A member would name the length of the last piece.
+    if named == NamedMechanism::AesCbcPad && !input.len().is_multiple_of(named.prefix_bytes()) {
+        let what =
+            format!("the ciphertext has {} bytes after its IV, which are not whole blocks", input.len());
+        return Err(CommandError::usage(what, USE_OUTPUT));
     }
     Ok(KeyOperation { object, kind: UseKind::Decrypt, mechanism, data: input, at })
 }

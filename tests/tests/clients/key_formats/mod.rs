@@ -129,7 +129,7 @@ fn refusals_name_their_cause() {
     largest.resize(key_file::FILE_MAX_BYTES, b' ');
     assert_eq!(contents(&read(&largest, b"").0.expect("is read")), [files.object("ec")]);
     largest.push(b' ');
-    assert_refused(&largest, "longer than 1048576 bytes");
+    assert_refused(&largest, "larger than 1048576 bytes");
 }
 
 #[test]

@@ -60,6 +60,9 @@ async fn ciphers_need_at_most_twice_the_file() {
             tail -c +17 sealed | openssl enc -d -aes-256-cbc -K $key -iv $iv | cmp - part
             $K key decrypt aes --mechanism aes-cbc-pad --encoding raw --in sealed | cmp - part
         done
+        head -c -3 sealed | $K key decrypt aes --mechanism aes-cbc-pad --encoding raw 2>&1 | grep 'not whole blocks'
+        truncate -s 129M zeros
+        test $($K key encrypt aes --mechanism aes-cbc-pad --encoding raw --in zeros | wc -c) = $((129 * 1048576 + 32))
         $K key encrypt aes --encoding raw --in part | head -c -1 >cut; echo kept >opened
         if $K key decrypt aes --encoding raw --in cut --out opened; then exit 1; fi
         grep -x kept opened"#;
@@ -74,7 +77,7 @@ async fn encryption_of_a_file_or_a_pipe_outlasts_its_member() {
             head -c 3M /dev/urandom >long; $K --json key encrypt aes --in long --out sealed | grep '"m2"'"#;
         shell(&group, prepare).await;
         group.members[1].set_token_faults("C_EncryptUpdate abort from 7");
-        let check = r#"grep -E '"by": "m[13]"' result; $K key decrypt aes --at a --in sealed | cmp - long"#;
+        let check = r#"grep -E '"by": "m[13]"' result; $K key decrypt aes --in sealed | cmp - long"#;
         shell(&group, &format!("{encrypt} --out sealed >result; {check}")).await;
     }
 }
@@ -103,6 +106,7 @@ async fn endless_files_are_refused_under_a_cap_on_memory_and_time() {
             done
         done
         refused $K key encrypt aes --in /dev/zero
+        refused $K key encrypt aes --mechanism aes-cbc-pad
         refused $K key decrypt aes --in sparse
         refused $K audit find sparse
         refused $K pin set --role user --pin-file /dev/stdin
