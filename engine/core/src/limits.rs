@@ -161,7 +161,7 @@ pub const RANDOM_MAX_BYTES: usize = 64 * 1024;
 pub const PIN_TRIES_MAX: u32 = 10;
 /// Clients whose wrong PINs are counted at the same time. A new one replaces the entry that has been idle
 /// longest and is not locked.
-pub const PIN_CLIENTS_MAX: usize = 4096;
+pub const PIN_CLIENTS_MAX: usize = APPLICATIONS_MAX + GRANTED_USERS_MAX;
 /// Wrong PINs of one client that a member without a quorum checks before that client logs in successfully.
 pub const PIN_TRIES_ISOLATED_MAX: u32 = 3;
 /// Delay of the answer to the first wrong PIN. It doubles with each further one.

@@ -131,7 +131,7 @@ impl State {
                 _ => effects = pins.reencrypt(role, version, hash)?,
             },
             PinChange::CountAttempt(attempt, tag) => {
-                effects = pins.count_attempt(index, who, role, attempt, tag)?
+                effects = pins.count_attempt(index, who, role, attempt, tag, self.pin_clients_max())?
             }
             PinChange::ClearAttempts => effects = pins.clear(who, role),
             PinChange::ForgetAttempt(attempt) => pins.forget_attempt(who, role, attempt),

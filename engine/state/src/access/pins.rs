@@ -6,7 +6,7 @@ use crate::apply::{Applied, malformed};
 use crate::{CommandResult, Effects, Rejection};
 use imbl::OrdMap;
 use keyraft_core::domain::{Envelope, Generation, LogIndex, Principal, RequestId, Role};
-use keyraft_core::limits::{PIN_CLIENTS_MAX, PIN_TRIES_MAX, TEXT_MAX_BYTES};
+use keyraft_core::limits::{PIN_TRIES_MAX, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -173,6 +173,7 @@ impl Pins {
         role: Role,
         attempt: RequestId,
         tag: AttemptTag,
+        clients_max: usize,
     ) -> Applied {
         if who.0.is_empty() || who.0.len() > TEXT_MAX_BYTES {
             return Err(malformed("the client's name is empty or too long"));
@@ -182,7 +183,7 @@ impl Pins {
         }
         let key = (who, role);
         if !self.tries.contains_key(&key) {
-            self.drop_idle_client()?;
+            self.drop_idle_client(clients_max)?;
         }
         let row = self.tries.entry(key).or_default();
         match row.attempts.iter().find(|(counted, _)| *counted == attempt) {
@@ -217,8 +218,8 @@ impl Pins {
     }
 
     /// Locked clients are kept: many new names must not unlock one.
-    fn drop_idle_client(&mut self) -> Result<(), Rejection> {
-        if self.tries.len() < PIN_CLIENTS_MAX {
+    fn drop_idle_client(&mut self, clients_max: usize) -> Result<(), Rejection> {
+        if self.tries.len() < clients_max {
             return Ok(());
         }
         let unlocked = self.tries.iter().filter(|(_, row)| !row.is_locked());
@@ -233,6 +234,7 @@ mod tests {
     use super::*;
     use crate::tests::fixtures::pin_hash;
     use keyraft_core::domain::ClientId;
+    use keyraft_core::limits::PIN_CLIENTS_MAX;
 
     fn attempt(n: u64) -> RequestId {
         RequestId { client: ClientId { born: LogIndex(1), nonce: 7 }, sequence: n }
@@ -251,7 +253,8 @@ mod tests {
     }
 
     fn count_attempt(pins: &mut Pins, name: &str, n: u64) -> Result<CommandResult, Rejection> {
-        let counted = pins.count_attempt(LogIndex(n), who(name), Role::User, attempt(n), [0; 16]);
+        let counted =
+            pins.count_attempt(LogIndex(n), who(name), Role::User, attempt(n), [0; 16], PIN_CLIENTS_MAX);
         counted.map(|effects| effects.outcome)
     }
 
@@ -274,7 +277,8 @@ mod tests {
     fn repeated_login_attempt_cannot_use_another_pin() {
         let mut pins = with_pins();
         assert_eq!(count_attempt(&mut pins, "uid:1", 1), Ok(CommandResult::PinAttempts(1)));
-        let other = pins.count_attempt(LogIndex(2), who("uid:1"), Role::User, attempt(1), [1; 16]);
+        let other =
+            pins.count_attempt(LogIndex(2), who("uid:1"), Role::User, attempt(1), [1; 16], PIN_CLIENTS_MAX);
         assert_eq!(other, Err(Rejection::ParametersDiffer));
         assert_eq!(pins.tries(&who("uid:1"), Role::User), 1);
     }

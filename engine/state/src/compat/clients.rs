@@ -2,7 +2,7 @@
 
 use crate::{OperatorLimit, State};
 use keyraft_core::domain::{ApplicationName, Feature, MemberId, PartitionId, Principal, machine_client};
-use keyraft_core::limits::{APPLICATIONS_MAX, QUOTA_CLIENTS_MAX};
+use keyraft_core::limits::{APPLICATIONS_MAX, PIN_CLIENTS_MAX, QUOTA_CLIENTS_MAX};
 
 impl State {
     /// How many clients the group takes. Members of earlier releases reject an entry that adds more.
@@ -13,6 +13,11 @@ impl State {
     /// The same for the clients that have quotas of their own.
     pub(crate) fn quota_clients_max(&self) -> usize {
         if self.supports(Feature::ClientOrigins) { QUOTA_CLIENTS_MAX } else { 4096 }
+    }
+
+    /// The same for the clients whose wrong PINs a partition counts.
+    pub(crate) fn pin_clients_max(&self) -> usize {
+        if self.supports(Feature::ClientOrigins) { PIN_CLIENTS_MAX } else { 4096 }
     }
 
     /// The member whose `setup` has probably added a client. Its name has the member's name, and an id that was given out.
