@@ -1,7 +1,7 @@
 //! Executes the steps of a plan.
 
 use super::file::{Fault, KeyPath};
-use super::plan::Request;
+use super::plan::{HolderCheck, Request, Step};
 use crate::command::client::enrollment::{CertificateOptions, Folder, certificates_pem};
 use crate::command::credentials::pending_key;
 use crate::command::diagnose::audit::uses::set_recording;
@@ -16,7 +16,7 @@ use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft::operations::{clients, partitions};
 use keyraft_client::objects::NewObject;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
-use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange};
+use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange, Principal};
 use keyraft_protocol::{Enrollment, EnrollmentPurpose, SecretBytes};
 
 /// The public files of the clients that have their own TLS keys, by their names.
@@ -60,7 +60,34 @@ impl Executor<'_> {
         result.map_err(|error| Fault { at, error })
     }
 
-    pub async fn execute(&mut self, request: &Request) -> Result<()> {
+    pub async fn execute(&mut self, step: &Step) -> Result<()> {
+        let Some(check) = &step.holders else { return self.send(&step.request).await };
+        self.check_holders(check).await?;
+        self.send(&step.request).await?;
+        let checked = self.check_holders(check).await;
+        if checked.is_err() {
+            let revoke = PartitionChange::Revoke(Principal::of_application(&check.client));
+            let help = format!(
+                "the grant was made: run 'keyraft client revoke {} --partition {}'",
+                check.client, check.partition
+            );
+            let revoked =
+                self.client.manage(ManagementChange::Partition(check.partition.clone(), revoke)).await;
+            revoked.map_err(|error| CommandError { help, ..error })?;
+        }
+        checked
+    }
+
+    async fn check_holders(&self, check: &HolderCheck) -> Result<()> {
+        let records = self.client.request(typed::client_records(Some(check.client.clone()), 1)).await?;
+        let holder = records.get(&check.client).and_then(|record| check.limited_holder(record, Clock.unix()));
+        holder.map_or(Ok(()), |who| {
+            let why = format!("{who} of other partitions has just given this client a TLS key");
+            Err(CommandError::refused(why, format!("see 'keyraft client show {}'", check.client)))
+        })
+    }
+
+    async fn send(&mut self, request: &Request) -> Result<()> {
         let client = self.client;
         match request {
             Request::SetOption(option) => client.change(ClientRequest::SetOption(*option)).await?,
@@ -131,10 +158,13 @@ impl Executor<'_> {
 
     fn pin(&mut self, file: &Path) -> Result<SecretBytes> {
         if !self.pins.contains_key(file) {
-            self.pins.insert(
-                file.into(),
-                group_pin(&SecretSource::File(self.base.join(file)), SecretPurpose::NewPin)?,
-            );
+            // The error gets the key of the file, in place of an option that this command lacks.
+            let without_option = |error: CommandError| CommandError {
+                message: error.message.replace("--pin-file: ", ""),
+                ..error
+            };
+            let pin = group_pin(&SecretSource::File(self.base.join(file)), SecretPurpose::NewPin);
+            self.pins.insert(file.into(), pin.map_err(without_option)?);
         }
         Ok(self.pins[file].clone())
     }

@@ -117,7 +117,7 @@ impl Run<'_> {
             if turn != Turn::Later && timeouts < TIMEOUTS_MAX && !self.failures.contains_key(&step.change) {
                 if let Err(fault) = self.executor.prepare(&step.request) {
                     faults.push((step.change.clone(), fault));
-                } else if let Err(error) = self.executor.execute(&step.request).await {
+                } else if let Err(error) = self.executor.execute(&step).await {
                     timeouts = if is_temporary(&error) { timeouts + 1 } else { 0 };
                     self.record_failure(&step, turn, error);
                 } else {

@@ -530,3 +530,38 @@ fn toml_files_are_decoded_alike_and_refused_beyond_their_limits() {
         assert_eq!(error_of(file), None, "{file}");
     }
 }
+
+#[test]
+fn key_that_is_replaced_during_a_run_gets_no_grant_and_a_missing_partition_stops_no_other_client() {
+    let member = member_with(
+        "[partitions.pay]\ninitial_pin_file = 'pipe'\n\
+         [clients.'uid:7']\ngrants = [{ partition = 'gone', role = 'user' }]\n\
+         [clients.web]\ngrants = [{ partition = 'shop', role = 'user' }, { partition = 'pay', role = 'user' }]",
+    );
+    run_all(
+        &member,
+        "partition create shop; operator add team --partition shop --out team; client add web --partition shop --out 1",
+    );
+    assert!(Command::new("mkfifo").arg("-m600").arg(member.path("pipe")).status().expect("runs").success());
+    let (code, run) = std::thread::scope(|scope| {
+        let run = scope.spawn(|| report(&member, "apply f.toml"));
+        // The command opens the pipe after it has made its plan.
+        let flags = rustix::fs::OFlags::WRONLY | rustix::fs::OFlags::NONBLOCK;
+        let pipe = loop {
+            assert!(!run.is_finished(), "the command has not read its PIN");
+            match rustix::fs::open(member.path("pipe"), flags, rustix::fs::Mode::empty()) {
+                Ok(pipe) => break pipe,
+                Err(_) => std::thread::sleep(Duration::from_millis(20)),
+            }
+        };
+        member.json("--operator team client add web --replace --out 2");
+        rustix::io::write(&pipe, b"9012-group\n").expect("writes");
+        drop(pipe);
+        run.join().expect("ends")
+    });
+    assert_eq!(
+        (code, changes(&run)),
+        (Some(4), ["create partition pay", "create pin pay"].map(String::from).into())
+    );
+    assert_eq!(member.json("client show web")["grants"], json!({"shop": "user"}));
+}

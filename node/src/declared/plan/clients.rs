@@ -2,7 +2,7 @@
 
 use super::keys::parse_fingerprint;
 use super::tls_keys::{OwnKey, parse_certificate, parse_request};
-use super::{Planned, Planner, Request, Verb, quotas};
+use super::{Planned, Planner, Request, Subject, Verb, quotas};
 use crate::cli::global::default_partition;
 use crate::command::client::{parse_login, parse_overlap};
 use crate::command::prelude::*;
@@ -73,7 +73,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn parse_grants(&self, at: &KeyPath, tables: &[GrantTable]) -> Planned<Grants> {
+    fn parse_grants(&mut self, at: &KeyPath, tables: &[GrantTable]) -> Planned<Grants> {
         let mut grants = Grants::new();
         for (index, GrantTable { partition, role }) in tables.iter().enumerate() {
             let at = at.join("grants").join(index);
@@ -82,7 +82,7 @@ impl Planner<'_> {
             let exists = self.group.partitions.contains_key(partition);
             self.check_reference(
                 &at.join("partition"),
-                format!("partitions.{partition}"),
+                (format!("partitions.{partition}"), Subject::Partition(partition.clone())),
                 is_declared,
                 exists,
             )?;
@@ -100,7 +100,7 @@ impl Planner<'_> {
     }
 
     fn parse_application<'a>(
-        &self,
+        &mut self,
         at: &'a KeyPath,
         name: Name,
         table: &'a ClientTable,
@@ -110,7 +110,7 @@ impl Planner<'_> {
             let exists = self.group.settings.host_configs.contains_key(config);
             self.check_reference(
                 &at.join("host_config"),
-                format!("host_configs.{config}"),
+                (format!("host_configs.{config}"), Subject::HostConfig(config.clone())),
                 is_declared,
                 exists,
             )?;
@@ -174,6 +174,7 @@ impl Planner<'_> {
         }
         let (group, who, count) = (self.group, Principal::of_application(name), self.plan.steps.len());
         self.give_grants(&who, &grants[..1], grants);
+        self.check_holders_again(client, count);
         for (step, (partition, _)) in self.plan.steps[count..].iter_mut().zip(&grants[1..]) {
             step.is_requested_early = has_origins && group.is_guarded(partition);
         }
@@ -215,6 +216,7 @@ impl Planner<'_> {
         let credentials = self.plan.steps.len() - start;
         self.check_holders(client, row, grants)?;
         self.give_grants(&who, &held, grants);
+        self.check_holders_again(client, start);
         let stays = |partition: &Name| !self.context.prune || role_in(grants, partition).is_some();
         if held.iter().any(|(partition, _)| stays(partition) && group.is_guarded(partition)) {
             self.plan.steps[start..].rotate_left(credentials);

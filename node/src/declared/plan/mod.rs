@@ -28,6 +28,7 @@ pub(super) use clients::short_name;
 pub(super) use keys::usages;
 use order::Subject;
 pub(super) use order::{Pass, Turn};
+pub(super) use tls_keys::HolderCheck;
 
 type Planned<T = ()> = Result<T, Fault>;
 
@@ -63,6 +64,8 @@ pub(super) struct Step {
     is_requested_early: bool,
     /// True if the later steps of its client wait for it.
     precedes_grants: bool,
+    /// For a grant that gives an application a further partition.
+    pub holders: Option<HolderCheck>,
 }
 
 /// A step as the command shows it.
@@ -173,7 +176,13 @@ impl Planner<'_> {
     fn add(&mut self, change: Change, request: Request) {
         let is_left_out = change.action == Verb::Remove && !self.context.prune;
         let steps = if is_left_out { &mut self.prunable } else { &mut self.plan.steps };
-        steps.push(Step { change, request, is_requested_early: false, precedes_grants: false });
+        steps.push(Step {
+            change,
+            request,
+            is_requested_early: false,
+            precedes_grants: false,
+            holders: None,
+        });
     }
 
     fn manage(&mut self, change: Change, request: ManagementChange) {
@@ -209,11 +218,23 @@ impl Planner<'_> {
             .extend(self.context.prune.then(|| format!("{what} is not in the file, but stays: {why}")));
     }
 
-    /// A reference to something outside the file is valid only as long as nothing is pruned.
-    fn check_reference(&self, at: &KeyPath, table: String, is_declared: bool, exists: bool) -> Planned {
-        match is_declared || exists && !self.context.prune {
-            true => Ok(()),
-            false => Err(at.invalid(format!("the file has no table [{table}]: add it, or correct the name"))),
+    /// A reference to something outside the file is valid only as long as nothing is pruned. Somebody else may have deleted
+    /// that, so its lack stops only the steps that need it.
+    fn check_reference(
+        &mut self,
+        at: &KeyPath,
+        (table, subject): (String, Subject),
+        is_declared: bool,
+        exists: bool,
+    ) -> Planned {
+        let (why, help) = (format!("the file has no table [{table}]"), "add it, or correct the name");
+        if !is_declared && self.context.prune {
+            return Err(at.invalid(format!("{why}: {help}")));
         }
+        if !is_declared && !exists {
+            self.plan.faults.push(at.refused(format!("{why}, and the group lacks it too"), help));
+            self.plan.missing.insert(subject);
+        }
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ use crate::command::client::files;
 use crate::command::prelude::*;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    CertificateUse, ClientRecord, Fingerprint, ManagementChange, OperatorRole, Principal, Revoked,
+    CertificateUse, ClientRecord, Feature, Fingerprint, ManagementChange, OperatorRole, Principal, Revoked,
 };
 use keyraft_core::duration::format_seconds;
 use keyraft_core::key_encoding::PublicKey;
@@ -24,14 +24,37 @@ pub(super) struct OwnKey {
     expires: Option<UnixMillis>,
 }
 
+/// A limited operator can replace a client's key after the plan was made, until the client has the further partition. So
+/// the client's record is checked again before and after that grant.
+pub(in crate::declared) struct HolderCheck {
+    pub client: Name,
+    pub partition: Name,
+    named_key: Option<String>,
+}
+
+impl HolderCheck {
+    /// The limited operator that has listed a working key which the file does not name.
+    pub fn limited_holder<'a>(&self, record: &'a ClientRecord, now: UnixMillis) -> Option<&'a Principal> {
+        let works = |tls| record.details.overlaps.get(tls).is_none_or(|end| now < *end);
+        let mut issuers = record.origin.issuers.iter();
+        let found = issuers
+            .find(|(tls, issuer)| issuer.was_limited && works(*tls) && self.named_key != Some(hex(&tls.0)));
+        found.map(|(_, issuer)| &issuer.who)
+    }
+}
+
 impl Application<'_> {
     fn ends_old_keys(&self) -> bool {
         self.overlap == Some(0)
     }
 
-    /// True if the file says that the client has this TLS key.
+    /// The TLS key that the client has according to the file, in hexadecimal.
+    fn named_key(&self) -> Option<String> {
+        self.own_key.as_ref().map(|key| hex(&key.tls.0)).or_else(|| self.tls_key.clone())
+    }
+
     fn names_key(&self, tls: Fingerprint) -> bool {
-        self.own_key.as_ref().is_some_and(|key| key.tls == tls) || self.tls_key == Some(hex(&tls.0))
+        self.named_key() == Some(hex(&tls.0))
     }
 }
 
@@ -159,6 +182,20 @@ impl Planner<'_> {
             ));
         }
         Ok(())
+    }
+
+    /// Adds that check to the client's new grants among the steps from `start` on.
+    pub(super) fn check_holders_again(&mut self, client: &Application<'_>, start: usize) {
+        let has_origins = self.group.status.supports(Feature::ClientOrigins);
+        for step in self.plan.steps[start..]
+            .iter_mut()
+            .filter(|step| has_origins && step.change.action == Verb::Create)
+        {
+            if let Request::Manage(ManagementChange::Partition(partition, _)) = &step.request {
+                let (partition, named_key) = (partition.clone(), client.named_key());
+                step.holders = Some(HolderCheck { client: client.name.clone(), partition, named_key });
+            }
+        }
     }
 
     /// The limited operator that has listed a key. Earlier releases have not recorded that, so for their keys, it is any
