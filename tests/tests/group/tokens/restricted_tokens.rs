@@ -129,12 +129,9 @@ async fn generated_iv_reaches_the_caller_and_its_own_goes_to_another_member() {
     assert_eq!(plain.request_error(&literal), "0x71");
 
     let [clear, encrypted] = ["clear", "encrypted"].map(|name| group.path(name).display().to_string());
-    // The longer text is streamed, and overwritten by a result that begins with the IV.
-    for text in ["order 1".into(), "order 2".repeat(200_000)] {
-        std::fs::write(&clear, &text).expect("is written");
-        group.run(0, &["key", "encrypt", "disk", "--in", &clear, "--out", &encrypted]).await.assert_success();
-        assert!(group.run(0, &["key", "decrypt", "disk", "--in", &encrypted]).await.stdout == text);
-    }
+    std::fs::write(&clear, "order 1").expect("is written");
+    group.run(0, &["key", "encrypt", "disk", "--in", &clear, "--out", &encrypted]).await.assert_success();
+    assert_eq!(group.run(0, &["key", "decrypt", "disk", "--in", &encrypted]).await.stdout, "order 1");
 
     add_standby(&mut group, other).await;
     assert_eq!(application.request_ok(&own), format!("{:?}", [7; 12]));
