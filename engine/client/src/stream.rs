@@ -238,3 +238,50 @@ impl Stream {
 fn lost_if_temporary(result: CallResult) -> CallResult<Reply> {
     result.map_err(|error| if error.is_temporary() { ApiError::stream_lost(error).into() } else { error })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run_blocking;
+    use keyraft_core::domain::{LogIndex, MemberId};
+    use keyraft_protocol::SlotReply;
+
+    const IV: [u8; GENERATED_IV_BYTES] = [1; _];
+    const TAG: [u8; CIPHER_OVERHEAD_MAX_BYTES] = [2; _];
+
+    /// Returns an IV, the inverted data and a tag. It fails at the part with this offset.
+    struct Inverter(Option<usize>);
+
+    impl SendStep for Inverter {
+        async fn send_step(&self, _: UseKind, step: StreamStep) -> CallResult {
+            let output = |bytes: Vec<u8>| SlotAnswer::Output(SecretBytes(bytes.into()));
+            let answer = match step {
+                StreamStep::Continue { offset, .. } if self.0 == Some(offset as usize) => {
+                    return Err(ApiError::new(FailureKind::Refused, "fails").into());
+                }
+                StreamStep::Continue { offset, action: StreamAction::Update(part), .. } => {
+                    let iv = IV.into_iter().filter(|_| offset == 0);
+                    output(iv.chain(part.0.iter().map(|byte| !byte)).collect())
+                }
+                StreamStep::Continue { .. } => output(TAG.into()),
+                _ => SlotAnswer::Stream(StreamId { member: MemberId(1), name: Default::default() }),
+            };
+            Ok(Reply { body: Box::new(SlotReply::new(LogIndex(1), answer)), by: None })
+        }
+    }
+
+    #[test]
+    fn result_replaces_the_data_and_a_failure_leaves_no_mixture() {
+        let clear: Vec<u8> = (0..2 * STREAM_PART_BYTES + 5).map(|at| (at % 251) as u8).collect();
+        let run = |fails_at| {
+            let mut stream = Stream::new(UseKind::Encrypt, &Mechanism::plain(CKM_KEYRAFT_AES_GCM), 0);
+            let mut data = Zeroizing::new(clear.clone());
+            let result = run_blocking(stream.run_in_place(&Inverter(fails_at), UseKind::Encrypt, &mut data));
+            (result.ok().map(|output| output.to_vec()), data.to_vec())
+        };
+        let expected = IV.into_iter().chain(clear.iter().map(|byte| !byte)).chain(TAG).collect();
+        assert!(run(None) == (Some(expected), Vec::new()));
+        assert!(run(Some(0)) == (None, clear.clone()));
+        assert!(run(Some(STREAM_PART_BYTES)) == (None, Vec::new()));
+    }
+}

@@ -15,7 +15,10 @@ fn is_ignorable(c: char) -> bool {
 fn is_invisible(c: char) -> bool {
     // A letter with a combining accent looks like the single character that keyboards produce.
     let is_accent = matches!(c, '\u{300}'..='\u{36f}' | '\u{3099}' | '\u{309a}');
-    c.is_control() || c.is_whitespace() && c != ' ' || is_ignorable(c) || is_accent
+    // The same goes for the parts of a Korean syllable, and for the signs of ohm, kelvin and angstrom.
+    let is_duplicate =
+        matches!(c, '\u{1161}'..='\u{1175}' | '\u{11a8}'..='\u{11c2}' | '\u{2126}' | '\u{212a}' | '\u{212b}');
+    is_duplicate || c.is_control() || c.is_whitespace() && c != ' ' || is_ignorable(c) || is_accent
 }
 
 /// The first character that does not show, if there is one.
@@ -80,7 +83,7 @@ mod tests {
     fn names_that_look_like_others_are_refused_and_quoted() {
         let ends = ["web ", " web", "web\n", "web\r", "\u{feff}web", "web\u{fe0f}", "\u{645}\u{200c}", " "];
         let inside = ["a\tb", "a\u{a0}b", "a\u{200b}b", "a\u{200d}b", "a\u{e0041}b", "a\u{3164}", "a\u{308}"];
-        for name in ends.into_iter().chain(inside) {
+        for name in ends.into_iter().chain(inside).chain(["\u{212b}", "\u{1112}\u{1161}\u{11ab}"]) {
             assert!(check_visible("the label", name).is_err(), "{name:?}");
             assert_eq!(check_visible("the label", &made_visible(name)), Ok(()));
             assert_eq!(serde_json::from_str::<String>(&quoted(name)).expect("is quoted"), name);
