@@ -166,7 +166,7 @@ impl Action for OperatorCommand {
             }
             Self::Resume { name } => {
                 client.manage(ManagementChange::ResumeOperator(name.clone())).await?;
-                Ok(CommandOutput::done(format!("the operator {name} is not suspended")))
+                Ok(CommandOutput::done(format!("the operator {name} is resumed")))
             }
         }
     }
