@@ -329,14 +329,16 @@ def logins_and_limits(key):
             client.sign(DATA, key)
         client.create(Alg.AES, 128)
         refused(Why.GENERAL_FAILURE, client.create, Alg.AES, 128)
-        with connect("db", pin=PIN) as second:
-            is_disconnected(second)
         logins = [record["outcome"] for record in records("client:db", "login") if record["outcome"] in ("refused", "ok")]
         assert logins == ["refused", "ok"], logins
         signed = [record for record in records("client:db", "sign") if record["outcome"] == "ok"]
         assert len(signed) >= 30 and len({record.get("executed_by") for record in signed}) > 1, signed
-        keyraft("client", "remove", "db")
-        eventually(lambda: is_disconnected(client))
+        # At the quota, the idle connection gives way.
+        with connect("db", pin=PIN) as second:
+            second.sign(DATA, key)
+            is_disconnected(client)
+            keyraft("client", "remove", "db")
+            eventually(lambda: is_disconnected(second))
     with connect("db", pin=PIN) as client:
         is_disconnected(client)
 
