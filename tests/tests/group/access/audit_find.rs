@@ -191,9 +191,9 @@ async fn busy_partition_displaces_only_its_own_records() {
         $K option set audit_keep_mib 1 --yes; $K audit set --uses true";
     shell(&group, script).await;
     let (socket, dir) = (&group.members[0].socket, audit::directory(&group.members[0].data()));
-    // JSON needs six bytes for each of these characters, so few records fill the files.
-    let key = create_at(socket, &"\u{1}".repeat(250), P256).await.expect("creates");
-    for _ in 0..1500 {
+    // JSON needs two bytes for each of these characters, so few records fill the files.
+    let key = create_at(socket, &"\"".repeat(250), P256).await.expect("creates");
+    for _ in 0..3000 {
         sign_once(socket, &key, None, STEP_LIMIT).await.expect("signs");
     }
     eventually(async || match audit::list_files(&dir).expect("lists")[0].first {
