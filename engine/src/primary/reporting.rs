@@ -42,6 +42,8 @@ impl Primary {
             let leader = leadership.borrow_and_update().leader;
             match leader.filter(|_| self.cx.consensus.conflict().is_none()) {
                 Some(leader) if leader == self.cx.me => self.record_own_report(),
+                // Without reports it leaves the in-sync set, so that no change waits for it.
+                Some(_) if self.cx.consensus.is_behind_for_lack_of_space() => {}
                 Some(leader) => tokio::select! {
                     () = self.report_to(leader) => {}
                     // A lost primary does not answer, and the new one needs the reports of all members soon.

@@ -94,6 +94,11 @@ impl Consensus {
         self.inner.disk.store.disk_use().map(DiskUse::is_full)
     }
 
+    /// True while this follower refuses what its leader sends.
+    pub fn is_behind_for_lack_of_space(&self) -> bool {
+        self.inner.disk.is_behind()
+    }
+
     /// Tells the leader which other members have a full disk.
     pub fn set_full_members(&self, members: BTreeSet<MemberId>) {
         *self.inner.disk.full_members.lock() = members;

@@ -200,16 +200,15 @@ async fn follower_without_space_falls_behind_and_catches_up_after_deletions() {
     eventually(async || log().contains("needs to catch up").then_some(()).ok_or_else(log)).await;
     check_usable_at(&group, 2, &key).await;
 
-    // Deletions reach it although its disk stays full. The purge drops the entries that it has refused.
+    // Deletions reach it although its disk stays full. The next checkpoint drops the entries that it has refused.
     run_json(&group, "partition set default --keep-deleted off").await;
     let client = objects(&group.members[0].socket, STEP_LIMIT);
     for number in 1..160 {
         client.delete_value(&number.to_string(), None).await.expect("is deleted");
     }
-    run_json(&group, "partition set default --keep-deleted 1d").await;
-    let purged = create_at(&group.members[0].socket, "purged", KeyAlgorithm::Aes { bits: 256 }).await;
-    delete(&client, &purged.expect("is created")).await.expect("is deleted");
-    run_json(&group, "key purge purged --yes").await;
+    for _ in 160..limits::CHECKPOINT_LOG_BYTES as usize / limits::VALUE_MAX_BYTES {
+        put(&group, "0").await.expect("is written");
+    }
     group.wait_applied().await;
     group.wait_in_sync().await;
     assert_never_restarted(&group);
