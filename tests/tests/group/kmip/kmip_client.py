@@ -309,6 +309,12 @@ def is_disconnected(client):
     raises((EOFError, OSError), client.proxy.discover_versions)
 
 
+def surplus_connection_is_refused():
+    """A connection that has just been opened does not give way yet."""
+    with connect("db"), connect("db") as surplus:
+        is_disconnected(surplus)
+
+
 def logins_and_limits(key):
     keyraft("client", "add", "db", "--out", "db")
     # This waits until the member has applied the change, in case it is not the primary.
@@ -323,6 +329,9 @@ def logins_and_limits(key):
     keyraft("option", "set", "audit_uses", "true")
     keyraft("client", "quota", "set", "db", "--objects", "1", "--connections", "1")
     # The member counts the connection and records the uses only after it has applied both changes.
+    keyraft("client", "list")
+    eventually(surplus_connection_is_refused)
+    # Meanwhile the member notices that both are closed.
     keyraft("client", "list")
     with connect("db", pin=PIN) as client:
         for _ in range(30):
