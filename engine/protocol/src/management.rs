@@ -60,12 +60,14 @@ pub enum ManagementRequest {
     OperatorRoles,
     /// The revoked TLS keys, and the labels that keys have left, at the read index.
     Retired,
-    /// A page of the records of clients, by name, at the read index.
+    /// A page of the records of clients, by name.
     ClientRecords {
         /// The lowest name.
         from: Option<ApplicationName>,
         /// How many, up to [`keyraft_core::limits::CLIENT_RECORDS_PAGE_MAX`].
         count: u16,
+        /// How recent the answer must be.
+        consistency: crate::Consistency,
     },
 }
 

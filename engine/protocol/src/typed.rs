@@ -155,8 +155,10 @@ requests! {
     settings() -> GroupSettings = R::Management(ManagementRequest::Settings.into()), A::Settings(all) => *all;
     client_details() -> BTreeMap<Name, ClientDetails> =
         R::Management(ManagementRequest::ClientDetails.into()), A::ClientDetails(rows) => rows;
-    client_records(from: Option<Name>, count: u16) -> BTreeMap<Name, keyraft_core::domain::ClientRecord> =
-        R::Management(ManagementRequest::ClientRecords { from, count }.into()), A::ClientRecords(rows) => rows;
+    client_records(from: Option<Name>, count: u16, consistency: super::Consistency)
+        -> BTreeMap<Name, keyraft_core::domain::ClientRecord> =
+        R::Management(ManagementRequest::ClientRecords { from, count, consistency }.into()),
+        A::ClientRecords(rows) => rows;
     retired() -> keyraft_core::domain::Retired = R::Management(ManagementRequest::Retired.into()), A::Retired(all) => all;
     quotas() -> Vec<QuotaRow> = R::Management(ManagementRequest::Quotas.into()), A::Quotas(rows) => rows;
     partitions() -> Vec<super::PartitionRow> =

@@ -13,8 +13,8 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Change, ClientRow, FailureKind, GroupSettings, ManagementRequest,
-    NamedMember,
+    Answer, ApiError, ApiResult, Change, ClientRow, Consistency, FailureKind, GroupSettings,
+    ManagementRequest, NamedMember,
 };
 use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State};
 use std::collections::BTreeMap;
@@ -62,7 +62,9 @@ impl Access {
                 self.quorum.wait_read_index_with_retry().await?;
                 Ok(Answer::ClientDetails(self.client_details()))
             }
-            ManagementRequest::ClientRecords { from, count } => self.client_records(from, count).await,
+            ManagementRequest::ClientRecords { from, count, consistency } => {
+                self.client_records(from, count, consistency).await
+            }
             ManagementRequest::Settings => {
                 self.quorum.wait_read_index_with_retry().await?;
                 Ok(Answer::Settings(Box::new(self.cx.state.read(|state| settings(self.cx.group, state)))))
@@ -150,8 +152,15 @@ impl Access {
         })
     }
 
-    async fn client_records(&self, from: Option<Name>, count: u16) -> ApiResult<Answer> {
-        self.quorum.wait_read_index_with_retry().await?;
+    async fn client_records(
+        &self,
+        from: Option<Name>,
+        count: u16,
+        consistency: Consistency,
+    ) -> ApiResult<Answer> {
+        if consistency == Consistency::Linearizable {
+            self.quorum.wait_read_index_with_retry().await?;
+        }
         let count = count.min(limits::CLIENT_RECORDS_PAGE_MAX).into();
         Ok(Answer::ClientRecords(
             self.cx.state.read(|state| state.client_records(from.as_ref()).take(count).collect()),

@@ -79,7 +79,14 @@ impl Executor<'_> {
     }
 
     async fn check_holders(&self, check: &HolderCheck) -> Result<()> {
-        let records = self.client.request(typed::client_records(Some(check.client.clone()), 1)).await?;
+        let records = self
+            .client
+            .request(typed::client_records(
+                Some(check.client.clone()),
+                1,
+                keyraft_protocol::Consistency::Linearizable,
+            ))
+            .await?;
         let holder = records.get(&check.client).and_then(|record| check.limited_holder(record, Clock.unix()));
         holder.map_or(Ok(()), |who| {
             let why = format!("{who} of other partitions has just given this client a TLS key");

@@ -143,7 +143,12 @@ pub fn requests() -> Vec<ClientRequest> {
     requests.push(ClientRequest::Management(ManagementRequest::ClientDetails.into()));
     requests.push(ClientRequest::Management(ManagementRequest::Retired.into()));
     requests.push(ClientRequest::Management(
-        ManagementRequest::ClientRecords { from: Some(name()), count: 9 }.into(),
+        ManagementRequest::ClientRecords {
+            from: Some(name()),
+            count: 9,
+            consistency: keyraft_protocol::Consistency::Local,
+        }
+        .into(),
     ));
     let add = ClientRequest::AddClient { name: name(), signing_request: vec![0x30; 9], host_config: None };
     requests.push(ClientRequest::Issued(issuer(), Some(change), add.into()));

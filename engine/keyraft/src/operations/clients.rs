@@ -3,12 +3,14 @@
 use super::request;
 use super::requests::request_if_allowed;
 use keyraft_client::domain::{
-    CertificateUse, ClientRecord, ClientRole, Feature, MemberId, Name, PartitionChange, Principal,
-    machine_client,
+    CertificateUse, ClientDetails, ClientRecord, ClientRole, Feature, MemberId, Name, PartitionChange,
+    Principal, machine_client,
 };
 use keyraft_client::limits::CLIENT_RECORDS_PAGE_MAX;
 use keyraft_client::objects::{ObjectClient, SendRequest};
-use keyraft_client::protocol::{ApiError, ClientRequest, GroupStatus, PartitionRow, QuotaRow, typed};
+use keyraft_client::protocol::{
+    ApiError, ClientRequest, Consistency, GroupStatus, PartitionRow, QuotaRow, typed,
+};
 use std::collections::BTreeMap;
 
 /// The records of clients, by their names.
@@ -37,12 +39,32 @@ pub async fn remove(group: &impl SendRequest, name: &Name) -> Result<(), ApiErro
 pub async fn records(group: &impl SendRequest, status: &GroupStatus) -> Result<Records, ApiError> {
     if !status.supports(Feature::ClientOrigins) {
         let details = request_if_allowed(group, status, typed::client_details()).await?.unwrap_or_default();
-        return Ok(details.into_iter().map(|(name, details)| (name, details.into())).collect());
+        return Ok(without_origins(details));
     }
+    all_pages(group, Consistency::Linearizable).await
+}
+
+/// The same from a member without a quorum, which has listed these details.
+pub async fn own_records(
+    group: &impl SendRequest,
+    status: &GroupStatus,
+    details: BTreeMap<Name, ClientDetails>,
+) -> Result<Records, ApiError> {
+    match status.supports(Feature::ClientOrigins) {
+        true => all_pages(group, Consistency::Local).await,
+        false => Ok(without_origins(details)),
+    }
+}
+
+fn without_origins(details: BTreeMap<Name, ClientDetails>) -> Records {
+    details.into_iter().map(|(name, details)| (name, details.into())).collect()
+}
+
+async fn all_pages(group: &impl SendRequest, consistency: Consistency) -> Result<Records, ApiError> {
     let mut all = Records::new();
     loop {
         let from = all.last_key_value().map(|(name, _)| name.clone());
-        let page = request(group, typed::client_records(from, CLIENT_RECORDS_PAGE_MAX)).await?;
+        let page = request(group, typed::client_records(from, CLIENT_RECORDS_PAGE_MAX, consistency)).await?;
         let is_last = page.len() < CLIENT_RECORDS_PAGE_MAX.into();
         all.extend(page);
         if is_last {
@@ -58,7 +80,9 @@ pub async fn record(
     name: &Name,
 ) -> Result<Option<ClientRecord>, ApiError> {
     let mut found = match status.supports(Feature::ClientOrigins) {
-        true => request(group, typed::client_records(Some(name.clone()), 1)).await?,
+        true => {
+            request(group, typed::client_records(Some(name.clone()), 1, Consistency::Linearizable)).await?
+        }
         false => records(group, status).await?,
     };
     Ok(found.remove(name))

@@ -20,7 +20,7 @@ pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
     let (clients, details) = match list {
         Listed::Usual(all) => all,
         Listed::Own(OwnList::Clients(clients, details)) => {
-            (clients, details.into_iter().map(|(name, details)| (name, details.into())).collect())
+            (clients, clients::own_records(&client, &status, details).await?)
         }
         Listed::Own(_) => return Err(ApiError::unexpected_answer().into()),
     };

@@ -191,7 +191,8 @@ fn management(setup: &Setup) -> Vec<(M, Row)> {
         M::Settings => [(M::Settings, LISTS)];
         M::Operators => [(M::Operators, LISTS)];
         M::ReadOnlyOperators => [(M::ReadOnlyOperators, LISTS)];
-        M::ClientRecords { .. } => [(M::ClientRecords { from: None, count: 9 }, LISTS)];
+        M::ClientRecords { .. } =>
+            [(M::ClientRecords { from: None, count: 9, consistency: keyraft_protocol::Consistency::Local }, LISTS)];
         M::Retired => [(M::Retired, LISTS)];
         M::OperatorRoles => [(M::OperatorRoles, LISTS)];
         M::Quotas => [(M::Quotas, LISTS)];
