@@ -258,7 +258,9 @@ fn changes_of_data_objects_are_changes_of_values() {
             at!(group, 0, |objects| objects.set_attributes(object, &attributes)).expect("is changed");
         }
         let twin = create(group, data_object("b", "twin"));
-        at!(group, 0, |objects| objects.delete_value("b", None)).expect("deletes both");
+        at!(group, 0, |objects| objects.delete_value("b", None)).expect_err("another object has the name");
+        at!(group, 0, |objects| objects.delete(object)).expect("deletes the hidden one");
+        at!(group, 0, |objects| objects.delete_value("b", None)).expect("deletes the value");
         assert_eq!(group.find(1, labelled("b")), Ok(Vec::new()));
         let restored = at!(group, 0, |objects| objects.restore(&[twin])).expect("is restored")[0];
 

@@ -124,12 +124,13 @@ impl Objects {
                 ValueAction::Put(self.next_version(state, holder, data, write.permit, generation)?)
             }
             (None, []) => ValueAction::Nothing(ValueOutcome::Absent),
-            (None, [holder]) => {
-                may_touch(&ObjectFlags::of(&self.record_of(state, holder)?), A::DESTROYABLE, write.permit)?;
-                ValueAction::Delete(vec![holder.id()], self.cx.clock.unix())
-            }
-            (None, [value, hidden, ..]) => {
-                return Err(several_holders(write.name, holders.len(), value, hidden));
+            (None, [value, others @ ..]) => {
+                may_touch(&ObjectFlags::of(&self.record_of(state, value)?), A::DESTROYABLE, write.permit)?;
+                // The log refuses a protected value, which deleting the others would not change.
+                if let Some(hidden) = others.first().filter(|_| !value.object.protected) {
+                    return Err(several_holders(write.name, holders.len(), value, hidden));
+                }
+                ValueAction::Delete(vec![value.id()], self.cx.clock.unix())
             }
         };
         let is_unconditional_put = write.data.is_some() && write.condition == ValueCondition::Always;
