@@ -55,6 +55,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["approval set", "approval reset", "approval list", "approval cancel"]),
     (Neutral("the approvers of a life send its request themselves"), &["approval approve", "approval show"]),
     (CERTIFIES, &["operator set"]),
+    (OFFICER, &["key trust", "key distrust"]),
     (Drawn, &["member leave", "token accept"]),
     (Neutral("it is an earlier name of 'option set'"), &["recovery-mode"]),
     (Neutral("it transfers the leadership as 'step-down' does"), &["drill"]),

@@ -225,6 +225,11 @@ async fn start_and_check_values_and_rules(group: &mut Group) {
     let names = Vec::from_iter(values["values"].as_array().expect("is a list").iter().map(|it| &it["name"]));
     assert_eq!(names, ["db/password", "last"]);
     for name in ["db/password", "last"] {
+        let waiting: serde_json::Value =
+            serde_json::from_str(&group.run(0, &["--json", "value", "get", name]).await.stdout)
+                .expect("is JSON");
+        run_lines(group, &format!("approval approve {} --recovery-key recovery.key", waiting["request"]))
+            .await;
         assert_eq!(
             commands::run(group, 0, &format!("value get {name}"), Exit::Done).await.trim(),
             "a password"
