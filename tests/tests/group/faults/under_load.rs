@@ -81,6 +81,12 @@ async fn cause_fault(
             let filler = disk.fill();
             tokio::time::sleep(duration).await;
             std::fs::remove_file(filler).expect("is removed");
+            // The member has stayed in sync, so only its check shows that it has noticed the space.
+            keyraft_tests::eventually(async || {
+                let output = group.run(index, &["check"]).await;
+                (output.code == 0).then_some(()).ok_or_else(|| output.text())
+            })
+            .await;
         }
     }
     group.wait_in_sync().await;
