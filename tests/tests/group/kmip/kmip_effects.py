@@ -5,8 +5,9 @@ Each line of the input names a function and its arguments, and is answered with 
 import os
 import sys
 
-import pkcs11
 from kmip_wire import Connection, T, aes, aes_key, name, secret_data, usage
+
+import pkcs11
 from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
 
 CLIENT = sys.argv[1]

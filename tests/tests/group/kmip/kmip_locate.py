@@ -4,7 +4,20 @@ import subprocess
 import sys
 import time
 
-from kmip_wire import Connection, Date, Enumeration, Long, T, aes, aes_key, custom, keyraft, name, secret_data, usage
+from kmip_wire import (
+    Connection,
+    Date,
+    Enumeration,
+    Long,
+    T,
+    aes,
+    aes_key,
+    custom,
+    keyraft,
+    name,
+    secret_data,
+    usage,
+)
 
 ACCEPTED = """UniqueIdentifier ShortUniqueIdentifier State Digest LeaseTime InitialDate LastChangeDate CompromiseDate
     CompromiseOccurrenceDate RevocationReason CertificateSubjectCN CertificateIssuerOU AlwaysSensitive NeverExtractable
@@ -12,7 +25,7 @@ ACCEPTED = """UniqueIdentifier ShortUniqueIdentifier State Digest LeaseTime Init
     RandomNumberGenerator KeyFormatType OpaqueDataType OperationPolicyName ActivationDate ProcessStartDate ProtectStopDate
     DeactivationDate OriginalCreationDate Sensitive Extractable Name UsageLimits ContactInformation Description Comment
     PKCS12FriendlyName Attribute ObjectGroup ApplicationSpecificInformation CryptographicParameters Link AlternativeName
-    NISTKeyType""".split()
+    NISTKeyType"""
 REFUSED = [T.CryptographicDomainParameters, T.ProtectionStorageMask]
 NOW, YEAR = int(time.time()), 365 * 86400
 db = Connection("db", version=(2, 1))
@@ -75,7 +88,7 @@ searched = search_by_all_attributes(db, [])
 earlier = Connection("db")
 everything, before = earlier.locate(), calls()
 assert (earlier.locate(T.OperationPolicyName("default")), calls() - before) == (everything, 1)
-missing = [text for text in ACCEPTED if T[text] not in searched | {T.OperationPolicyName}]
+missing = [text for text in ACCEPTED.split() if T[text] not in searched | {T.OperationPolicyName}]
 assert not missing, missing
 
 # Keys that KMIP has never touched, and a client to which the keys of the first one look sensitive.
