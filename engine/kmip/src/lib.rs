@@ -49,7 +49,7 @@ pub use destroyed::tombstone;
 pub use digest::{add_digest, add_token_digest};
 pub use index_entry::{IndexEntry, Term};
 pub use index_search::{IndexedObjects, search_index};
-pub use object::is_unique_name;
+pub use object::{is_default_name, is_unique_name};
 pub use operation::OPERATION_COUNT;
 pub use session::Session;
 pub use slot::{Settings, Slot};

@@ -57,7 +57,11 @@ pub(crate) fn label(name: &Item) -> Result<V> {
 
 /// True if a client with these defaults cannot give this Name to a second object of its partition.
 pub fn is_unique_name(name: &[u8], keys: Option<KeyDefaults>) -> bool {
-    /// PyKMIP sends these for every object that has no name, such as all of Barbican's.
+    keys.is_some() && !is_default_name(name)
+}
+
+/// True for the Names that PyKMIP sends for every object that has none, such as all of Barbican's.
+pub fn is_default_name(name: &[u8]) -> bool {
     const UNNAMED: [&str; 7] = [
         "",
         "Symmetric Key",
@@ -67,7 +71,7 @@ pub fn is_unique_name(name: &[u8], keys: Option<KeyDefaults>) -> bool {
         "Secret Data",
         "Opaque Object",
     ];
-    keys.is_some() && UNNAMED.iter().all(|unnamed| unnamed.as_bytes() != name)
+    UNNAMED.iter().any(|unnamed| unnamed.as_bytes() == name)
 }
 
 pub(crate) fn link(link_type: u32, to: ObjectId) -> Item {

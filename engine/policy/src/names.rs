@@ -112,8 +112,8 @@ impl Claim<'_> {
         if let Some(version) = version_of(self.record).filter(|version| name == A::ID && is_in(version)) {
             let is_permitted = match self.origin {
                 Origin::Generated => {
-                    [A::ENCRYPT, A::DECRYPT, A::EXTRACTABLE].map(|flag| self.record.flag(flag))
-                        == [true, true, false]
+                    [A::ENCRYPT, A::DECRYPT, A::PRIVATE, A::EXTRACTABLE].map(|flag| self.record.flag(flag))
+                        == [true, true, true, false]
                         && version.number.saturating_sub(newest) <= SKIPPED_NUMBERS_MAX
                         && holders
                             .iter()
@@ -212,11 +212,12 @@ mod tests {
         assert!(gains(version(1, false), copy) && gains(plain.clone(), copy));
         assert!(!gains(version(2, true), Origin::Generated) && !gains(plain.clone(), Origin::Generated));
         assert!(!gains(version(2, false), copy) && !gains(version(2, false), Origin::Elsewhere));
-        let mut only_encrypts = version(2, false);
-        only_encrypts.attributes.remove(&A::DECRYPT);
-        assert!(
-            !gains(version(u32::MAX, false), Origin::Generated) && !gains(only_encrypts, Origin::Generated)
-        );
+        assert!(!gains(version(u32::MAX, false), Origin::Generated));
+        for flag in [A::DECRYPT, A::PRIVATE] {
+            let mut lacking = version(2, false);
+            lacking.attributes.remove(&flag);
+            assert!(!gains(lacking, Origin::Generated));
+        }
         let mut shorter = version(2, false);
         shorter.algorithm = Some(KeyAlgorithm::Aes { bits: 128 });
         assert!(!gains(shorter, Origin::Generated));

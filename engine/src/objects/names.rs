@@ -92,8 +92,7 @@ impl Objects {
         let (record, partition) = (&content.record, permit.partition());
         let claim = Claim { record, origin };
         // PyKMIP gives all objects without a name the same one, by which nobody selects them.
-        let is_unnamed =
-            belongs_to_kmip(record) && !keyraft_kmip::is_unique_name(record.bytes(A::LABEL), None);
+        let is_unnamed = belongs_to_kmip(record) && keyraft_kmip::is_default_name(record.bytes(A::LABEL));
         if permit.is_operator()
             && claim.takes(A::LABEL)
             && !is_unnamed
@@ -110,8 +109,11 @@ impl Objects {
         }
         for name in [A::LABEL, A::ID].into_iter().filter(|name| is_key(record.class) && claim.takes(*name)) {
             let template = [(name, V::Bytes(record.bytes(name).into()))].into();
-            let holders = self.protected_matches(partition, &template).into_iter();
-            let holders = holders.filter_map(|object| self.holder(object, content).transpose());
+            let mut holders = self.protected_matches(partition, &template);
+            if is_unnamed && name == A::LABEL {
+                holders.retain(|id| !self.has_record(partition, *id, belongs_to_kmip));
+            }
+            let holders = holders.into_iter().filter_map(|object| self.holder(object, content).transpose());
             let holders = holders.collect::<ApiResult<Vec<_>>>()?;
             let versions = match holders.iter().any(|holder| holder.version.is_some()) {
                 true => self.matches(partition, &template),
@@ -182,11 +184,18 @@ impl Objects {
         label: &[u8],
         is_wanted: impl Fn(ObjectId, &AttributeRecord) -> bool,
     ) -> Option<ObjectId> {
-        self.matches(partition, &[(A::LABEL, V::Bytes(label.into()))].into()).into_iter().find(|id| {
-            let content = self.cx.active_content(partition, *id);
-            content
-                .is_some_and(|content| self.keyring.record(content).is_ok_and(|other| is_wanted(*id, &other)))
-        })
+        let mut namesakes = self.matches(partition, &[(A::LABEL, V::Bytes(label.into()))].into()).into_iter();
+        namesakes.find(|id| self.has_record(partition, *id, |other| is_wanted(*id, other)))
+    }
+
+    fn has_record(
+        &self,
+        partition: PartitionId,
+        id: ObjectId,
+        fits: impl Fn(&AttributeRecord) -> bool,
+    ) -> bool {
+        let content = self.cx.active_content(partition, id);
+        content.is_some_and(|content| self.keyring.record(content).is_ok_and(|record| fits(&record)))
     }
 
     /// Refuses a new value that a KMIP client would locate in place of its own object.
