@@ -93,6 +93,22 @@ impl<R: SendRequest> ObjectClient<R> {
         self.manage(ManagementChange::Partition(partition.clone(), change)).await
     }
 
+    /// Makes such a change of any number of objects, in as many requests as that takes.
+    ///
+    /// # Errors
+    /// Those of [`ObjectClient::change_partition`]. The earlier requests stay in effect.
+    pub async fn change_each(
+        &self,
+        partition: &Name,
+        change: fn(Vec<ObjectId>) -> PartitionChange,
+        objects: &[ObjectId],
+    ) -> Result<(), ApiError> {
+        for part in objects.chunks(keyraft_core::limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
+            self.change_partition(partition, change(part.to_vec())).await?;
+        }
+        Ok(())
+    }
+
     /// Protects the objects that this operator creates, from the start.
     #[must_use]
     pub fn protecting(self, protects: bool) -> Self {
@@ -221,9 +237,7 @@ impl<R: SendRequest> ObjectClient<R> {
         if !objects.is_empty()
             && let Some(own) = self.partitions().await?.into_iter().find(|row| row.id == self.partition)
         {
-            for part in objects.chunks(keyraft_core::limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
-                self.change_partition(&own.name, PartitionChange::Purge(part.to_vec())).await?;
-            }
+            self.change_each(&own.name, PartitionChange::Purge, objects).await?;
         }
         Ok(())
     }

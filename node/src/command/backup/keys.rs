@@ -12,9 +12,10 @@ use keyraft_core::domain::{
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
-use keyraft_policy::names::version_of;
+use keyraft_policy::names::is_key;
 use keyraft_protocol::{GrantedPartition, RestoreTarget};
 use keyraft_token::Token;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// The objects that the error about an ambiguous label names.
@@ -47,9 +48,7 @@ pub(crate) async fn restore_keys(
             "restore it as a group of its own, then use 'keyraft key copy'",
         ));
     }
-    let mut keys = find_keys(&mut backup, names)?;
-    // Once a protected key is back, the keys that have shared its name are refused.
-    keys.sort_by_key(|key| key.iter().any(|object| object.protected));
+    let keys = find_keys(&mut backup, names)?;
     let partitions = client.objects()?.partitions().await?;
     let (_dir, token) = temporary_token()?;
     let mut restore = KeyRestore {
@@ -96,36 +95,31 @@ struct KeyRestore<'a> {
 
 impl<'a> KeyRestore<'a> {
     async fn restore_all(&mut self, keys: &[Vec<BackupObject>], partition: Option<&Name>) -> Result<()> {
-        // A protected ring takes no version from a backup, so its versions are protected after the last one.
-        let (mut versions, mut result) = (BTreeMap::<Name, Vec<ObjectId>>::new(), Ok(()));
+        // A protected key keeps all others from its names, so those that share one are protected after the last of them.
+        let mut uses = BTreeMap::<_, usize>::new();
+        keys.iter().flat_map(|key| names_of(key)).for_each(|name| *uses.entry(name).or_default() += 1);
+        let (mut later, mut result) = (BTreeMap::<Name, Vec<ObjectId>>::new(), Ok(()));
         // One creation is a single object, or a pair with the same protection.
         for part in
             keys.iter().flat_map(|key| key.chunk_by(|a, b| a.protected == b.protected && !is_certificate(b)))
         {
             let (partition, done) = (partition.unwrap_or(&part[0].partition), self.rows.len());
-            result = match part {
-                [version] if version.protected && version_of(&version.content.record).is_some() => {
-                    let result = self
-                        .restore(&[BackupObject { protected: false, ..version.clone() }], partition)
-                        .await;
-                    // Also one that exists, because an interrupted run may have left it unprotected.
-                    let there = self.rows[done..].iter().filter(|row| row.partition == partition.to_string());
-                    versions.entry(partition.clone()).or_default().extend(there.map(|row| row.object));
-                    result
-                }
-                _ => self.restore(part, partition).await,
-            };
+            if part[0].protected && names_of(part).iter().any(|name| uses[name] > 1) {
+                let open =
+                    Vec::from_iter(part.iter().map(|it| BackupObject { protected: false, ..it.clone() }));
+                result = self.restore(&open, partition).await;
+                // Also one that exists, because an interrupted run may have left it unprotected.
+                let there = self.rows[done..].iter().filter(|row| row.partition == partition.to_string());
+                later.entry(partition.clone()).or_default().extend(there.map(|row| row.object));
+            } else {
+                result = self.restore(part, partition).await;
+            }
             if result.is_err() {
                 break;
             }
         }
-        for (partition, ids) in &versions {
-            for ids in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
-                self.client
-                    .objects()?
-                    .change_partition(partition, PartitionChange::Protect(ids.into()))
-                    .await?;
-            }
+        for (partition, ids) in &later {
+            self.client.objects()?.change_each(partition, PartitionChange::Protect, ids).await?;
         }
         result
     }
@@ -342,6 +336,13 @@ fn select_key(name: &str, found: &[BackupObject]) -> Result<Vec<BackupObject>> {
         Vec::from_iter(found.iter().filter(|object| has_id(object, name) || !is_replaced(object)).cloned());
     key.sort_by_key(is_certificate);
     check_unique(name, &key).map(|()| key)
+}
+
+/// The labels and ids that the protection of these objects covers.
+fn names_of(objects: &[BackupObject]) -> BTreeSet<(A, &[u8])> {
+    let keys = objects.iter().map(|object| &object.content.record).filter(|record| is_key(record.class));
+    let names = keys.flat_map(|record| [A::LABEL, A::ID].map(|name| (name, record.bytes(name))));
+    names.filter(|(_, value)| !value.is_empty()).collect()
 }
 
 fn is_certificate(object: &BackupObject) -> bool {

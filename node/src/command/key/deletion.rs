@@ -162,9 +162,7 @@ impl Action for KeyPurge {
                 "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
             ))?;
         }
-        for part in ids.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
-            objects.change_partition(partition, PartitionChange::Purge(part.to_vec())).await?;
-        }
+        objects.change_each(partition, PartitionChange::Purge, &ids).await?;
         Ok(CommandOutput::new(format!("purged:{list}"), json))
     }
 }

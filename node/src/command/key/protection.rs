@@ -62,9 +62,7 @@ async fn set_protection(
         true => (PartitionChange::Protect, "protected"),
         false => (PartitionChange::Unprotect, "unprotected"),
     };
-    for part in rows.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX) {
-        objects.change_partition(partition, change(ids_of(part))).await?;
-    }
+    objects.change_each(partition, change, &ids_of(&rows)).await?;
     Ok(CommandOutput::new(
         format!("{done}:{}", output::describe_objects(&rows)),
         BTreeMap::from([(done, ids_of(&rows))]),

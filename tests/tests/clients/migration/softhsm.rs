@@ -4,8 +4,8 @@ use super::shell;
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::commands::{run, run_json};
-use keyraft_tests::keys::list;
-use keyraft_tests::{Group, locked};
+use keyraft_tests::keys::{list, objects};
+use keyraft_tests::{Group, STEP_LIMIT, locked};
 use serde_json::Value;
 use std::fs;
 
@@ -25,6 +25,10 @@ async fn import(group: &Group, options: &str, exit: Exit) -> String {
     };
     let rows = Vec::from_iter(json["objects"].as_array().expect("is a list").iter().map(row));
     format!("{}\n{}", rows.join("\n"), json["warnings"])
+}
+
+async fn count_protected(group: &Group) -> usize {
+    objects(&group.members[0].socket, STEP_LIMIT).protected().await.expect("lists").len()
 }
 
 #[track_caller]
@@ -67,7 +71,10 @@ async fn what_stays_behind_is_listed_and_a_later_run_adds_it() {
     let second = import(&group, "--protect --allow-duplicate", Exit::Done).await;
     assert_counts(&second, &[("private imported", 2), ("shared secret imported", 1), ("failed creation", 1)]);
     assert_counts(&second, &[("'shared' is also in use", 1)]);
-    assert_counts(&second, &[("NOT protected", second.matches(" present").count())]);
+    assert_eq!(
+        count_protected(&group).await,
+        second.matches(" present").count() + second.matches(" imported").count()
+    );
     assert_eq!(list(&group.members[0].socket).await.len(), 7);
 }
 
@@ -106,6 +113,8 @@ async fn objects_with_equal_names_arrive_once_each_after_a_quota_has_stopped_the
         let rows = import(&group, "--partition small", exit).await;
         assert_counts(&rows, &[(" present", had), (" imported", quota - had), (" skipped", 10 - quota)]);
     }
+    assert_counts(&import(&group, "--protect", Exit::Done).await, &[(" imported", 10)]);
+    assert_eq!(count_protected(&group).await, 10);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -277,4 +286,23 @@ async fn security_officer_trusts_an_imported_certificate() {
     assert_counts(&import(&group, "--partition ca", Exit::Done).await, &[("ca certificate present", 1)]);
     run_json(&group, "key distrust ca --partition ca --so-pin-file ca-so-pin").await;
     differs().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outdated_certificate_beside_a_whole_pair_is_named_and_an_issuer_is_not() {
+    let group = Group::form(&[Embedded]).await;
+    shell(
+        &group,
+        "new_token
+         openssl req -x509 -newkey ed25519 -nodes -keyout ca.pem -subj /CN=ca -out issuer.pem
+         openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -subj /CN=a -CA issuer.pem -CAkey ca.pem -out own.pem
+         openssl req -x509 -newkey ed25519 -nodes -keyout old.pem -subj /CN=a -out outdated.pem
+         softhsm2-util --import key.pem --token \"$TOKEN\" --label key --id 01 --pin $PIN
+         for name in issuer own outdated; do
+             openssl x509 -in $name.pem -outform DER -out certificate
+             tool --write-object certificate --type cert --id 01 --label $name
+         done",
+    );
+    let text = import(&group, "", Exit::Done).await;
+    assert_counts(&text, &[(" imported \n", 5), ("but another key", 1), ("'outdated' (certificate", 1)]);
 }

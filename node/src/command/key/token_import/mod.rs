@@ -12,7 +12,7 @@ use crate::command::prelude::*;
 use crate::command::report::spinner;
 use crate::secret::{KEY_PASSWORD_VARIABLE, ask_hidden, key_file_password};
 use directory::{Directory, Files, in_file};
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyLock, PartitionChange};
 use keyraft_core::names::quoted;
 use keyraft_key_file::softhsm::{Object, TokenKey};
 use source::Source;
@@ -37,7 +37,7 @@ pub(super) async fn run(
     let key = key.map_err(|error| in_file(&directory.token_file(), error))?;
     let (files, sources) = read(&directory, &key, &mut warnings)?;
     let count = lost + sources.values().map(Vec::len).sum::<usize>();
-    let objects = client.objects()?.protecting(import.traits.protect);
+    let objects = client.objects()?;
     let progress = spinner("importing", global.json);
     let (mut results, mut rows) = (Vec::new(), Vec::new());
     let own_names = (!import.traits.allow_duplicate).then(|| names_of(sources.values().flatten()));
@@ -57,19 +57,23 @@ pub(super) async fn run(
     progress.finish_and_clear();
     libp11::warn(&objects, &rows).await;
     warnings.extend(rows.iter().flat_map(|row| row.warnings.clone()));
+    // The objects exist, so their list must be printed whatever fails now.
+    let mut protection = Ok(());
+    // Only now, because a protected key would keep out the token's other keys with its label or id.
     if import.traits.protect {
+        protection = objects.change_each(&global.partition(), PartitionChange::Protect, &ids_of(&rows)).await;
         warnings.extend(super::restrict::extractable_warnings(&rows));
     }
-    // The objects exist, so their list must be printed whatever fails now.
-    match check_partition(&objects, &rows, import.traits.protect).await {
+    match check_partition(&objects, &rows).await {
         Ok(found) => warnings.extend(found),
-        Err(failure) => {
-            warnings.push(format!("the labels, locks and protection were not checked: {failure}"))
-        }
+        Err(failure) => warnings.push(format!("the labels and locks were not checked: {failure}")),
     }
     let left = lost + results.iter().filter(|result| !result.reason.is_empty()).count();
     let present = directory.read_objects().ok().map(|files| without_members(files, &key));
-    let problem = if present != Some(without_members(files, &key)) {
+    let problem = if let Err(problem) = protection.map_err(CommandError::from) {
+        let message = format!("the objects are NOT all protected: {}", problem.message);
+        Some(CommandError { message, ..problem })
+    } else if present != Some(without_members(files, &key)) {
         let help = "stop the programs that use the token, and run the command again";
         Some(CommandError::new(Exit::TryAgain, "the token was changed during the import", help))
     } else {
@@ -139,11 +143,7 @@ fn read(directory: &Directory, key: &TokenKey, warnings: &mut Vec<String>) -> Re
 }
 
 /// Warnings about the token's objects in their new place.
-async fn check_partition(
-    objects: &Objects<'_>,
-    rows: &[ObjectRow],
-    protect: bool,
-) -> Result<Vec<String>, ApiError> {
+async fn check_partition(objects: &Objects<'_>, rows: &[ObjectRow]) -> Result<Vec<String>, ApiError> {
     let (own, mut warnings) = (BTreeSet::from_iter(ids_of(rows)), Vec::new());
     for label in BTreeSet::from_iter(rows.iter().filter_map(|row| row.bytes(A::LABEL))) {
         let (found, _) = objects.find(&[(A::LABEL, V::Bytes(label.into()))].into(), None).await?;
@@ -156,12 +156,6 @@ async fn check_partition(
         if let KeyLock::Unlocked(reason) = lock {
             warnings.push(format!("object {object} is NOT locked, because {reason}: see 'keyraft key lock'"));
         }
-    }
-    if protect {
-        let protected = BTreeSet::from_iter(objects.protected().await?);
-        warnings.extend(own.difference(&protected).map(|object| {
-            format!("object {object} already exists, and is NOT protected: 'keyraft key protect id:{object}'")
-        }));
     }
     Ok(warnings)
 }

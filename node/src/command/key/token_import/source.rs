@@ -209,11 +209,21 @@ pub(super) fn remark_on_old_keys<'a>(sources: impl Iterator<Item = &'a Source>) 
 
 /// What the owner should know about these objects.
 pub(super) fn warnings(namesakes: &[Source]) -> Vec<String> {
+    let keys = namesakes.iter().filter(|it| it.is(ObjectClass::PrivateKey) && !it.name().1.is_empty());
+    let keys = BTreeSet::from_iter(keys.filter_map(Source::public_key));
+    // The certificates of a key's chain may have its name too.
+    let names = namesakes.iter().map(|it| [A::ISSUER, A::SUBJECT].map(|name| it.original.bytes(name)));
+    let issuers = BTreeSet::from_iter(names.filter(|[by, of]| by != of && !by.is_empty()).map(|[by, _]| by));
     let mut warnings = Vec::new();
     for source in namesakes {
         let mut warn = |what: &str| warnings.push(format!("{} {what}", source.describe()));
         if source.contradicts_check_value() {
             warn("does not have its CKA_CHECK_VALUE: unless the key was derived, its file is damaged");
+        }
+        if source.public_key().is_some_and(|own| !keys.is_empty() && !keys.contains(own))
+            && !issuers.contains(source.original.bytes(A::SUBJECT))
+        {
+            warn("has the id or label of a private key, but another key: if it is outdated, delete it");
         }
         if source.original.flag(A::PRIVATE) {
             continue;
