@@ -137,6 +137,13 @@ impl Store for FileStore {
         }
     }
 
+    fn measure_checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<()> {
+        // A checkpoint that is being refused must still find its own size.
+        let _lock = self.checkpoint_lock.lock();
+        self.checkpoint_bytes.store(checkpoint::encode(checkpoint)?.len() as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
     fn purge_point(&self, bytes: u64) -> Option<LogIndex> {
         self.shared.files.entry_before_last(bytes).map(LogIndex)
     }

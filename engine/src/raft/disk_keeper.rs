@@ -75,12 +75,17 @@ impl DiskKeeper {
             self.wait_for_space(disk).await;
         }
         let lacks = self.store.disk_use().filter(|disk| growth == Growth::Adds && disk.available < needed);
-        self.is_behind.store(lacks.is_some(), Relaxed);
+        self.is_behind.fetch_or(lacks.is_some(), Relaxed);
         lacks.map_or(Ok(()), |disk| {
             let text =
                 format!("only {} bytes are left: free some space, or enlarge the disk", disk.available);
             Err(io::Error::new(io::ErrorKind::StorageFull, text))
         })
+    }
+
+    /// Entries or a whole snapshot have fitted. That the first parts of a snapshot fit says nothing.
+    pub(super) fn note_stored(&self) {
+        self.is_behind.store(false, Relaxed);
     }
 
     pub(super) fn is_behind(&self) -> bool {
@@ -194,11 +199,16 @@ impl Consensus {
         if self.is_disk_full() == Some(true) {
             self.measure_disk().await?;
         }
-        let Some(disk) = keeper.store.disk_use() else { return Ok(true) };
         let (applied, live_bytes) = self.state().read(|state| (state.applied(), state.live_bytes()));
-        keeper.live_bytes.store(live_bytes, Relaxed);
-        *has_erased &= disk.is_full();
         let saved_bytes = snapshots.read_saved(State::live_bytes);
+        let has_changed = keeper.live_bytes.swap(live_bytes, Relaxed) != live_bytes;
+        // After deletions, a checkpoint may fit where the last one would not.
+        if has_changed && live_bytes < saved_bytes && !snapshots.has_space_for_checkpoint() {
+            let (store, live) = (keeper.store.clone(), self.state().live());
+            blocking(move || store.measure_checkpoint(&live)).await?;
+        }
+        let Some(disk) = keeper.store.disk_use() else { return Ok(true) };
+        *has_erased &= disk.is_full();
         let Some(reclaim) = due_reclaim(disk, live_bytes, saved_bytes, *has_erased) else { return Ok(true) };
         self.check_not_shut_down()?;
         if self.inner.fatal.borrow().is_some() || !snapshots.has_space_for_checkpoint() {
@@ -208,7 +218,11 @@ impl Consensus {
         let has_new_entries = snapshots.saved_index() < applied;
         let result = match reclaim {
             Reclaim::Everything => self.erase_up_to(applied).await.inspect(|done| *has_erased = *done),
-            Reclaim::Checkpoint { keep } => self.checkpoint_and_purge(applied, keep).await.map(|()| true),
+            Reclaim::Checkpoint { keep } => {
+                // A member that refuses an entry for lack of space gets past it only with a snapshot.
+                let keep = if keeper.full_members.lock().is_empty() { keep } else { 0 };
+                self.checkpoint_and_purge(applied, keep).await.map(|()| true)
+            }
         };
         self.measure_disk().await?;
         Ok(result? && has_new_entries)

@@ -211,7 +211,7 @@ impl RpcServer {
         {
             // Entries are stored twice: in the log, and as envelopes.
             self.check_space(growth, DISK_EXHAUSTED_BYTES + 2 * body.len() as u64).await?;
-            self.disk_full_logged.store(false, Ordering::Relaxed);
+            self.note_stored();
         }
         if !self.history.may_apply(&append.vote) {
             append.committed = None;
@@ -396,7 +396,7 @@ impl RpcServer {
         let snapshot = Snapshot::new(checkpoint, self.snapshot_store.clone()).with_metadata();
         let response =
             self.raft.install_full_snapshot(vote, snapshot).await.map_err(ConsensusError::stopped)?;
-        self.disk_full_logged.store(false, Ordering::Relaxed);
+        self.note_stored();
         Ok(SnapshotChunkResponse::Ended(response.vote))
     }
 
@@ -413,6 +413,11 @@ impl RpcServer {
 
     async fn check_space(&self, growth: Growth, needed: u64) -> io::Result<()> {
         self.disk.admit_from_leader(growth, needed).await.inspect_err(|error| _ = self.log_disk_full(error))
+    }
+
+    fn note_stored(&self) {
+        self.disk.note_stored();
+        self.disk_full_logged.store(false, Ordering::Relaxed);
     }
 
     /// Reports that the disk has no space for the group's state. Only once, because the leader keeps sending

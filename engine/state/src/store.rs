@@ -137,6 +137,14 @@ pub trait Store: Send + Sync + 'static {
     /// Updates what [`Store::disk_use`] knows about the free space, and refills the reserve.
     fn measure_disk(&self) {}
 
+    /// Makes [`Store::disk_use`] reckon with the size of this checkpoint, without writing it.
+    ///
+    /// # Errors
+    /// It cannot be encoded.
+    fn measure_checkpoint(&self, _checkpoint: &Checkpoint) -> io::Result<()> {
+        Ok(())
+    }
+
     /// The last entry that has to be purged so that the log takes at most `bytes`. None if it is that short.
     fn purge_point(&self, _bytes: u64) -> Option<LogIndex> {
         None
