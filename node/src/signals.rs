@@ -27,6 +27,15 @@ pub(crate) fn receive(kind: SignalKind) -> io::Result<Signal> {
     Ok(received)
 }
 
+/// Returns when the terminal is closed, except under `nohup`. It must begin before the first temporary path exists.
+pub(crate) async fn hangup() -> &'static str {
+    match ends_process(&SIGHUP).then(|| receive(SignalKind::hangup())) {
+        Some(Ok(mut signal)) => signal.recv().await,
+        _ => std::future::pending().await,
+    };
+    "SIGHUP"
+}
+
 /// Takes effect with the first temporary path, so a command without any has no handler and no further thread.
 pub(crate) fn clean_up_at_signals() {
     temporary::list_paths(|| {

@@ -5,6 +5,7 @@
 //! other files follow, after a crash at the next start.
 
 use crate::error::MigrateError;
+use keyraft_core::temporary::TemporaryPath;
 use keyraft_engine::member::old_data_dir::{self, STAGING_DIR};
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -17,15 +18,17 @@ const PARTS: [&str; 6] = ["log", "envelopes", "store", "marks", "snapshots", "di
 /// A locked data directory with a subdirectory for the new files, which is removed when this is dropped.
 pub(crate) struct Staging {
     dir: PathBuf,
+    /// Lets a signal remove it too.
+    incomplete: Option<TemporaryPath>,
     _lock: File,
 }
 
 impl Staging {
     pub fn begin(dir: &Path) -> Result<Self, MigrateError> {
-        let staging = Self { _lock: lock(dir)?, dir: dir.to_owned() };
+        let mut staging = Self { _lock: lock(dir)?, dir: dir.to_owned(), incomplete: None };
         let path = staging.path();
         staging.discard().map_err(MigrateError::io(&path))?;
-        fs::DirBuilder::new().mode(0o700).create(&path).map_err(MigrateError::io(&path))?;
+        staging.incomplete = Some(TemporaryPath::directory(path.clone()).map_err(MigrateError::io(&path))?);
         Ok(staging)
     }
 
@@ -40,11 +43,11 @@ impl Staging {
         Ok(to)
     }
 
-    pub fn commit(self) -> Result<(), MigrateError> {
-        let complete = self.dir.join(STAGING_DIR);
+    pub fn commit(mut self) -> Result<(), MigrateError> {
+        let (incomplete, complete) = (self.incomplete.take(), self.dir.join(STAGING_DIR));
         let commit = || {
             sync(&self.path())?;
-            fs::rename(self.path(), &complete)?;
+            incomplete.map_or(Ok(()), |it| it.keep(|path| fs::rename(path, &complete)))?;
             sync(&self.dir)?;
             fs::rename(complete.join("identity"), self.dir.join("identity"))
         };

@@ -17,6 +17,7 @@ pub use group::{free_ports, softhsm_conf};
 
 use crate::command::prelude::*;
 use crate::process;
+use futures::FutureExt;
 use group::Group;
 use report::{DemoReport, Stream};
 use token::TokenKind;
@@ -40,11 +41,11 @@ impl Action for Demo {
 /// Creates a lasting group, or starts it again. After an error or Ctrl-C, the processes that this command has started
 /// are ended, and the directory is deleted only if the group is new.
 async fn start(options: &Demo, dir: &Path) -> Result<CommandOutput> {
-    let existing = record::existing(dir, options)?;
+    let (signal, existing) = (receive_signals(), record::existing(dir, options)?);
     let is_new = existing.is_none();
     let mut group =
         existing.map_or_else(|| Group::prepare(options, &TokenKind::find(&options.settings.token)?), Ok)?;
-    let result = until_signal(async {
+    let result = until_signal(signal, async {
         if is_new {
             steps::create_group(options, &mut group, &mut DemoReport::new(None)).await?;
         }
@@ -57,10 +58,12 @@ async fn start(options: &Demo, dir: &Path) -> Result<CommandOutput> {
 /// Runs the demonstration. After an error or Ctrl-C, all processes are ended and the directory is deleted, unless the
 /// user wants to keep it.
 async fn demonstrate(options: &Demo, json: bool) -> Result<()> {
-    let kind = TokenKind::find(&options.settings.token)?;
+    let (signal, kind) = (receive_signals(), TokenKind::find(&options.settings.token)?);
     let mut group = Group::prepare(options, &kind)?;
     let mut report = DemoReport::new(Some(if json { Stream::Error } else { Stream::Output }));
-    if let Err(problem) = until_signal(steps::run_steps(options, &kind, &mut group, &mut report)).await {
+    if let Err(problem) =
+        until_signal(signal, steps::run_steps(options, &kind, &mut group, &mut report)).await
+    {
         print_logs(&group, &problem);
         if options.keep {
             eprintln!("The directory is kept: {}", group.dir().display());
@@ -77,13 +80,28 @@ async fn demonstrate(options: &Demo, json: bool) -> Result<()> {
     Ok(())
 }
 
-async fn until_signal(work: impl Future<Output = Result<()>>) -> Result<()> {
-    tokio::select! {
-        result = work => result,
-        signal = process::stop_signal() => {
-            Err(CommandError::new(Exit::Interrupted, format!("{signal}: stopping the demo and all its \
-                members"), ""))
+async fn until_signal(
+    signal: impl Future<Output = &str>,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let signal = tokio::select! {
+        result = work => return result,
+        signal = signal => signal,
+    };
+    Err(CommandError::new(Exit::Interrupted, format!("{signal}: stopping the demo and all its members"), ""))
+}
+
+/// Receives the signals that end the demo from this call on, so it precedes the first file.
+fn receive_signals() -> impl Future<Output = &'static str> {
+    let mut signal = Box::pin(async {
+        tokio::select! {
+            signal = process::stop_signal() => signal,
+            signal = crate::signals::hangup() => signal,
         }
+    });
+    match signal.as_mut().now_or_never() {
+        Some(signal) => std::future::ready(signal).left_future(),
+        None => signal.right_future(),
     }
 }
 

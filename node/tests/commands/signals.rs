@@ -50,3 +50,15 @@ fn temporary_token_is_deleted_before_a_signal_ends_the_command() {
     assert_eq!(child.wait().expect("ends").signal(), Some(Signal::USR2.as_raw()));
     assert_eq!(count_left(&member), 0);
 }
+
+#[test]
+fn demo_empties_the_directory_that_it_was_given_when_its_terminal_is_closed() {
+    let member = Member::new();
+    let mut demo = after(&member, "true", "demo --dir left");
+    let mut child = demo.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("starts");
+    let mut output = BufReader::new(child.stdout.take().expect("has an output")).lines();
+    assert!(output.any(|_| count_left(&member) > 3));
+    kill_process(Pid::from_child(&child), Signal::HUP).expect("can be signalled");
+    assert_eq!(child.wait().expect("ends").code(), Some(keyraft_node::exit::Exit::Interrupted.code().into()));
+    assert_eq!(count_left(&member), 0);
+}

@@ -6,7 +6,7 @@ use aws_lc_rs::signature::{
 };
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::module;
-use keyraft_tests::group::{free_port, write_private};
+use keyraft_tests::group::{free_port, program, write_private};
 use keyraft_tests::logs::wait_audit_confirmed;
 use keyraft_tests::test_application::{self, TestApplication};
 use keyraft_tests::{Group, copy_folder, eventually};
@@ -157,6 +157,17 @@ async fn directory_and_backup_of_fdd1f670_keep_their_keys_partition_and_clients(
     group.wait_count_in_sync(1).await;
     check_keys(&group, 0).await;
     check_recorded_partition(&group).await;
+}
+
+#[test]
+fn migration_that_a_signal_ends_leaves_no_copy_of_the_old_store() {
+    let group = unpack(UNMIGRATED);
+    let mut shell = Command::new("sh");
+    // The first write beyond that size raises SIGXFSZ.
+    shell.args(["-c", "ulimit -c 0; ulimit -f 1; exec \"$0\" --config keyraft.toml migrate"]);
+    let output = shell.arg(program()).current_dir(&group.members[0].dir).output().expect("runs");
+    assert!(!output.status.success(), "{output:?}");
+    assert!(!group.members[0].data().join("migration.new").exists(), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
