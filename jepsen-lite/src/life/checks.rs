@@ -99,8 +99,10 @@ impl Life<'_> {
         let in_sync =
             Vec::from_iter(statuses.iter().filter(|(_, status)| is_in_sync(status)).map(|(at, _)| *at));
         self.check_erasure()?;
+        let machine_clients = self.machine_clients();
         self.confirmed.clear();
         self.read_members(&in_sync, self.patience(1));
+        self.check_machine_clients(&machine_clients)?;
         for (machine, status) in statuses.iter().filter(|(_, status)| says_ok(status)) {
             self.check_verdict(*machine, status)?;
         }

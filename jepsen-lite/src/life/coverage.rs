@@ -45,7 +45,17 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Drawn, &["client add", "client remove", "client grant", "client revoke", "pin set", "smk rotate"]),
     (Drawn, &["lock", "ceremony request", "ceremony answer", "ceremony apply", "ceremony cancel"]),
     (Drawn, &["backup create", "backup list", "backup restore", "force-quorum", "force-restore"]),
-    (Drawn, &["client resume", "operator suspend", "operator resume", "key restrict"]),
+    (
+        Drawn,
+        &[
+            "client resume",
+            "client set",
+            "client show",
+            "operator suspend",
+            "operator resume",
+            "key restrict",
+        ],
+    ),
     (Drawn, &["recovery-key add", "recovery-key replace", "recovery-key remove"]),
     (Drawn, &["check", "member can-stop", "value get", "value put", "value delete", "apply", "export"]),
     (
@@ -63,7 +73,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Neutral("it changes how one token's PIN is stored"), &["token seal-pin"]),
     (Neutral("it changes the options and host configurations of another group"), &["settings push"]),
     (READS, &["coverage", "explain", "dashboard", "key list", "key show", "smk show", "ceremony show"]),
-    (READS, &["client list", "client show", "client config", "client authority", "client quota list"]),
+    (READS, &["client list", "client config", "client authority", "client quota list"]),
     (READS, &["partition list", "partition show", "backup verify", "member list", "kmip-ca show"]),
     (READS, &["option list", "option get", "operator list", "host-config show", "host-config list"]),
     (READS, &["address list", "domain list", "audit verify", "audit export", "audit find", "audit show"]),
@@ -82,7 +92,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (ROUTES, &["host-config create", "host-config set", "host-config delete", "host-config add-cluster"]),
     (ROUTES, &["host-config add-server", "host-config move-cluster", "host-config remove-server"]),
     (ROUTES, &["host-config remove-cluster", "host-config clear-clusters", "host-config clear-servers"]),
-    (CERTIFIES, &["client renew", "client set", "operator add", "operator remove", "operator refresh"]),
+    (CERTIFIES, &["client renew", "operator add", "operator remove", "operator refresh"]),
     (CERTIFIES, &["kmip-ca create", "kmip-ca activate", "operator enroll"]),
     (Neutral("the model has no keys that were registered by KMIP"), &["key release"]),
     (LIMITS, &["client quota set", "client quota reset"]),
@@ -271,9 +281,8 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
             CERTIFIES
         }
         C::SetOperatorScope(..) => CERTIFIES,
-        C::SetMachine(..) => Missing("the application of a life is on no member's machine"),
         C::SetApprovalRule(..) | C::DeclareMachine(..) | C::ResumeClients(_) => Drawn,
-        C::SuspendOperator(_) | C::ResumeOperator(_) => Drawn,
+        C::SuspendOperator(_) | C::ResumeOperator(_) | C::SetMachine(..) => Drawn,
         C::SetQuotas { .. } | C::ResetQuotas(_) => LIMITS,
     }
 }

@@ -5,6 +5,7 @@ use super::model::Outcome;
 use super::run::{Check, Checked, Life};
 use super::state::{Change, Client, DEFAULT, Key, Permissions, Place, State};
 use keyraft_node::exit::Exit;
+use std::collections::BTreeMap;
 
 /// A file whose key is refused still creates its partition, which the model does not expect.
 fn refusal_flag(state: &State, partition: &str) -> &'static str {
@@ -67,7 +68,15 @@ impl Life<'_> {
             ]);
         }
         changes.retain(|change| state.after(change).is_some_and(|next| next != state));
-        self.apply_file(at, "[partitions.default]", "--prune", &changes)
+        let kept = self.confirmed.get(&at).filter(|_| self.is_ok).map(|view| view.machine_clients.clone());
+        self.apply_file(at, "[partitions.default]", "--prune", &changes)?;
+        for name in kept.into_iter().flat_map(BTreeMap::into_keys) {
+            if self.command(at, &format!("client show {name}")).is_err_and(|it| it.exit == Exit::NotFound) {
+                return Check::Effects
+                    .fails(format!("'apply --prune' has removed {name}, a machine's client"));
+            }
+        }
+        Ok(())
     }
 
     pub fn export(&mut self, at: usize) -> Checked {

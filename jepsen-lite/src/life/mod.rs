@@ -10,6 +10,7 @@ pub mod coverage; // which commands and requests are drawn
 mod declared; // `apply` and `export`
 mod generator; // draws the next step
 mod guards; // ways around the guards of a key
+mod machine_clients; // clients that end with a member
 mod machines; // kills, rollbacks, joins, removals and upgrades
 mod macs; // a MAC in parts, with real members only
 mod model; // the states that the group may be in (pure)

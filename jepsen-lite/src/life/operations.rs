@@ -214,6 +214,8 @@ operations! {
         2 "export" [Running] |life, s| life.export(s.machine(0));
         6 "recovery-key" [Running, OneOf(&["add", "replace", "remove"]), Serial]
             |life, s| life.change_recovery_keys(s.machine(0), s.word(1), s.number(2));
+        2 "machine-client" [Running, Member, Serial]
+            |life, s| life.add_machine_client(s.machine(0), s.machine(1), s.number(2));
         1 "leave" [Member, Running] |life, s| life.leave(s.machine(0), s.machine(1));
         2 "replace-by-peers" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Disk);
     }

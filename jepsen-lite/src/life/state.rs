@@ -136,6 +136,8 @@ pub enum Change {
     AddApplication,
     RemoveApplication,
     ResumeApplication,
+    /// A change of a client that the model does not know.
+    OtherClient,
     /// Suspends the third approver, or resumes it.
     SuspendApprover(bool),
     SetRole(String, Client, Option<ClientRole>),
@@ -331,6 +333,7 @@ impl State {
                 require(self.has_application)?;
                 self.is_application_suspended = false;
             }
+            Change::OtherClient => {}
             Change::SuspendApprover(is_suspended) => self.is_approver_suspended = *is_suspended,
             Change::RemoveApplication => {
                 require(std::mem::take(&mut self.has_application))?;

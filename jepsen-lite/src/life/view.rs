@@ -1,6 +1,7 @@
 //! Reads the state of one member: its keys by using them, its values, and the user's roles by trying them.
 
 use super::approvals::Approvers;
+use super::machine_clients::MachineClients;
 use super::ring;
 use super::state::{Client, Key, Partition, Permissions, Place, State};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
@@ -9,7 +10,7 @@ use futures::future::try_join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Feature, Mechanism, ObjectClass,
-    ObjectId, PartitionId, RequestId, Resource, Revision, RuleScope, UseKind,
+    ObjectId, PartitionId, Principal, RequestId, Resource, Revision, RuleScope, UseKind,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
@@ -77,6 +78,7 @@ pub struct View {
     /// The value of each handle.
     pub handles: BTreeMap<ObjectId, u32>,
     pub revisions: BTreeMap<Place, Revision>,
+    pub machine_clients: MachineClients,
 }
 
 /// What a member holds in one partition.
@@ -104,13 +106,25 @@ pub async fn encrypt(objects: &ObjectClient<Requests<'_>>, key: ObjectId) -> Res
     Ok(objects.use_key(key, UseKind::Encrypt, mechanism, data).await?.0.0.to_vec())
 }
 
+/// True for [`Client::Application`]. The other clients with certificates belong to machines.
+fn is_application(who: &Principal) -> bool {
+    who.application_name().is_some_and(|name| name.to_string() == "web")
+}
+
 /// Reads a member's state once it has applied every acknowledged change.
 pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiError> {
     let status = member.request(typed::status_at_read_index()).await?;
     let (rows, clients) =
         futures::try_join!(member.request(typed::partitions()), member.request(typed::clients()))?;
-    let mut state = State { has_application: !clients.is_empty(), ..State::default() };
-    state.is_application_suspended = !status.suspended_clients.is_empty();
+    let has_application = clients.iter().any(|row| is_application(&Principal::of_application(&row.name)));
+    let mut state = State { has_application, ..State::default() };
+    state.is_application_suspended = status.suspended_clients.iter().any(is_application);
+    let mut machine_clients = MachineClients::new();
+    if clients.len() > usize::from(has_application) {
+        let records =
+            member.request(typed::client_records(None, u16::MAX, Consistency::Linearizable)).await?;
+        machine_clients.extend(records.into_iter().filter_map(|(name, it)| Some((name, it.origin.machine?))));
+    }
     state.is_approver_suspended = !status.suspended_operators.is_empty();
     if values.approvers.exist() && status.supports(Feature::Approvals) {
         let scopes = member.request(typed::approval_rules()).await?.active.into_keys();
@@ -141,7 +155,7 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
     state.keys.sort();
     state.deleted.sort();
     state.deleted_contents.sort();
-    Ok(View { status, state, handles, revisions })
+    Ok(View { status, state, handles, revisions, machine_clients })
 }
 
 async fn read_partition(
@@ -192,7 +206,7 @@ async fn read_partition(
         protected: false,
         permits: Permissions::default(),
     });
-    let granted = row.grants.iter().filter(|(who, _)| who.application_name().is_some());
+    let granted = row.grants.iter().filter(|(who, _)| is_application(who));
     let roles =
         granted.map(|(_, role)| (Client::Application, *role)).chain(role.map(|role| (Client::User, role)));
     let partition = Partition {

@@ -59,6 +59,7 @@ fn scripts_pass_and_have_every_operation() {
         "files without a difference",
         "keys not generated",
         "labels that have left refused",
+        "clients of machines ended",
         "calls of the client",
         "calls of the removed client refused",
         "values written",
