@@ -192,14 +192,8 @@ async fn follower_without_space_falls_behind_and_catches_up_after_deletions() {
     group.create_group().await;
     make_primary(&group, 0).await;
     let key = create_at(&group.members[0].socket, "kept", P256).await.expect("there is space");
-    // So the entry that it refuses is among those that a checkpoint usually keeps.
-    let per_checkpoint = limits::CHECKPOINT_LOG_BYTES as usize / limits::VALUE_MAX_BYTES;
-    let early = per_checkpoint * 2 / 3;
-    for _ in 0..early {
-        put(&group, "0").await.expect("is written");
-    }
+    disk.fill();
     for number in 0..160 {
-        disk.fill();
         put(&group, &number.to_string()).await.expect("the others continue");
     }
     let log = || group.members[2].log();
@@ -212,7 +206,7 @@ async fn follower_without_space_falls_behind_and_catches_up_after_deletions() {
     for number in 1..160 {
         client.delete_value(&number.to_string(), None).await.expect("is deleted");
     }
-    for _ in early + 160..per_checkpoint {
+    for _ in 160..limits::CHECKPOINT_LOG_BYTES as usize / limits::VALUE_MAX_BYTES {
         put(&group, "0").await.expect("is written");
     }
     group.wait_applied().await;
