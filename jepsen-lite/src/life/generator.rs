@@ -135,10 +135,12 @@ impl Generator {
         Some(line?.parse().expect("drawn arguments are valid"))
     }
 
-    /// Lets every watch catch up at the end, because a second step about the same watch is rarely drawn.
-    pub fn last_watches(life: &Life<'_>) -> Vec<Step> {
+    /// Lets every watch catch up with a last put, because a change between two steps about one watch is rarely drawn.
+    pub fn last_watches(&self, life: &Life<'_>) -> Vec<Step> {
         let Some(at) = life.confirmed.keys().next() else { return Vec::new() };
-        let lines = life.watches.keys().map(|partition| format!("watch m{at} {partition}"));
+        let lines = life.watches.keys().zip(self.serial + 1..).flat_map(|(partition, serial)| {
+            [format!("put m{at} {partition} y {serial} always"), format!("watch m{at} {partition}")]
+        });
         lines.map(|line| line.parse().expect("is a step")).collect()
     }
 

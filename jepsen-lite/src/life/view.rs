@@ -108,7 +108,7 @@ pub async fn encrypt(objects: &ObjectClient<Requests<'_>>, key: ObjectId) -> Res
 
 /// True for [`Client::Application`]. The other clients with certificates belong to machines.
 fn is_application(who: &Principal) -> bool {
-    who.application_name().is_some_and(|name| name.to_string() == "web")
+    who.application_name() == Some("web")
 }
 
 /// Reads a member's state once it has applied every acknowledged change.
