@@ -155,19 +155,30 @@ async fn used_objects(group: &Group, client: &str) -> Value {
     run_json(group, "client quota list").await["quotas"][client]["used"]["objects"].clone()
 }
 
-/// Opens connections until the member refuses one.
-fn open_all(connect: impl Fn() -> Result<Connection, CallError>, expected: usize) -> Vec<Connection> {
+/// Opens connections until the member refuses one, and returns them with true. On a slow machine, an earlier one counts as
+/// idle by then and gives way: then the result is false.
+fn open_all(
+    client: &Client,
+    connect: impl Fn() -> Result<Connection, CallError>,
+    expected: usize,
+) -> (Vec<Connection>, bool) {
     let (mut open, end) = (Vec::new(), Clock.now() + STEP_LIMIT);
     loop {
         match connect() {
             Ok(connection) => open.push(connection),
             // Before that, the member may still count a connection that was closed.
             Err(CallError::Failed(ApiError { kind: FailureKind::Busy, .. })) if open.len() == expected => {
-                return open;
+                return (open, true);
             }
             Err(error) => assert!(Clock.now() < end, "{error} after {} connections", open.len()),
         }
-        assert!(open.len() <= expected, "more than {expected} connections are accepted");
+        if open.len() > expected {
+            open.retain_mut(|connection| {
+                connection.call(&client.request(SlotRequest::Info), STEP_LIMIT).is_ok()
+            });
+            assert_eq!(open.len(), expected, "exactly so many connections are served");
+            return (open, false);
+        }
     }
 }
 
@@ -222,11 +233,13 @@ async fn client_that_takes_all_its_connections_and_calls_locks_nobody_out() {
     let group = Group::form(&[Embedded]).await;
     let (web, other) = (Client::add(&group, "web").await, Client::add(&group, "other").await);
     run_json(&group, "client quota set web --connections 3 --calls 5").await;
-    let mut remote = open_all(|| web.connect(), 3);
+    let mut tries = (0..10).map(|_| open_all(&web, || web.connect(), 3));
+    let (mut remote, _) = tries.find(|(_, is_refused)| *is_refused).expect("a fourth one is refused");
     wait_logged(&group.members, &[Event::ConnectionRefused.code(), "3 connections of client 'web'"]).await;
     // These applications run as the same user as the operator.
     let socket = group.members[0].dir.join("sock");
-    let mut local = open_all(|| Connection::open(&socket, STEP_LIMIT), CONNECTIONS_EACH_APPLICATION_MAX);
+    let (mut local, _) =
+        open_all(&web, || Connection::open(&socket, STEP_LIMIT), CONNECTIONS_EACH_APPLICATION_MAX);
     let user = format!("uid:{}", rustix::process::geteuid().as_raw());
     run_json(&group, &format!("client quota set {user} --calls 5")).await;
     run_json(&group, "key create ec:p256 --label by-operator").await;
