@@ -36,6 +36,6 @@ pub use caller::Caller;
 pub use guard::Guard;
 pub use key_values::ValueRequest;
 pub use object_flags::ObjectFlags;
-pub use partition_rules::partition_failure_kind;
+pub use partition_rules::{named_objects, partition_failure_kind};
 pub use permit::{Action, Facts, Permit, Refusal, authorize, login_role, logs_in_by_certificate};
 pub use senders::{Admitted, admit, ends_own_access, may_send, suspended_operator_error, suspension_error};

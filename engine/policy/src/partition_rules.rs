@@ -13,8 +13,8 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal, Revision};
 use keyraft_protocol::{
-    ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotRequest, ValueAnswer, ValueCall,
-    unextractable,
+    ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest, ValueAnswer,
+    ValueCall, unextractable,
 };
 use keyraft_state::{PartitionRejection, Rejection, State};
 
@@ -40,6 +40,11 @@ pub(crate) struct PartitionAccess {
     has_foreign_session_object: bool,
     /// The revision after which it asks for changes.
     watches_after: Option<Revision>,
+}
+
+/// The token objects that a call names.
+pub fn named_objects(call: &SlotCall) -> impl Iterator<Item = ObjectId> + use<> {
+    PartitionAccess::new(call.partition(), &call.request).objects.into_iter().flatten()
 }
 
 impl PartitionAccess {

@@ -20,7 +20,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{KeyUsage, may_see, may_touch};
 use keyraft_policy::names::Origin;
-use keyraft_policy::{Caller, Permit};
+use keyraft_policy::{Caller, Permit, named_objects};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, Persistence, SlotAnswer,
     SlotCall, SlotName, SlotRequest,
@@ -93,6 +93,11 @@ impl OwnSlot {
                 return Err(not_on_own_slot("C_InitToken deletes every key of a partition: call it"));
             }
             _ => self.serving.check_may_use_keys()?,
+        }
+        // A follower learns that a creation is complete later than its creator does.
+        let is_unknown = |id| !is_direct(id) && self.cx.active_content(PartitionId::DEFAULT, id).is_none();
+        if named_objects(call).any(is_unknown) {
+            self.quorum.catch_up(limits::FIND_WAIT).await;
         }
         let caller = Caller::of_call(call);
         let permit = &self.objects.permit(&caller, call, false)?;
@@ -203,7 +208,7 @@ impl OwnSlot {
     ) -> SlotResult {
         // Waits for what the group acknowledged before, if the group can be reached. This member answers in
         // any case.
-        let _ = tokio::time::timeout(limits::FIND_WAIT, self.quorum.wait_read_index()).await;
+        self.quorum.catch_up(limits::FIND_WAIT).await;
         let private = permit.sees_private();
         let mut objects = Vec::new();
         if !after.is_some_and(is_direct) {

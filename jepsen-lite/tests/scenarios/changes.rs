@@ -5,9 +5,10 @@ use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_client::objects::{create_request, created_rows};
 use keyraft_core::domain::{AttributeType, AttributeValue, ObjectId};
 use keyraft_core::limits::ATTEMPT;
+use keyraft_jepsen_lite::sim::parts::PIN;
 use keyraft_protocol::{
     Answer, Batch, BatchPart, ClientRequest, CompareAndSet, Condition, CoverageState, CreateMethod,
-    FailureKind, ObjectRow, Persistence, SlotAnswer, SlotRequest,
+    FailureKind, ObjectRow, Persistence, Role, SlotAnswer, SlotCall, SlotName, SlotRequest,
 };
 
 fn creation(sequence: u64, label: &str) -> ClientRequest {
@@ -192,5 +193,27 @@ fn attribute_is_compared_and_set_atomically() {
         repeat_at(group, 1);
         let error = group.call(0, request(13, b"0", b"1")).expect_err("was deleted");
         assert_eq!(error.kind, FailureKind::Pkcs11 { code: CKR_OBJECT_HANDLE_INVALID });
+    });
+}
+
+#[test]
+fn members_own_slot_has_a_key_once_its_creation_is_answered() {
+    scenario(3, |group| {
+        let ticket = group.run(group.socket(1).login(Role::User, PIN, 1)).expect("logs in");
+        let own_call = move |request| {
+            let call = SlotCall { slot: SlotName::Member, ..first_attempt(Some(&ticket), request) };
+            ClientRequest::Slot(Box::new(call))
+        };
+        let requests = [SlotRequest::Read, |object| SlotRequest::Destroy { change: change_id(2), object }];
+        for request in requests {
+            let (primary, follower, own_call) = (group.socket(0), group.socket(1), own_call.clone());
+            let answer = group.run(async move {
+                let key = primary.create("new".into()).await.expect("is created");
+                follower.call(own_call(request(key))).await
+            });
+            answer.expect("has the key");
+        }
+        let unknown = group.call(1, own_call(SlotRequest::Read(ObjectId(1000)))).expect_err("does not exist");
+        assert_eq!(unknown.kind, FailureKind::Pkcs11 { code: CKR_OBJECT_HANDLE_INVALID });
     });
 }
