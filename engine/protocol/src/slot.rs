@@ -445,7 +445,8 @@ pub struct SlotReply {
     pub index: LogIndex,
     /// The answer.
     pub answer: SlotAnswer,
-    /// True if a search was answered without contact to a primary, so that new objects may be missing.
+    /// True if a search was answered without contact to a primary, so that new objects may be missing. Also true
+    /// for attributes from a state that is older than [`SlotCall::seen`].
     pub may_be_stale: bool,
     /// Set for applications and operators with a certificate, by the member that they are connected to.
     pub topology: Option<TopologyHint>,

@@ -182,6 +182,8 @@ impl Objects {
 
     async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> ApiResult<Answer> {
         self.wait_for_seen_index(call).await?;
+        // Before the read, because a member that has just returned may catch up during it.
+        let is_behind = self.cx.state.read(|state| state.applied() < call.seen);
         let caller = Caller::of_call(call);
         let permit =
             &self.permit(&caller, call, false).map_err(|failure| self.explain_missing_key(call, failure))?;
@@ -191,7 +193,11 @@ impl Objects {
                 found.map(|(answer, is_confirmed)| (answer, !is_confirmed))
             }
             SlotRequest::Partitions => Box::pin(self.slot_partitions(permit)).await,
-            _ => self.slot_answer(call, permit, until).await.map(|answer| (answer, false)),
+            request => {
+                use SlotRequest::{Read, ReadAhead, ReadValue};
+                let is_stale = is_behind && matches!(request, Read(_) | ReadAhead { .. } | ReadValue(_));
+                self.slot_answer(call, permit, until).await.map(|answer| (answer, is_stale))
+            }
         };
         let (answer, may_be_stale) = answer.map_err(|failure| self.explain_missing_key(call, failure))?;
         self.operation_log.record_caller(call);

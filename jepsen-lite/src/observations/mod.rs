@@ -13,7 +13,7 @@ use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
     AttributeType, Attributes, LogIndex, Mechanism, MemberId, ObjectClass, ObjectId, UseKind,
 };
-use keyraft_protocol::{ApiError, FailureKind, GroupStatus, ObjectRow, SecretBytes};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ObjectRow, SecretBytes};
 use std::fmt::Write as _;
 
 /// The input for comparing keys.
@@ -97,10 +97,24 @@ pub async fn list_keys<R: SendRequest>(objects: &ObjectClient<R>) -> Result<Vec<
     Ok(rows.into_iter().filter(|row| row.class != ObjectClass::Data).collect())
 }
 
-/// Reads the number of a register. The search confirms the read index, and the client accepts no older
-/// attributes after it. A read that failed had no effect.
+/// Refuses the answers that an isolated member has marked as stale.
+struct Current<R>(R);
+
+impl<R: SendRequest> SendRequest for Current<R> {
+    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
+        match self.0.send(request).await? {
+            Answer::Operator { reply, .. } if reply.may_be_stale => {
+                Err(ApiError::new(FailureKind::NoQuorum, "only a member that is behind has answered"))
+            }
+            answer => Ok(answer),
+        }
+    }
+}
+
+/// Reads the number of a register. The search confirms the read index, and older attributes after it are marked as
+/// stale. A read that failed had no effect.
 pub async fn read_register<R: SendRequest>(requests: R, key: i64) -> Outcome {
-    let objects = ObjectClient::new(requests, 0);
+    let objects = ObjectClient::new(Current(requests), 0);
     let object = ObjectId(u64::try_from(key).unwrap_or(0));
     let row = async {
         let after = Some(ObjectId(object.0.saturating_sub(1)));

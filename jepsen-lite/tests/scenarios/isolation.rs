@@ -2,10 +2,11 @@
 //! continue.
 
 use crate::harness::*;
-use keyraft_client::objects::create_request;
+use keyraft_client::objects::{ObjectClient, create_request};
 use keyraft_core::domain::{AttributeType, AttributeValue, GroupOption, IsolatedService, LogIndex};
 use keyraft_core::limits::*;
-use keyraft_protocol::{ClientRequest, FailureKind, SlotCall, SlotRequest};
+use keyraft_jepsen_lite::sim::parts::{ClientConfig, PIN};
+use keyraft_protocol::{ClientRequest, FailureKind, KeyRef, SlotCall, SlotRequest};
 use std::time::Duration;
 
 const FENCE: GroupOption = GroupOption::IsolatedService(IsolatedService::Fence);
@@ -173,6 +174,32 @@ fn survivor_serves_clients_that_saw_later_changes() {
                 .wait_until(|group| group.slot(survivor, call(SlotRequest::Random { bytes: 8 })).is_ok());
             assert_within(time, ..=MEMBER_DEAD + SEEN_WAIT + 2 * ROUND_TRIP);
             group.slot(survivor, call(SlotRequest::Read(key))).expect("is read");
+        });
+    }
+}
+
+#[test]
+fn attributes_that_a_client_has_seen_stay_while_it_reaches_a_member_that_has_them() {
+    // A client reads at one member until that fails.
+    let faults = [(1, 0), (2, 0), (1, 2), (2, 1)];
+    for ((isolated, killed), pin) in faults.into_iter().flat_map(|fault| [(fault, Some(PIN)), (fault, None)])
+    {
+        scenario(3, |group| {
+            let key = group.create(0, "old");
+            let objects = ObjectClient::new(ClientConfig::local(&group.simulation).client(OVERALL), random());
+            let objects = pin.into_iter().fold(objects, |objects, pin| objects.with_pin(secret(pin)));
+            let objects =
+                group.run(async move { objects.read(key).await.map(|_| objects) }).expect("is read");
+            group.isolate(isolated);
+            let (change, attributes) = (change_id(1), labelled("new"));
+            let rename = SlotRequest::SetAttributes { change, key: KeyRef::Object(key), attributes };
+            group.call(0, operator_call(rename)).expect("is renamed");
+            let (found, objects) =
+                group.run(async move { (objects.find(&labelled("new"), None).await, objects) });
+            assert_eq!(found.expect("searches").0, [key]);
+            group.kill(killed);
+            let row = group.run(async move { objects.read(key).await }).expect("is read");
+            assert_eq!(row.attributes[&AttributeType::LABEL], labelled("new")[&AttributeType::LABEL]);
         });
     }
 }

@@ -149,7 +149,7 @@ impl PendingCall {
     }
 }
 
-/// The result of a search at a member without a primary.
+/// The result of a search at a member without a primary, or of a read there that is older than what this client has seen.
 #[derive(Clone, Copy)]
 pub(super) struct UnconfirmedSearch {
     pub index: LogIndex,
@@ -169,6 +169,7 @@ impl UnconfirmedSearch {
         let is_empty = match &reply.answer {
             SlotAnswer::Found { objects, .. } => objects.is_empty(),
             SlotAnswer::Partitions(partitions) => partitions.is_empty(),
+            SlotAnswer::Record(_) | SlotAnswer::Records(_) => false,
             _ => return None,
         };
         reply.may_be_stale.then_some(Self { index: reply.index, is_empty })
