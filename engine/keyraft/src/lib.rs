@@ -197,7 +197,7 @@
 //! keyraft's manual lists these conflicts.
 
 #![recursion_limit = "256"]
-#![warn(unnameable_types)]
+#![warn(missing_docs, unnameable_types)]
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 #![cfg_attr(
