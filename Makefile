@@ -28,7 +28,7 @@ help:
 	@echo "make test-kubernetes  the Helm chart, with a real API server (as root)"
 	@echo "make conformance  pkcs11-check, Barbican and OpenDNSSEC on embedded and on SoftHSM members"
 	@echo "make packages  Debian packages, RPMs and archives for this machine's architecture, in $(TARGET)/packages"
-	@echo "make dist    the same for amd64 and arm64"
+	@echo "make dist    the same for amd64 and arm64, with the module for musl and the optimizations that take long"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
 	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, earlier releases, a million keys (hours; 20 GiB of memory)"
@@ -51,19 +51,24 @@ deps-bench:
 build: deps-build
 	cargo build --package keyraft-node --package keyraft-pkcs11
 
+# CI builds the tests instead, whose program has test hooks, so that it compiles the workspace only once.
+DEMO_BUILD ?= build --package keyraft-node --bin keyraft
 demo: deps-build
-	cargo build --package keyraft-node --bin keyraft
+	cargo $(DEMO_BUILD)
 	$(TARGET)/debug/keyraft demo
 
 ARCHITECTURES = $(shell dpkg --print-architecture)
-PLATFORMS ?= $(foreach arch,$(ARCHITECTURES),$(arch)-glibc $(arch)-musl)
+C_LIBRARIES = glibc
+PLATFORMS ?= $(foreach arch,$(ARCHITECTURES),$(addprefix $(arch)-,$(C_LIBRARIES)))
+# Each of the slower optimizations would compile the program once more.
+OPTIMIZATION = PGO=$(or $(PGO),no) LTO=thin
 CARGO_PROFILE ?= $(if $(filter test-platforms,$@),unoptimized,release)
 CROSS_BUILT = $(TARGET)/platforms/$(CARGO_PROFILE)
 
 define cross-build
 @dev/deps.sh build packages cross
 rm -rf $(CROSS_BUILT)
-packaging/cross-build.sh $(CARGO_PROFILE) $(CROSS_BUILT) $(PLATFORMS)
+$(OPTIMIZATION) packaging/cross-build.sh $(CARGO_PROFILE) $(CROSS_BUILT) $(PLATFORMS)
 endef
 
 # With BINARIES=DIR, the program and the module in that directory are packaged instead of a release build.
@@ -75,6 +80,8 @@ endif
 	packaging/build-packages.sh $(or $(BINARIES),$(CROSS_BUILT)) $(TARGET)/packages
 
 dist test-platforms: ARCHITECTURES = amd64 arm64
+dist test-platforms: OPTIMIZATION =
+dist test-platforms image: C_LIBRARIES = glibc musl
 dist: packages
 
 image: packages
@@ -132,8 +139,9 @@ test-outside: deps-test
 	@dev/deps.sh git system-openssl test-outside
 	dev/outside.sh
 
-# What CI runs after `make test`.
+# What CI runs after `make test`. Clippy also reads the program and the module as they are shipped, without test hooks.
 test-ci: deps-rest
+	cargo clippy --package keyraft-node --package keyraft-pkcs11 -- -D warnings
 	dev/test.sh ci
 
 test-rest: test-ci
@@ -180,7 +188,7 @@ soak: deps-rest
 soak-upgrade: deps-rest
 	dev/soak.sh upgrade
 
-# The program and the module are measured as the packages contain them.
+# The program and the module are measured as `make dist` builds them.
 MEASURED_PLATFORM = $(shell dpkg --print-architecture)-glibc
 MEASURED = $(TARGET)/measured/$(MEASURED_PLATFORM)
 bench-programs:

@@ -7,7 +7,8 @@
 # program, unless MODULE_ONLY is set. BUILD_DIR replaces target/cross.
 #
 # A release for this machine's platform is optimized with the counts from a run of train.py, which OUT/PLATFORM gets as
-# keyraft.profdata. PGO=FILE uses such a file instead of a new run, and PGO=no uses none.
+# keyraft.profdata. PGO=FILE uses such a file instead of a new run, and PGO=no uses none. LTO=thin replaces the
+# link-time optimization of the whole program with the faster kind.
 set -euo pipefail
 [[ $# -ge 3 ]] || { echo "usage: $0 PROFILE OUT PLATFORM..." >&2; exit 2; }
 profile=$1
@@ -37,7 +38,7 @@ choose_toolchain() {
     if [[ ! -x $rust/bin/cargo ]]; then
         if has_std "${triples[@]}" || rustup target add "${triples[@]}"; then return; fi
         command -v micromamba >/dev/null || fail "Rust lacks one of ${triples[*]}, which needs rustup or micromamba." \
-            "'make packages PLATFORMS=$(dpkg --print-architecture)-glibc' needs neither."
+            "'make packages' needs neither."
         micromamba create --quiet --yes --prefix "$rust" --override-channels --channel conda-forge --no-deps \
             {rust,rust-src,"rust-std-$(rustc --print host-tuple)"}="$release"
     fi
@@ -48,7 +49,7 @@ choose_toolchain
 
 # No path of this machine may get into the binaries. Cargo would hash the wrapper's path into the names of symbols.
 export RUSTC_WORKSPACE_WRAPPER='' CARGO_INCREMENTAL=0 CFLAGS=''
-export CARGO_PROFILE_RELEASE_LTO=fat
+export CARGO_PROFILE_RELEASE_LTO=${LTO:-fat}
 # A module must use the musl of the program that loads it.
 export RUSTFLAGS='-C target-feature=-crt-static'
 # glibc 2.17 has no getrandom(). The crate would keep /dev/urandom open instead, and after the application has closed that

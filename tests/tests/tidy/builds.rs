@@ -61,20 +61,39 @@ fn make_takes_its_variables_from_the_environment_too() {
         ("fresh", "FRESH", "demo test"),
         ("test-platforms", "CARGO_PROFILE", "release"),
         ("packages", "PLATFORMS", "arm64-musl"),
+        ("packages", "PGO", "counts.profdata"),
         ("test-packages", "BINARIES", "elsewhere"),
         ("conformance", "FILES", "ckr"),
         ("soak", "ONLY", "seeds"),
     ] {
-        let commands = |environment: Option<(&str, &str)>, argument: Option<String>| {
-            let mut make = Command::new("make");
-            make.current_dir(root()).env_clear().env("PATH", var_os("PATH").expect("set")).envs(environment);
-            let output = make.args(["--dry-run", target]).args(argument).output().expect("make runs");
-            assert!(output.status.success(), "{output:?}");
-            String::from_utf8(output.stdout).expect("text")
-        };
-        let asked = commands(None, Some(format!("{variable}={value}")));
-        assert_ne!(commands(None, None), asked, "make {target} ignores {variable}");
-        assert_eq!(commands(Some((variable, value)), None), asked, "{variable}='{value}' make {target}");
+        let asked = commands(&[target, &format!("{variable}={value}")], None);
+        assert_ne!(commands(&[target], None), asked, "make {target} ignores {variable}");
+        assert_eq!(commands(&[target], Some((variable, value))), asked, "{variable}='{value}' make {target}");
+    }
+}
+
+/// What make would run.
+fn commands(arguments: &[&str], environment: Option<(&str, &str)>) -> String {
+    let mut make = Command::new("make");
+    make.current_dir(root()).env_clear().env("PATH", var_os("PATH").expect("set")).envs(environment);
+    let output = make.arg("--dry-run").args(arguments).output().expect("make runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn only_dist_has_the_slow_optimizations() {
+    for (targets, is_quick, has_musl) in [
+        (&["packages"][..], true, false),
+        (&["image"], true, true),
+        (&["dist"], false, true),
+        (&["dist", "image"], false, true),
+    ] {
+        let commands = commands(targets, None);
+        let builds: Vec<&str> = commands.lines().filter(|line| line.contains("cross-build.sh")).collect();
+        let [build] = builds[..] else { panic!("make {targets:?} builds once: {builds:?}") };
+        assert_eq!(build.starts_with("PGO=no LTO=thin "), is_quick, "{build}");
+        assert_eq!(build.contains("-musl"), has_musl, "{build}");
     }
 }
 
