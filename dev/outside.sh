@@ -198,5 +198,5 @@ name = "outside"
 secret_file = "secret"
 END
 program=("$work/installed/bin/keyraft" --config keyraft.toml)
-"${program[@]}" init --no-recovery-key --label outside --create-token --so-pin-file secret >log 2>&1 || fail "init has failed"
+"${program[@]}" init --no-recovery-key --label outside --create-token --token-so-pin-file secret >log 2>&1 || fail "init has failed"
 check_power_failure "${program[@]}" serve

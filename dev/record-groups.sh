@@ -11,7 +11,7 @@ umask 077
 
 # The names, addresses and secrets are those of the tests' groups.
 declare -A hosts=([a]=1 [b]=2 [c]=3 [x]=4 [y]=5) pids=()
-new_token=(--create-token --so-pin-file so-pin)
+new_token=(--create-token --token-so-pin-file so-pin)
 ip link set lo up
 for host in "${hosts[@]}"; do ip address add "10.77.0.$host/32" dev lo; done
 

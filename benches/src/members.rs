@@ -207,7 +207,7 @@ impl Group {
         let mut command = self.command(&[], index);
         command.arg("--json").args(arguments).env("KEYRAFT_NO_RECOVERY_KEY", "true");
         if arguments.contains(&"--create-token") {
-            command.arg("--so-pin-file").arg(self.dir.path().join("so-pin"));
+            command.arg("--token-so-pin-file").arg(self.dir.path().join("so-pin"));
         }
         let output = tokio::process::Command::from(command).kill_on_drop(true).output().await;
         let output =

@@ -30,7 +30,7 @@ pub(crate) use lock::ceremony_line;
 pub use lock::{CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ceremony_request, receiver_name};
 pub(crate) use lock::{ReceiverFields, RunningCeremony};
 pub(crate) use member_state::RecoveryFields;
-pub use member_state::{members, recovery_text};
+pub use member_state::members;
 pub use options::list_options;
 pub(crate) use options::{option_json, option_text};
 pub use smk::smk;

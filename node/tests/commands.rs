@@ -136,7 +136,7 @@ impl Member {
 
     /// Executes a command that must fail with this exit code and message.
     fn expect_error(&self, line: &str, code: i32, message: &str) {
-        let output = self.run(&format!("--deadline 5 {line}"), b"");
+        let output = self.run(&format!("--timeout 5 {line}"), b"");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "keyraft {line}:\n{stderr}");
         assert!(stderr.contains(message), "keyraft {line} should report '{message}':\n{stderr}");
@@ -200,7 +200,7 @@ fn single_member_works_from_init_to_shutdown() {
     let mut member = Member::new();
     check_commands_without_a_group(&member);
     let created =
-        member.json("init --create-token --so-pin-file so-pin --label test --group-pin-file group-pin");
+        member.json("init --create-token --token-so-pin-file so-pin --label test --group-pin-file group-pin");
     assert_eq!((created["member"].as_str(), created["recoverable"].as_bool()), (Some("m1"), Some(false)));
     member.expect_error("init", 4, "already contains a member's data");
     member.expect_error("join invitation", 4, "already contains a member's data");
@@ -240,11 +240,15 @@ fn check_commands_without_a_group(member: &Member) {
     assert!(!member.path("data").exists(), "a refused serve creates no directory");
     member.expect_error("init --create-token", 2, "--token-so-pin-file");
     fs::set_permissions(member.path("pin"), fs::Permissions::from_mode(0o644)).expect("sets the mode");
-    member.expect_error("init --create-token --so-pin-file so-pin", 3, "chmod 600");
+    member.expect_error("init --create-token --token-so-pin-file so-pin", 3, "chmod 600");
     fs::set_permissions(member.path("pin"), fs::Permissions::from_mode(0o600)).expect("sets the mode");
-    member.expect_error("init --recovery-key pin --create-token --so-pin-file so-pin", 2, "openssl");
+    member.expect_error("init --recovery-key pin --create-token --token-so-pin-file so-pin", 2, "openssl");
     private(&member.path("short"), "123");
-    member.expect_error("init --create-token --so-pin-file so-pin --group-pin-file short", 2, "4 to 255");
+    member.expect_error(
+        "init --create-token --token-so-pin-file so-pin --group-pin-file short",
+        2,
+        "4 to 255",
+    );
     check_missing_inputs_are_reported_together(member);
     member.expect_error("init", 8, "token");
     member.expect_error("--config nowhere.toml status", 3, "config example");
@@ -255,7 +259,7 @@ fn check_missing_inputs_are_reported_together(member: &Member) {
     for name in ["pin", "secret"] {
         fs::rename(member.path(name), member.path("away").with_extension(name)).expect("is moved");
     }
-    let options = "--create-token --so-pin-file no-so-pin";
+    let options = "--create-token --token-so-pin-file no-so-pin";
     for (line, own) in [
         (format!("init {options} --recovery-key no.pem --group-pin-file no-pin"), "--recovery-key no.pem"),
         (format!("join no-invitation {options}"), "no-invitation"),
@@ -277,7 +281,11 @@ fn check_missing_inputs_are_reported_together(member: &Member) {
     let end = start + config[start..].find('"').expect("ends");
     let other = format!("{}127.0.0.1:{port}{}", &config[..start], &config[end..]);
     fs::write(member.path("taken.toml"), other).expect("writes");
-    member.expect_error("--config taken.toml init --create-token --so-pin-file so-pin", 3, "member.listen");
+    member.expect_error(
+        "--config taken.toml init --create-token --token-so-pin-file so-pin",
+        3,
+        "member.listen",
+    );
     assert!(!member.path("data").exists(), "nothing was created");
 }
 
@@ -314,7 +322,7 @@ fn interrupt_until_done(member: &Member, line: &str) -> Vec<u8> {
 #[test]
 fn killed_init_can_be_repeated() {
     let mut member = Member::new();
-    let line = "--json init --create-token --so-pin-file so-pin --label test";
+    let line = "--json init --create-token --token-so-pin-file so-pin --label test";
     interrupt_until_done(&member, line);
     assert!(!member.path("data/attempt").exists(), "init has completed");
     member.serve();
@@ -329,7 +337,7 @@ fn repeated_init_is_refused_if_the_interrupted_one_had_other_settings() {
     let key = PrivateDecryptingKey::generate(KeySize::Rsa2048).expect("creates a key");
     let public: PublicKeyX509Der = key.public_key().as_der().expect("has a public key");
     private(&member.path("r.pem"), &to_pem("PUBLIC KEY", public.as_ref()));
-    let line = "--json init --create-token --so-pin-file so-pin --label test";
+    let line = "--json init --create-token --token-so-pin-file so-pin --label test";
     let same = format!("{line} --group-pin-file so-pin");
     member.interrupt_at_output(&same);
     for (flags, setting) in [
@@ -345,7 +353,7 @@ fn repeated_init_is_refused_if_the_interrupted_one_had_other_settings() {
 
 #[test]
 fn repeated_init_needs_the_token_of_the_interrupted_one() {
-    let (member, line) = (Member::new(), "init --create-token --so-pin-file so-pin");
+    let (member, line) = (Member::new(), "init --create-token --token-so-pin-file so-pin");
     member.interrupt_at_output(line);
     fs::rename(member.path("data/token"), member.path("token")).expect("moves");
     member.expect_error(line, i32::from(keyraft_node::exit::Exit::Token.code()), "token");
@@ -362,21 +370,32 @@ fn killed_recover_can_be_repeated() {
     let secret: Pkcs8V1Der = key.as_der().expect("is written");
     private(&member.path("r.pem"), &to_pem("PUBLIC KEY", public.as_ref()));
     private(&member.path("r.key"), &to_pem("PRIVATE KEY", secret.as_ref()));
-    member.run_ok("init --create-token --so-pin-file so-pin --label test --recovery-key r.pem", b"");
+    member.run_ok("init --create-token --token-so-pin-file so-pin --label test --recovery-key r.pem", b"");
     member.serve();
     member.run_ok("key create ec:p256 --label pay", b"");
     fs::write(member.path("s"), member.run_ok("key sign pay", b"data")).expect("writes");
     assert_eq!(member.stop(), Some(0));
 
     fs::remove_dir_all(member.path("data/token")).expect("the token is lost");
-    interrupt_until_done(&member, "recover --recovery-key r.key --create-token --so-pin-file so-pin");
-    member.expect_error("init --create-token --so-pin-file so-pin", 4, "already contains a member's data");
+    interrupt_until_done(
+        &member,
+        "force-restore --recovery-key r.key --create-token --token-so-pin-file so-pin",
+    );
+    member.expect_error(
+        "init --create-token --token-so-pin-file so-pin",
+        4,
+        "already contains a member's data",
+    );
     member.serve();
     member.run_ok("key verify pay --signature s", b"data");
     member.run_ok("key sign pay", b"data");
     assert!(!member.path("data/attempt").exists(), "the member runs with its new token");
     assert_eq!(member.stop(), Some(0));
-    member.expect_error("recover --recovery-key r.key --create-token --so-pin-file so-pin", 4, "directory");
+    member.expect_error(
+        "force-restore --recovery-key r.key --create-token --token-so-pin-file so-pin",
+        4,
+        "directory",
+    );
 }
 
 fn check_group(member: &Member) {
@@ -389,12 +408,12 @@ fn check_group(member: &Member) {
     member.run_ok("synchronize", b"");
     member.run_ok("recover", b"");
     member.run_ok("option set partial_keys allow", b"");
-    assert_eq!(member.json("option show")["partial_keys"], "allow");
+    assert_eq!(member.json("option list")["partial_keys"], "allow");
     member.run_ok("option set partial_keys refuse", b"");
     member.run_ok("option set isolated_service fence", b"");
-    assert_eq!(member.json("option show")["isolated_service"], "fence");
+    assert_eq!(member.json("option list")["isolated_service"], "fence");
     member.run_ok("option set isolated_service serve", b"");
-    assert_eq!(member.json("option show")["isolated_service"], "serve");
+    assert_eq!(member.json("option list")["isolated_service"], "serve");
     pins(member);
 }
 
@@ -477,7 +496,7 @@ fn import(member: &Member) {
 }
 
 fn check_errors_change_nothing(member: &Member) {
-    let before = (member.labels(), member.json("option show"));
+    let before = (member.labels(), member.json("option list"));
     for (line, code, message) in [
         ("key create ec:p999", 2, "aes:128"),
         ("key show 999999", 5, "key list"),
@@ -503,7 +522,7 @@ fn check_errors_change_nothing(member: &Member) {
     ] {
         member.expect_error(line, code, message);
     }
-    assert_eq!((member.labels(), member.json("option show")), before);
+    assert_eq!((member.labels(), member.json("option list")), before);
     member.run_ok("key delete note", b"");
     member.run_ok("key delete doc", b"");
     assert!(!member.labels().iter().any(|label| label.ends_with(" doc") || label.ends_with(" note")));
@@ -536,7 +555,7 @@ fn root_does_not_write_to_the_data_directory_of_another_user() {
     std::os::unix::fs::chown(&data, Some(65_534), None).expect("changes the owner");
     for line in [
         "serve",
-        "init --create-token --so-pin-file so-pin",
+        "init --create-token --token-so-pin-file so-pin",
         "join invitation",
         "check",
         "recover",

@@ -11,7 +11,7 @@ use keyraft_node::{encoding, mechanism};
 
 /// The arguments that restore a file in the directory of a group.
 pub fn restore<'a>(file: &'a str, key: &'a str) -> [&'a str; 8] {
-    ["backup", "restore", file, "--recovery-key", key, "--create-token", "--so-pin-file", "so-pin"]
+    ["backup", "restore", file, "--recovery-key", key, "--create-token", "--token-so-pin-file", "so-pin"]
 }
 
 /// Creates a recovery key, and writes its public and private key. Returns the paths in this order.

@@ -13,7 +13,7 @@ pub const PUBLIC_KEY: &str = "recovery.pem";
 /// The file of the private recovery key.
 pub const PRIVATE_KEY: &str = "recovery.key";
 /// The arguments with which `init`, `join` and `recover` create the token.
-pub const CREATE_TOKEN: [&str; 3] = ["--create-token", "--so-pin-file", "so-pin"];
+pub const CREATE_TOKEN: [&str; 3] = ["--create-token", "--token-so-pin-file", "so-pin"];
 /// Begins the ceremony for the members that lack a locked SMK.
 pub const DELIVER: &[&str] = &["ceremony", "request"];
 /// Begins the ceremony that replaces the locked SMK.
@@ -104,7 +104,7 @@ pub async fn request(group: &Group, at: usize, begin: &[&str]) -> Request {
 /// The same, if the command may fail.
 pub async fn try_request(group: &Group, at: usize, begin: &[&str]) -> Result<Request, CommandOutput> {
     let file = unused_file(group, "request");
-    let output = group.run(at, &[begin, &["--json", "--deadline", "55", "--out", &file]].concat()).await;
+    let output = group.run(at, &[begin, &["--json", "--timeout", "55", "--out", &file]].concat()).await;
     if output.code != 0 {
         return Err(output);
     }
@@ -142,7 +142,7 @@ impl Request {
 
 /// Applies an answer, and waits for the end of its ceremony.
 pub async fn apply(group: &Group, at: usize, answer: &str) -> CommandOutput {
-    group.run(at, &["ceremony", "apply", answer, "--wait", "--deadline", "55"]).await
+    group.run(at, &["ceremony", "apply", answer, "--wait", "--timeout", "55"]).await
 }
 
 /// The field `lock` of `status --json`.

@@ -201,7 +201,7 @@ pub enum StartError {
     /// Other members are running and may have working tokens.
     #[error(
         "other members of this group are still running: {}. If one of their tokens works, run 'keyraft \
-         recover' without --recovery-key to get the keys from there: nothing is lost. If all tokens are \
+         recover' instead, to get the keys from there: nothing is lost. If all tokens are \
          lost, shut these members down permanently first, because they do not belong to the restored group. \
          To test a restore while the group is running, add --discard-other-members", .0.iter().map(|(id, address)| format!("{id} at {address}")).collect::<Vec<_>>().join(", ")
     )]

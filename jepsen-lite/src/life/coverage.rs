@@ -67,7 +67,6 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (CERTIFIES, &["operator set"]),
     (OFFICER, &["key trust", "key distrust"]),
     (Drawn, &["member leave", "token accept"]),
-    (Neutral("it is an earlier name of 'option set'"), &["recovery-mode"]),
     (Neutral("it transfers the leadership as 'step-down' does"), &["drill"]),
     (Neutral("it changes the secrets with which members join"), &["domain add", "domain remove"]),
     (Neutral("it changes how one token's PIN is stored"), &["token seal-pin"]),
@@ -84,7 +83,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["key-ring show", "recovery-key list"]),
     (NO_GROUP, &["copy-module"]),
     (DrawnIfReal, &["key-ring create", "key-ring retire", "key-ring rotate"]),
-    (ROUTES, &["member standby", "member add-standby", "member activate", "member readmit", "member forget"]),
+    (ROUTES, &["member standby", "member activate", "member readmit", "member forget"]),
     (
         ROUTES,
         &["member set-address", "member set-priority", "member set-weight", "address add", "address remove"],

@@ -284,7 +284,7 @@ impl Cluster {
     pub fn form(&mut self, stop: &AtomicBool, mut report_progress: impl FnMut(&str)) -> Result<(), String> {
         let so_pin = self.path("so-pin").display().to_string();
         report_progress("member 0 creates the group");
-        let mut init = vec!["init", "--label", LABEL, "--create-token", "--so-pin-file", &so_pin];
+        let mut init = vec!["init", "--label", LABEL, "--create-token", "--token-so-pin-file", &so_pin];
         if self.requirements.ceremonies {
             self.run_keyraft(0, &["recovery-key", "create", "--out", "offline"], stop)?;
             init.extend(["--recovery-key", "offline/recovery.pem"]);
@@ -309,7 +309,7 @@ impl Cluster {
         write_private(&self.path("invitation"), text)?;
         let (path, so_pin) = (self.path("invitation"), self.path("so-pin"));
         let (path, so_pin) = (path.display().to_string(), so_pin.display().to_string());
-        self.run_keyraft(index, &["join", &path, "--create-token", "--so-pin-file", &so_pin], stop)?;
+        self.run_keyraft(index, &["join", &path, "--create-token", "--token-so-pin-file", &so_pin], stop)?;
         self.start(index)?;
         self.wait_ready(index, stop)
     }
@@ -321,7 +321,7 @@ impl Cluster {
         fs::remove_dir_all(&dir)
             .and_then(|()| fs::create_dir(&dir))
             .map_err(|e| format!("{}: {e}", dir.display()))?;
-        self.run_keyraft(index, &["recover", "--create-token", "--so-pin-file", "so-pin"], stop)?;
+        self.run_keyraft(index, &["recover", "--create-token", "--token-so-pin-file", "so-pin"], stop)?;
         self.start(index)
     }
 

@@ -77,7 +77,7 @@ impl FaultInjector<'_> {
     ) -> Result<(), String> {
         if active.iter().any(|applied| applied.fault == Fault::Rotation) {
             let member = self.observer.primary().unwrap_or(0);
-            match self.cluster.run_keyraft(member, &["--deadline", "5", "smk", "rotate"], self.stop) {
+            match self.cluster.run_keyraft(member, &["--timeout", "5", "smk", "rotate"], self.stop) {
                 Err(why) if active.len() == 1 && self.operator.is_none() => {
                     return Err(describe_failure("started", applied, member, &why));
                 }
@@ -162,7 +162,7 @@ impl FaultInjector<'_> {
     /// During other faults no member may answer. Then the option does not change, and the next attempt causes
     /// the snapshot.
     fn set_isolated_service(&mut self, value: &str) {
-        let arguments = ["--deadline", "2", "option", "set", "isolated_service", value];
+        let arguments = ["--timeout", "2", "option", "set", "isolated_service", value];
         let succeeds = |member: usize| self.cluster.run_keyraft(member, &arguments, self.stop).is_ok();
         (0..self.cluster.count()).any(succeeds);
     }

@@ -45,7 +45,7 @@ pub struct Global {
     #[arg(long, global = true)]
     pub json: bool,
     /// How long the command waits. A change may still happen after the command has timed out
-    #[arg(long = "timeout", alias = "deadline", global = true, value_name = "DURATION",
+    #[arg(long = "timeout", global = true, value_name = "DURATION",
         default_value_t = limits::OVERALL.as_secs(), value_parser = values::seconds::<u64>(1..=3600))]
     pub deadline: u64,
     /// Do not ask before a change that cannot be undone

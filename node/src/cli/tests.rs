@@ -17,9 +17,9 @@ fn the_command_line_is_consistent() {
 #[test]
 fn deadline_of_a_host_configuration_is_not_that_of_the_command() {
     for (line, of_command, of_calls) in [
-        ("host-config set web --deadline 7s", 20, Some(7)),
-        ("--deadline 5 host-config set web", 5, None),
-        ("host-config set web --command-deadline 5 --deadline 1m", 5, Some(60)),
+        ("host-config set web --call-deadline 7s", 20, Some(7)),
+        ("--timeout 5 host-config set web", 5, None),
+        ("host-config set web --timeout 5 --call-deadline 1m", 5, Some(60)),
     ] {
         let cli = parse(line).expect(line);
         let Command::HostConfig(HostConfigCommand::Set(settings)) = cli.command else { panic!("{line}") };
@@ -51,7 +51,7 @@ fn help_names_every_key_type() {
 #[test]
 fn valid_command_lines_are_accepted() {
     for line in [
-        "init --create-token --so-pin-file so --label group --recovery-key r.pem",
+        "init --create-token --token-so-pin-file so --label group --recovery-key r.pem",
         "init --group-pin-file p --group-so-pin-env SO",
         "pin set --role user --pin-file p",
         "pin set --role so --pin-credential so",
@@ -79,22 +79,20 @@ fn valid_command_lines_are_accepted() {
         "key decapsulate x --in c",
         "member list",
         "member remove m2",
-        "member add-standby --life 60",
+        "invite --standby --life 60",
         "member standby m2",
         "member activate 2",
-        "member recover m2",
-        "recovery-mode manual",
-        "recovery-mode auto --retries -1 --interval 60",
+        "member readmit m2",
         "option set auto_recovery -1,60",
-        "member priority m2 1",
-        "option show",
+        "member set-priority m2 1",
+        "option list",
         "option set partial_keys allow",
         "synchronize",
         "coverage",
         "step-down --to 3",
         "recover",
-        "recover --create-token --so-pin-file so",
-        "recover --recovery-key r.key --create-token --so-pin-file so --yes-this-loses-the-others",
+        "recover --create-token --token-so-pin-file so",
+        "force-restore --recovery-key r.key --create-token --token-so-pin-file so --discard-other-members",
         "config example",
         "demo --members 5 --dir d --keep --token libsofthsm2.so --label l --pin 1234 --so-pin 5678",
     ] {
@@ -114,16 +112,15 @@ fn invalid_command_lines_are_usage_errors_with_advice() {
         ("key csr x", "--subject"),
         ("status --interval 1", "--watch"),
         ("key list --limit 0", "1..=1000000"),
-        ("recovery-mode never", "possible values"),
-        ("recovery-mode auto --retries -2", "-1..=500"),
-        ("recovery-mode auto --interval 0", "1s to 1d"),
+        ("recover --recovery-key r.key", "unexpected argument"),
+        ("force-restore", "--recovery-key"),
         ("demo --members 2", "3..=7"),
         ("demo --pin 12", "4 to 255"),
-        ("init --so-pin-file x", "--create-token"),
+        ("init --token-so-pin-file x", "--create-token"),
         ("init --group-pin-file x --group-pin-env Y", "cannot be used with"),
         ("pin set --role user", "--pin-file"),
         ("invite --life 0", "1s to 30d"),
-        ("status --deadline 0", "1s to 1h"),
+        ("status --timeout 0", "1s to 1h"),
         ("check --via m2", "not an address"),
         ("fly", "unrecognized"),
     ] {

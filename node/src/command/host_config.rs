@@ -58,13 +58,11 @@ pub enum HostConfigCommand {
     /// Remove a server
     RemoveServer(HostServer),
     /// Remove all clusters with their servers
-    #[command(alias = "remove-clusters")]
     ClearClusters {
         /// Name of the host configuration
         name: Name,
     },
     /// Remove all servers that belong to no cluster
-    #[command(alias = "remove-servers")]
     ClearServers {
         /// Name of the host configuration
         name: Name,
@@ -103,7 +101,7 @@ pub struct HostSettingsArgs {
     #[arg(long, value_name = "DURATION", value_parser = values::timeout)]
     request_timeout: Option<Duration>,
     /// Total timeout of an application's call. Initially 20s
-    #[arg(long, alias = "deadline", value_name = "DURATION", value_parser = values::timeout)]
+    #[arg(long, value_name = "DURATION", value_parser = values::timeout)]
     call_deadline: Option<Duration>,
     /// How long a preferred cluster must have been back at its failover threshold before applications return to it.
     /// Initially 0s
@@ -118,11 +116,6 @@ pub struct HostSettingsArgs {
     /// Number of connections that are opened when all are in use. Initially 1
     #[arg(long, value_name = "N")]
     connections_step: Option<u16>,
-    /// How long the command waits
-    // It has the id of the global option, so clap uses it in place of that one, whose alias is taken here.
-    #[arg(long = "timeout", alias = "command-deadline", value_name = "DURATION",
-        value_parser = values::seconds::<u64>(1..=3600))]
-    deadline: Option<u64>,
 }
 
 impl HostSettingsArgs {

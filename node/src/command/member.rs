@@ -3,7 +3,6 @@
 mod leave; // removes members without losing the quorum
 mod remove; // removes a member, and asks about its machine
 
-use super::install::invite::{InviteLife, invitation};
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
 use keyraft::operations::members;
@@ -17,15 +16,11 @@ pub enum Member {
     List,
     /// Check that keys can still be used and changed while a member is stopped. Exits with 9 if they cannot
     CanStop(OneMember),
-    /// The earlier name of 'keyraft invite --standby'
-    #[command(hide = true)]
-    AddStandby(InviteLife),
     /// Make a standby member active
     Activate(OneMember),
     /// Make a member a standby member, which has all keys but serves only while no active member does
     Standby(OneMember),
     /// Readmit a member to the in-sync set
-    #[command(alias = "recover")]
     Readmit(OneMember),
     /// Remove a member permanently, with the client that setup has added for its machine. Its id is never used again.
     /// The next member that joins with the same name inherits its weight, and its places in host configurations and in
@@ -49,7 +44,6 @@ pub enum Member {
         address: String,
     },
     /// Set the priority of a member for the selection of the primary
-    #[command(alias = "priority")]
     SetPriority {
         /// Name or id of the member
         member: MemberName,
@@ -57,7 +51,6 @@ pub enum Member {
         priority: u8,
     },
     /// Set a member's share of new application processes in the service mode 'distributed'
-    #[command(alias = "weight")]
     SetWeight {
         /// Name or id of the member
         member: MemberName,
@@ -129,10 +122,6 @@ impl Action for Member {
                 let member = find_member(client, member).await?;
                 client.change(ClientRequest::SetWeight { member, weight: *weight }).await?;
                 Ok(CommandOutput::done(format!("{member} has weight {weight}")))
-            }
-            Self::AddStandby(options) => {
-                let request = members::prepare_invitation(&client, options.life, true, None).await?;
-                Ok(invitation(&client.request(request).await?))
             }
             Self::Activate(one) | Self::Standby(one) => {
                 let (serving_role, meaning) = match self {

@@ -96,7 +96,6 @@ commands! {
         #[command(subcommand)] Member(member::Member),
         #[command(subcommand)] Address(address::AddressCommand),
         #[command(subcommand)] Domain(domain::DomainCommand),
-        RecoveryMode(option::RecoveryMode),
         #[command(subcommand, name = "option")] GroupOption(option::Options),
         Synchronize(diagnose::synchronize::Synchronize),
         Coverage(diagnose::coverage::Coverage),

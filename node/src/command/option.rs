@@ -1,10 +1,10 @@
-//! `option`, and `recovery-mode`, which sets one option.
+//! `option`.
 
 use super::prelude::*;
 use crate::option_warning::option_warning;
 use crate::output::{list_options, option_json};
 use keyraft_core::domain::{
-    AutoRecovery, DirectChanges, GroupOption, OPTIONS, OptionInfo, PartialKeys, ServiceMode, WeakKeys,
+    DirectChanges, GroupOption, OPTIONS, OptionInfo, PartialKeys, ServiceMode, WeakKeys,
 };
 
 /// Show or set the options of the group
@@ -12,7 +12,6 @@ use keyraft_core::domain::{
 #[command(after_help = option_table())]
 pub enum Options {
     /// List the options with their values and meanings
-    #[command(alias = "show")]
     List,
     /// Print the value of one option, as 'keyraft option set' accepts it
     #[command(after_help = option_table())]
@@ -53,48 +52,6 @@ impl Action for Options {
                 Ok(CommandOutput::done(text).with_warnings(warning.as_slice()))
             }
         }
-    }
-}
-
-/// Who readmits a member to the in-sync set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum RecoveryKind {
-    /// The group, automatically
-    Auto,
-    /// An operator, with 'keyraft recover' or 'keyraft member readmit'
-    Manual,
-}
-
-/// The earlier name of 'keyraft option set auto_recovery'
-#[derive(Debug, Args)]
-#[command(hide = true)]
-pub struct RecoveryMode {
-    /// Who readmits members
-    #[arg(value_enum)]
-    pub mode: RecoveryKind,
-    /// Maximum number of attempts before an operator has to request it. -1 for no limit
-    #[arg(long, default_value_t = -1, allow_negative_numbers = true,
-        value_parser = clap::value_parser!(i32).range(-1..=i64::from(limits::AUTO_RECOVERY_RETRIES_MAX)))]
-    pub retries: i32,
-    /// Pause between two attempts
-    #[arg(long, value_name = "DURATION", default_value_t = limits::AUTO_RECOVERY_INTERVAL_SECONDS,
-        value_parser = values::seconds::<u32>(1..=u64::from(limits::AUTO_RECOVERY_INTERVAL_MAX_SECONDS)))]
-    pub interval: u32,
-}
-
-impl Action for RecoveryMode {
-    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
-        let retries = match self.mode {
-            RecoveryKind::Manual => 0,
-            RecoveryKind::Auto if self.retries == 0 => {
-                let remedy = "use another number, or 'keyraft option set auto_recovery 0'";
-                return Err(CommandError::usage("recovery-mode auto cannot have --retries 0", remedy));
-            }
-            RecoveryKind::Auto => self.retries,
-        };
-        let recovery = AutoRecovery { retries, interval_seconds: self.interval };
-        client.change(ClientRequest::SetOption(GroupOption::AutoRecovery(recovery))).await?;
-        Ok(CommandOutput::new(output::recovery_text(&recovery), output::RecoveryFields::new(&recovery)))
     }
 }
 

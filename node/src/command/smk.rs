@@ -18,7 +18,6 @@ pub enum SmkCommand {
         out: Option<PathBuf>,
     },
     /// Show the SMK's generations, the progress of a rotation, and the dates of the last and the next rotation
-    #[command(alias = "status")]
     Show,
 }
 

@@ -29,7 +29,7 @@ pub struct SealPin {
     #[arg(long, value_name = "FILE")]
     pub domain_secret_file: PathBuf,
     /// File (mode 600) with the security officer's PIN of an existing token. That PIN stops working
-    #[arg(long = "token-so-pin-file", alias = "so-pin-file", value_name = "FILE")]
+    #[arg(long = "token-so-pin-file", value_name = "FILE")]
     pub so_pin_file: Option<PathBuf>,
 }
 

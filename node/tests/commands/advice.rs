@@ -8,7 +8,7 @@ use std::time::Duration;
 
 fn first_member() -> Member {
     let mut member = Member::new();
-    member.json("init --create-token --so-pin-file so-pin");
+    member.json("init --create-token --token-so-pin-file so-pin");
     member.serve();
     member
 }
@@ -18,7 +18,7 @@ fn second_member(first: &Member, keys: &str) -> Member {
     let member = Member::new();
     let config = member.text_of("keyraft.toml").replace("\"a\"", &format!("\"b\"\n{keys}"));
     fs::write(member.path("keyraft.toml"), config).expect("writes");
-    member.run_ok("join - --create-token --so-pin-file so-pin", &first.run_ok("invite", b""));
+    member.run_ok("join - --create-token --token-so-pin-file so-pin", &first.run_ok("invite", b""));
     member
 }
 
@@ -118,7 +118,7 @@ fn status_names_a_failed_lookup() {
         return;
     }
     let (mut a, name) = (Member::new(), "b.keyraft.test:7400");
-    a.json("init --create-token --so-pin-file so-pin");
+    a.json("init --create-token --token-so-pin-file so-pin");
     // No name server is asked.
     fs::write(a.path("nsswitch.conf"), "hosts: files\n").expect("writes");
     let script = "mount --bind nsswitch.conf /etc/nsswitch.conf && exec \"$0\" --config keyraft.toml serve";

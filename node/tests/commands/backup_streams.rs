@@ -8,7 +8,7 @@ use std::process::Command;
 fn backup_to_a_dash_counts_only_if_all_of_it_was_taken() {
     let mut member = Member::new();
     member.json("recovery-key create --out in");
-    member.json("init --create-token --so-pin-file so-pin --recovery-key in/recovery.pem");
+    member.json("init --create-token --token-so-pin-file so-pin --recovery-key in/recovery.pem");
     member.serve();
     member.json("key create ec:p256 --label ca");
     member.wait_for_status(|status| status["backup"]["recovery_key"] == true);

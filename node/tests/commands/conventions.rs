@@ -75,7 +75,7 @@ fn check_questions(member: &Member) {
         "client set web --revoke-old-keys",
         "operator add ann --out new --replace",
         "host-config clear-clusters shop",
-        "host-config remove-servers shop",
+        "host-config clear-servers shop",
         "domain remove d",
         "key release k --to web",
         "member remove a",

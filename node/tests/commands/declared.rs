@@ -12,7 +12,7 @@ fn member_with(file: &str) -> Member {
 }
 
 fn start_with(mut member: Member, options: &str, file: &str) -> Member {
-    member.json(&format!("init --create-token --so-pin-file so-pin {options}"));
+    member.json(&format!("init --create-token --token-so-pin-file so-pin {options}"));
     member.serve();
     declare(&member, file);
     member

@@ -14,7 +14,7 @@ use std::time::Duration;
 #[test]
 fn keys_are_moved_protected_deleted_and_restored_only_as_intended() {
     let mut member = Member::new();
-    member.json("init --create-token --so-pin-file so-pin --label test --group-pin-file group-pin");
+    member.json("init --create-token --token-so-pin-file so-pin --label test --group-pin-file group-pin");
     member.serve();
     member.json("partition create ca --pin-file group-pin --keep-deleted 1d");
     check_ambiguous_names(&member);
@@ -25,7 +25,7 @@ fn keys_are_moved_protected_deleted_and_restored_only_as_intended() {
 
     // A single member cannot step down, but the load runs.
     member.json("partition set default --keep-deleted 1d");
-    member.expect_error("drill --force --seconds 2", 4, "no other voter");
+    member.expect_error("drill --force --duration 2", 4, "no other voter");
     assert_eq!(member.labels(), ["secret root"]);
     assert!(column(&member, "key list --deleted", "object").is_empty());
 }
@@ -33,7 +33,7 @@ fn keys_are_moved_protected_deleted_and_restored_only_as_intended() {
 #[test]
 fn deletion_of_a_version_says_that_its_ring_may_stop_encrypting() {
     let mut member = Member::new();
-    member.json("init --create-token --so-pin-file so-pin --label test --group-pin-file group-pin");
+    member.json("init --create-token --token-so-pin-file so-pin --label test --group-pin-file group-pin");
     member.serve();
     member.json("key-ring create orders");
     member.json("key-ring rotate orders");

@@ -74,7 +74,7 @@ impl Plugin {
 fn member_with_client() -> Member {
     let mut member = Member::new();
     member.json("recovery-key create --out vault");
-    member.json("init --create-token --so-pin-file so-pin --group-pin-file group-pin --recovery-key vault/recovery.pem");
+    member.json("init --create-token --token-so-pin-file so-pin --group-pin-file group-pin --recovery-key vault/recovery.pem");
     member.serve();
     member.json("partition set default --keep-deleted 1d");
     member.json("client add api --out api --partition default --role user");

@@ -22,7 +22,7 @@ fn openssl(member: &Member, line: &str) -> String {
 #[test]
 fn openssl_and_keyraft_accept_each_others_files() {
     let mut member = Member::new();
-    member.run_ok("init --create-token --so-pin-file so-pin", b"");
+    member.run_ok("init --create-token --token-so-pin-file so-pin", b"");
     member.serve();
     fs::write(member.path("data.txt"), "a document").expect("writes");
     // The key type for keyraft and for openssl, and the digest.

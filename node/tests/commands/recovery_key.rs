@@ -66,7 +66,8 @@ fn setup_asks_for_the_recovery_key_on_a_terminal() {
 fn init_needs_a_recovery_key_or_its_refusal() {
     let member = Member::new();
     let init = |options: &str| {
-        let mut command = member.command(&format!("init --create-token --so-pin-file so-pin {options}"));
+        let mut command =
+            member.command(&format!("init --create-token --token-so-pin-file so-pin {options}"));
         command.env_remove("KEYRAFT_NO_RECOVERY_KEY").output().expect("runs")
     };
     let refused = init("");
@@ -86,11 +87,11 @@ fn group<const N: usize>(names: [&str; N]) -> ([Member; N], String) {
     });
     let (first, others) = members.split_first_mut().expect("has a member");
     let key = first.json("recovery-key create --out in")["fingerprint"].as_str().expect("is text").into();
-    first.json("init --create-token --so-pin-file so-pin --recovery-key in/recovery.pem");
+    first.json("init --create-token --token-so-pin-file so-pin --recovery-key in/recovery.pem");
     first.serve();
     for member in others {
         member.run_ok(
-            "join - --create-token --so-pin-file so-pin --deadline 120",
+            "join - --create-token --token-so-pin-file so-pin --timeout 120",
             &first.run_ok("invite", b""),
         );
         member.serve();
@@ -113,7 +114,8 @@ fn group_that_has_lost_the_machine_with_the_private_key_is_not_ok_until_it_has_a
     assert!(wait_for_exit(&b, "status", 11).contains("('a') has the private recovery key"));
     // A namesake states that the machine is off, but not that the key is gone.
     let mut namesake = Member::new();
-    namesake.run_ok("join - --create-token --so-pin-file so-pin --deadline 120", &b.run_ok("invite", b""));
+    namesake
+        .run_ok("join - --create-token --token-so-pin-file so-pin --timeout 120", &b.run_ok("invite", b""));
     namesake.serve();
     b.wait_for_status(|status| status["members"][1]["in_sync"] == true);
     assert!(wait_for_exit(&b, "status", 11).contains("('a') has the private recovery key"));

@@ -42,7 +42,7 @@ fn every_listener_waits_for_its_address() {
         return;
     }
     let mut member = Member::new();
-    member.json("init --create-token --so-pin-file so-pin");
+    member.json("init --create-token --token-so-pin-file so-pin");
     let config = member.text_of("keyraft.toml").replace("127.0.0.1", "192.0.2.2");
     let ports = "[member]\nmetrics = \"192.0.2.1:9400\"\nkmip = \"192.0.2.3:5696\"";
     fs::write(member.path("keyraft.toml"), config.replace("[member]", ports)).expect("writes");
@@ -70,7 +70,7 @@ fn every_listener_waits_for_its_address() {
 #[test]
 fn only_the_supervisor_tells_systemd_that_the_service_stops() {
     let mut member = Member::new();
-    member.json("init --create-token --so-pin-file so-pin");
+    member.json("init --create-token --token-so-pin-file so-pin");
     let systemd = UnixDatagram::bind(member.path("notify")).expect("binds");
     systemd.set_read_timeout(Some(LIMIT)).expect("has a timeout");
     let notices_until = |last: &str| {

@@ -125,7 +125,7 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     new.json("operator add ann --replace --out ann");
     assert_eq!(new.json("--operator ann partition show ca"), ca);
     for folder in [old.path("ann"), new.path("restored/operator-ann")] {
-        let refused = new.run(&format!("--deadline 2 --operator {} key list", folder.display()), b"");
+        let refused = new.run(&format!("--timeout 2 --operator {} key list", folder.display()), b"");
         assert!(String::from_utf8_lossy(&refused.stderr).contains("--replace"), "{refused:?}");
     }
 }

@@ -22,7 +22,7 @@ fn count_left(member: &Member) -> usize {
 fn command_that_is_killed_at_its_first_write_leaves_nothing() {
     let mut member = Member::new();
     member.json("recovery-key create --out in");
-    member.json("init --create-token --so-pin-file so-pin --recovery-key in/recovery.pem");
+    member.json("init --create-token --token-so-pin-file so-pin --recovery-key in/recovery.pem");
     member.serve();
     member.run_ok("value put a", b"x");
     member.wait_for_status(|status| status["backup"]["recovery_key"] == true);

@@ -26,7 +26,7 @@ fn status_follows_the_group_and_members_have_names() {
     let (mut a, mut b) = (Member::new(), Member::new());
     let config = fs::read_to_string(b.path("keyraft.toml")).expect("reads");
     fs::write(b.path("keyraft.toml"), config.replace("\"a\"", "\"berlin\"")).expect("writes");
-    a.run_ok("init --create-token --so-pin-file so-pin", b"");
+    a.run_ok("init --create-token --token-so-pin-file so-pin", b"");
 
     // It ends when its output is closed, also after a panic of this test.
     let mut watch =
@@ -48,7 +48,7 @@ fn status_follows_the_group_and_members_have_names() {
     wait_for_update("/verdict", "ok".into());
     assert!(wait_for_exit(&a, "status", 0).starts_with("OK, no redundancy"));
 
-    b.run_ok("join - --create-token --so-pin-file so-pin --deadline 120", &a.run_ok("invite", b""));
+    b.run_ok("join - --create-token --token-so-pin-file so-pin --timeout 120", &a.run_ok("invite", b""));
     let degraded = wait_for_exit(&a, "status", 11);
     assert!(degraded.starts_with("DEGRADED") && degraded.contains("no answer"), "{degraded}");
     wait_for_update("/verdict", "degraded".into());
@@ -71,10 +71,10 @@ fn check_tables(member: &Member) {
     member.run_ok(&format!("client add {name} --out client"), b"");
     member.run_ok(&format!("operator add {name} --out operator"), b"");
     member.run_ok(&format!("host-config create {name} --description {label}"), b"");
-    member.run_ok("recovery-mode auto --retries 500", b"");
+    member.run_ok("option set auto_recovery 500", b"");
     let show = format!("key show {label}");
     let lists = ["member", "key", "client", "client quota", "operator", "host-config", "domain"];
-    let others = ["status", "coverage", "explain", "option show", "smk show", &show];
+    let others = ["status", "coverage", "explain", "option list", "smk show", &show];
     for line in lists.map(|list| format!("{list} list")).into_iter().chain(others.map(String::from)) {
         let text = wait_for_exit(member, &line, 0);
         // Sentences are left to the terminal, so that each is one line for grep.
@@ -92,8 +92,8 @@ fn check_names(a: &Member, b: &Member) {
     assert_eq!(a.json("key sign web --in pin --at berlin")["by"], "m2");
     assert_eq!(b.json("key sign web --in pin --at name:a")["by"], "m1");
     for (line, field, value) in [
-        ("member priority berlin 200", "priority", serde_json::json!(200)),
-        ("member weight berlin 3", "weight", 3.into()),
+        ("member set-priority berlin 200", "priority", serde_json::json!(200)),
+        ("member set-weight berlin 3", "weight", 3.into()),
         ("member standby berlin", "mode", "standby".into()),
         ("member activate berlin", "mode", "active".into()),
     ] {
@@ -102,7 +102,7 @@ fn check_names(a: &Member, b: &Member) {
         a.run_ok("host-config list", b"");
         assert_eq!(a.json("member list")[1][field], value, "{line}");
     }
-    assert!(wait_for_exit(a, "member recover berlin", 0).starts_with("m2 "));
+    assert!(wait_for_exit(a, "member readmit berlin", 0).starts_with("m2 "));
     wait_for_exit(a, &format!("audit verify --dir {} --member berlin", b.path("data/audit").display()), 0);
     a.expect_error("address add 192.0.2.1/24 --interface lo --order berlin,paris", 5, "no member 'paris'");
     let quota = wait_for_exit(a, "client quota set user:root --objects 5", 0);
@@ -124,13 +124,17 @@ fn repeated_join_refuses_the_invitation_of_another_group() {
     let config = fs::read_to_string(b.path("keyraft.toml")).expect("reads");
     fs::write(b.path("keyraft.toml"), config.replace("\"a\"", "\"b\"")).expect("writes");
     for (member, file) in [(&mut first, "first"), (&mut other, "other")] {
-        member.run_ok("init --create-token --so-pin-file so-pin", b"");
+        member.run_ok("init --create-token --token-so-pin-file so-pin", b"");
         member.serve();
         fs::write(b.path(file), member.run_ok("invite", b"")).expect("writes");
     }
-    let line = "join first --create-token --so-pin-file so-pin";
+    let line = "join first --create-token --token-so-pin-file so-pin";
     b.interrupt_at_output(line);
-    b.expect_error("join other --create-token --so-pin-file so-pin", 4, "this invitation is from group");
+    b.expect_error(
+        "join other --create-token --token-so-pin-file so-pin",
+        4,
+        "this invitation is from group",
+    );
     fs::remove_file(b.path("first")).expect("deletes");
     assert_eq!(b.json(line)["group"], first.json("status")["group"]);
 }

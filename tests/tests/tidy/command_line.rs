@@ -89,22 +89,3 @@ fn every_duration_is_written_in_the_same_way() {
     }
     assert!(count > 10, "{count}");
 }
-
-#[test]
-fn earlier_spellings_mean_the_same() {
-    let parse =
-        |line| format!("{:?}", Cli::try_parse_from(format!("keyraft {line}").split(' ')).expect(line));
-    for (earlier, present) in [
-        ("smk status --deadline 120", "smk show --timeout 2m"),
-        ("member recover m2", "member readmit m2"),
-        ("invite --life 5400", "invite --life 1h30m"),
-        ("drill --seconds 60", "drill --duration 1m"),
-        ("recover --so-pin-file f", "recover --token-so-pin-file f"),
-        (
-            "host-config set a --deadline 7s --command-deadline 5",
-            "host-config set a --call-deadline 7 --timeout 5s",
-        ),
-    ] {
-        assert_eq!(parse(earlier), parse(present));
-    }
-}

@@ -5,58 +5,14 @@ use super::source::{assert_none, files, production, root, text};
 use keyraft_tests::releases::{recorded, recording};
 use std::collections::BTreeSet;
 
-/// What release 0.2.0 names in its messages, its dashboard and its packages: each page, with the headings on it.
-const RELEASED_LINKS: [(&str, &[&str]); 14] = [
-    ("APPLICATIONS", &["Changes need a login", "Key templates", "Login by certificate", "Quotas"]),
-    ("AUDIT", &["If verify finds a problem"]),
-    ("CONFIGURATION", &["client.toml"]),
-    ("INSTALL", &["Without packages", "Remove a member"]),
-    ("KEY_PROTECTION", &["After a member was removed", "Cloning domains", "Renewal"]),
-    ("KMIP", &["Registered keys"]),
-    ("KMIP_CERTIFICATES", &["TLS"]),
-    ("OPERATING", &["A copy of a member", "Searches and logins without a quorum"]),
-    ("PARTITIONS", &[]),
-    ("RECOVERY", &["A data directory is lost", "A token failed", "An old member returns"]),
-    ("SITES", &["Replaced members"]),
-    ("THREAT_MODEL", &["Playbooks"]),
-    ("TOKENS", &["Key types", "Post-quantum keys"]),
-    ("UPGRADING", &["Feature levels"]),
-];
-
-fn is_released_link(path: &str) -> bool {
-    RELEASED_LINKS.iter().any(|(name, _)| path == format!("docs/{name}.md"))
-}
-
 fn pages() -> Vec<String> {
-    files(&[".md"]).into_iter().filter(|path| path.starts_with("docs/") && !is_released_link(path)).collect()
+    files(&[".md"]).into_iter().filter(|path| path.starts_with("docs/")).collect()
 }
 
 /// The text between this heading and the next one.
 fn below(page: &str, heading: &str) -> Option<String> {
     let (_, rest) = page.split_once(&format!("# {heading}\n"))?;
     rest.split("\n#").next().map(String::from)
-}
-
-#[test]
-fn links_of_releases_lead_to_the_present_pages() {
-    for (name, headings) in RELEASED_LINKS {
-        let page = text(&format!("docs/{name}.md"));
-        let introduction = page.split("\n#").next().map(String::from);
-        for section in headings.iter().map(|heading| below(&page, heading)).chain([introduction]) {
-            assert!(section.is_some_and(|text| text.contains("](")), "{name} needs links below {headings:?}");
-        }
-    }
-}
-
-#[test]
-fn nothing_else_leads_to_the_names_of_releases() {
-    let mut problems = Vec::new();
-    for path in files(&[".md", ".rs", ".toml", ".sh", ".service", ".yml", "Makefile"]) {
-        let content = text(&path);
-        let named = RELEASED_LINKS.iter().filter(|(name, _)| content.contains(&format!("{name}.md")));
-        problems.extend(named.map(|(name, _)| format!("{path}: {name}")));
-    }
-    assert_none(&problems, "these pages only forward to others:");
 }
 
 /// A message says: see 'HEADING' in PAGE.

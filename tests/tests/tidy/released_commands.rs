@@ -1,4 +1,4 @@
-//! The commands and flags of all releases are still accepted, with the same defaults.
+//! The commands and flags of the releases from 0.3.0 on are accepted, with the same defaults.
 
 use clap::{Arg, Command, CommandFactory};
 use keyraft_node::cli::Cli;
@@ -7,11 +7,49 @@ use std::collections::BTreeSet;
 
 const FILE: &str = "commands.txt";
 const REQUIRED: &str = " required";
-/// The default is still raw, but the command has to tell it from an explicit `--encoding raw`: only that accepts
-/// hexadecimal or base64 text as the bytes of a key.
-const CORRECTED: &str = "keyraft key import: --encoding default raw";
+/// The second names that 0.3.0 had for commands. The changelog lists them.
+const WITHDRAWN_COMMANDS: [&str; 9] = [
+    "host-config remove-clusters",
+    "host-config remove-servers",
+    "member add-standby",
+    "member priority",
+    "member recover",
+    "member weight",
+    "option show",
+    "recovery-mode",
+    "smk status",
+];
 
-/// One line for each thing that a script can rely on, under every alias. A global flag is listed once.
+/// The second names that 0.3.0 had for flags, by command.
+const WITHDRAWN_FLAGS: [(&str, &str); 11] = [
+    ("", "--deadline"),
+    ("backup restore", "--so-pin-env --so-pin-file"),
+    ("drill", "--seconds"),
+    ("force-quorum", "--yes-this-loses-the-others"),
+    ("force-restore", "--so-pin-env --so-pin-file --yes-this-loses-the-others"),
+    // These two accept --timeout as the global flag, which is listed once.
+    ("host-config create", "--command-deadline --deadline --timeout"),
+    ("host-config set", "--command-deadline --deadline --timeout"),
+    ("init", "--so-pin-env --so-pin-file"),
+    ("join", "--so-pin-env --so-pin-file"),
+    (
+        "recover",
+        "--accept-token --discard-other-members --recovery-key --so-pin-env --so-pin-file --yes-this-loses-the-others",
+    ),
+    ("token seal-pin", "--so-pin-file"),
+];
+
+fn is_withdrawn(line: &str) -> bool {
+    let (path, property) = line.split_once(':').expect("begins with a command");
+    let (command, flag) =
+        (path.trim_start_matches("keyraft").trim_start(), property.split_whitespace().next());
+    WITHDRAWN_COMMANDS.contains(&command)
+        || WITHDRAWN_FLAGS
+            .iter()
+            .any(|(of, flags)| *of == command && flags.split(' ').any(|it| Some(it) == flag))
+}
+
+/// One line for each thing that a script can rely on, under every name. A global flag is listed once.
 fn describe(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
     lines.insert(format!("{path}:"));
     let positionals = command.get_positionals().enumerate().map(|(at, arg)| (format!("#{}", at + 1), arg));
@@ -58,7 +96,7 @@ fn commands_and_flags_of_all_releases_are_accepted() {
         let released: BTreeSet<&str> = text.lines().collect();
         assert!(released.len() > 100, "{} is incomplete", path.display());
         let lost = released.iter().filter(|line| !line.ends_with(REQUIRED) && !present.contains(**line));
-        let lost: Vec<_> = lost.filter(|line| **line != CORRECTED).collect();
+        let lost: Vec<_> = lost.filter(|line| !is_withdrawn(line)).collect();
         assert!(lost.is_empty(), "{} had {lost:?}", path.display());
 
         let is_released_command =

@@ -162,7 +162,7 @@ pub fn generate_files(member: &Member, kind: &str, label: &str) {
 
 /// Runs a command line that must succeed. Its deadline allows for a busy machine.
 pub async fn keyraft(group: &Group, at: usize, line: &str) -> String {
-    run(group, at, &format!("{line} --deadline 55"), Exit::Done).await
+    run(group, at, &format!("{line} --timeout 55"), Exit::Done).await
 }
 
 pub fn read(member: &Member, name: &str) -> Vec<u8> {

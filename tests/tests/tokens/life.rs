@@ -155,7 +155,7 @@ async fn admit(group: &mut Group, members: &[(usize, Make)]) {
         println!("admit {}", group.members[index].name);
         let invitation = group.json(FOUNDER, &["invite"]).await;
         write_private(&group.path("invitation"), invitation["invitation"].as_str().expect("is text"));
-        let create = if make == Make::Embedded { " --create-token --so-pin-file so-pin" } else { "" };
+        let create = if make == Make::Embedded { " --create-token --token-so-pin-file so-pin" } else { "" };
         run_accepting(group, index, make, &format!("join invitation{create}"), "").await;
         locked::start_waiting(group, index).await;
     }
@@ -200,7 +200,8 @@ async fn join(group: &mut Group, index: usize, inviter: usize) {
     make_primary(group, inviter).await;
     let is_embedded =
         String::from_utf8_lossy(&read(&group.members[index], "keyraft.toml")).contains("\"embedded\"");
-    let create: &[&str] = if is_embedded { &["--create-token", "--so-pin-file", "so-pin"] } else { &[] };
+    let create: &[&str] =
+        if is_embedded { &["--create-token", "--token-so-pin-file", "so-pin"] } else { &[] };
     group.join(index, inviter, create).await.assert_success();
     start(group, index).await;
 }
@@ -339,7 +340,7 @@ async fn catch_up(group: &mut Group) -> Vec<Key> {
         Key::create(group, 1, "aes:256", "missed").await,
         Key::create(group, 1, "ec:p256", "missed").await,
     ];
-    run(group, 1, &format!("key delete {} --deadline 55", deleted.label), Exit::NotFinal).await;
+    run(group, 1, &format!("key delete {} --timeout 55", deleted.label), Exit::NotFinal).await;
     start(group, FOUNDER).await;
     check_all(group, &[1, FOUNDER], &keys).await;
     group.run(FOUNDER, &["key", "show", &deleted.label]).await.assert_error(Exit::NotFound, &deleted.label);

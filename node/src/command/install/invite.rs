@@ -7,8 +7,10 @@ use keyraft::operations::members::{INVITATION_LIFE_SECONDS, prepare_invitation};
 /// Print an invitation for one new member
 #[derive(Debug, Args)]
 pub struct Invite {
-    #[command(flatten)]
-    options: InviteLife,
+    /// Lifetime of the invitation
+    #[arg(long, value_name = "DURATION", default_value_t = limits::INVITE_LIFE_SECONDS,
+        value_parser = values::seconds::<u64>(INVITATION_LIFE_SECONDS))]
+    life: u64,
     /// Invite a standby member, which has all keys but serves only while no active member does
     #[arg(long)]
     standby: bool,
@@ -19,15 +21,6 @@ pub struct Invite {
     /// Let the new member with this name join a locked group, even if keys can be taken from its token
     #[arg(long, value_name = "NAME")]
     accept_token: Option<String>,
-}
-
-/// The lifetime of an invitation.
-#[derive(Debug, Args)]
-pub struct InviteLife {
-    /// Lifetime of the invitation
-    #[arg(long, value_name = "DURATION", default_value_t = limits::INVITE_LIFE_SECONDS,
-        value_parser = values::seconds::<u64>(INVITATION_LIFE_SECONDS))]
-    pub life: u64,
 }
 
 impl Action for Invite {
@@ -60,12 +53,12 @@ impl Action for Invite {
 impl Invite {
     /// Accepts the new member's token if that is wanted, and returns the request for the invitation.
     async fn request(&self, client: Requests<'_>) -> Result<typed::TypedRequest<String>> {
-        Ok(prepare_invitation(&client, self.options.life, self.standby, self.accept_token.as_deref()).await?)
+        Ok(prepare_invitation(&client, self.life, self.standby, self.accept_token.as_deref()).await?)
     }
 }
 
 /// The output of an invitation.
-pub(crate) fn invitation(text: &str) -> CommandOutput {
+fn invitation(text: &str) -> CommandOutput {
     CommandOutput::new(text, Invitation { invitation: text.into() })
 }
 

@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn explicit_deadline_ends_a_join() {
         let mut global =
-            Cli::try_parse_from(["keyraft", "join", "-", "--deadline", "1"]).expect("parses").global;
+            Cli::try_parse_from(["keyraft", "join", "-", "--timeout", "1"]).expect("parses").global;
         global.has_explicit_deadline = true;
         assert_eq!(run_join::<()>(&global, std::future::pending()).expect_err("ends").exit, Exit::TryAgain);
     }

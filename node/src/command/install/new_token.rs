@@ -12,11 +12,11 @@ pub struct CreateToken {
     #[arg(long)]
     pub create_token: bool,
     /// File (mode 600) with the security officer's PIN for the new token
-    #[arg(long = "token-so-pin-file", alias = "so-pin-file")]
+    #[arg(long = "token-so-pin-file")]
     #[arg(value_name = "FILE", requires = "create_token", conflicts_with = "so_pin_env")]
     pub so_pin_file: Option<PathBuf>,
     /// Environment variable with the security officer's PIN for the new token
-    #[arg(long = "token-so-pin-env", alias = "so-pin-env", value_name = "NAME", requires = "create_token")]
+    #[arg(long = "token-so-pin-env", value_name = "NAME", requires = "create_token")]
     pub so_pin_env: Option<String>,
 }
 

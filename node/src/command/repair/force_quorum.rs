@@ -12,7 +12,7 @@ use std::io::BufRead;
 pub struct ForceQuorum {
     /// Confirm without typing the group's id (--yes is not enough). The other members are removed, and data that only
     /// they have is lost
-    #[arg(long, alias = "yes-this-loses-the-others")]
+    #[arg(long)]
     pub discard_other_members: bool,
 }
 
@@ -72,7 +72,6 @@ fields! {
         group: String = result.group.to_string(),
         member: String = result.member.to_string(),
         epoch: u32 = result.next.0,
-        lineage: u32 = result.next.0, // its name before 0.1.0
         objects: usize = result.objects,
         warnings: Vec<String> = result.warnings.clone(),
     }

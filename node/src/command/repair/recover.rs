@@ -25,17 +25,6 @@ use tokio::runtime::Runtime;
     mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("Environment variable with that PIN")),
 )]
 pub struct Recover {
-    /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
-    /// of each share. A new token receives all keys from this member's data directory. The other members must be
-    /// stopped, and have to join again
-    #[arg(long, value_name = "KEY", hide = true)]
-    pub recovery_key: Vec<PathBuf>,
-    /// Restore even if other members are running. The restored group continues without them
-    #[arg(long, alias = "yes-this-loses-the-others", requires = "recovery_key", hide = true)]
-    pub discard_other_members: bool,
-    /// In a locked group: accept this member's token even if keys can be taken from it. NAME is the member's name
-    #[arg(long, value_name = "NAME", requires = "recovery_key", hide = true)]
-    pub accept_token: Option<String>,
     /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,
@@ -44,15 +33,21 @@ pub struct Recover {
 /// Restore the group from this member's data directory and the recovery key, after all tokens are lost. All members
 /// must be stopped, and only this member stays in the group
 #[derive(Debug, Args)]
-#[command(
-    mut_arg("recovery_key", |arg| arg.hide(false).required(true)),
-    mut_arg("accept_token", |arg| arg.hide(false)),
-    mut_arg("discard_other_members", |arg| arg.hide(false)),
-)]
 pub struct ForceRestore {
-    /// The options of `recover`, whose hidden ones are the earlier spelling of this command.
+    /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
+    /// of each share. A new token receives all keys from this member's data directory. The other members must be
+    /// stopped, and have to join again
+    #[arg(long, value_name = "KEY", required = true)]
+    pub recovery_key: Vec<PathBuf>,
+    /// Restore even if other members are running. The restored group continues without them
+    #[arg(long)]
+    pub discard_other_members: bool,
+    /// In a locked group: accept this member's token even if keys can be taken from it. NAME is the member's name
+    #[arg(long, value_name = "NAME")]
+    pub accept_token: Option<String>,
+    /// The token gets the same options as for `recover`.
     #[command(flatten)]
-    pub options: Recover,
+    pub repair: Recover,
 }
 
 impl Action for Recover {
@@ -63,11 +58,6 @@ impl Action for Recover {
         Scope::OneMember
     }
 
-    fn question(&self) -> Option<String> {
-        let question = "removes all other members from the group, and loses the changes that only they have";
-        (!self.recovery_key.is_empty() && !self.discard_other_members).then(|| question.into())
-    }
-
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         if global.is_member_running()? {
             check_running_recovery(self)?;
@@ -75,15 +65,6 @@ impl Action for Recover {
         }
         let config = self.prepare_offline(global)?;
         let runtime = runtime(true)?;
-        if !self.recovery_key.is_empty() {
-            let key = read_private(&self.recovery_key)?;
-            let storage = runtime.block_on(engine::open_member_storage(&config))?;
-            let restore = runtime
-                .block_on(engine::examine_restore(&config, key, self.discard_other_members, storage))?
-                .accepting(self.accept_token.as_slice());
-            prepare_token(&config, &self.token, &runtime)?;
-            return runtime.block_on(finish(&config, restore));
-        }
         // A migration needs the PIN, so the token is unlocked first.
         if !self.token.create_token
             && so_pin_source(&self.token).is_some()
@@ -130,19 +111,33 @@ impl Action for ForceRestore {
         Scope::DataDirectory
     }
 
+    fn question(&self) -> Option<String> {
+        let question = "removes all other members from the group, and loses the changes that only they have";
+        (!self.discard_other_members).then(|| question.into())
+    }
+
     fn start(&self, global: &Global) -> Result<CommandOutput> {
-        self.options.start(global)
+        if global.is_member_running()? {
+            return Err(CommandError::usage(
+                "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
+                "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this command again",
+            ));
+        }
+        let config = self.prepare_offline(global)?;
+        let runtime = runtime(true)?;
+        let key = read_private(&self.recovery_key)?;
+        let storage = runtime.block_on(engine::open_member_storage(&config))?;
+        let restore = runtime
+            .block_on(engine::examine_restore(&config, key, self.discard_other_members, storage))?
+            .accepting(self.accept_token.as_slice());
+        prepare_token(&config, &self.repair.token, &runtime)?;
+        runtime.block_on(finish(&config, restore))
     }
 }
 
 /// Refuses the options that are for a stopped member.
 fn check_running_recovery(options: &Recover) -> Result<()> {
-    let (what, help) = if !options.recovery_key.is_empty() {
-        (
-            "--recovery-key is for a group that has lost all of its tokens, but this member is still running",
-            "see 'keyraft status'. If all tokens of the group are lost, stop every member and run this command again",
-        )
-    } else if options.token.create_token {
+    let (what, help) = if options.token.create_token {
         (
             "--create-token creates a new token, but the member is still running with its old one",
             "stop the member, then run this command again. To continue with the old token, omit --create-token",

@@ -143,7 +143,7 @@ async fn check_is_no_server(group: &Group, identity: Identity) {
         if text.contains("its key is not in the list") { Ok(()) } else { Err(text) }
     })
     .await;
-    run(group, 0, &format!("--operator ann --via {address} --deadline 1 status"), Exit::Unreachable).await;
+    run(group, 0, &format!("--operator ann --via {address} --timeout 1 status"), Exit::Unreachable).await;
     let refused = JoinClient::connect(&address, roster.0[0].tls).await.err().expect("is refused");
     assert!(refused.message.contains("not the one in the invitation"), "{refused}");
     assert_eq!(impostor.0.load(Ordering::Relaxed), 0);
@@ -223,7 +223,7 @@ async fn expired_certificates_and_those_of_an_earlier_ca_are_renewed_without_an_
         group.members[0].log().contains("KR2101").then_some(()).ok_or("no new CA".to_string())
     })
     .await;
-    run(&group, 1, "join invitation --create-token --so-pin-file so-pin", Exit::Done).await;
+    run(&group, 1, "join invitation --create-token --token-so-pin-file so-pin", Exit::Done).await;
     group.start(1).await;
     group.wait_in_sync().await;
 

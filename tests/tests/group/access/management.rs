@@ -29,7 +29,7 @@ async fn add(group: &Group, line: &str, folder: &str) -> String {
 #[tokio::test]
 async fn host_configuration_is_managed_with_commands() {
     let group = Group::form(&[Embedded; 2]).await;
-    let created = run_json(&group, "host-config create web --deadline 7s --enable-failover off").await;
+    let created = run_json(&group, "host-config create web --call-deadline 7s --enable-failover off").await;
     assert_eq!(created["warnings"], json!(["no server is named, so the whole group serves"]));
     for change in [
         "add-cluster web paris",
@@ -53,7 +53,7 @@ async fn host_configuration_is_managed_with_commands() {
         ("add-server web --cluster rome a", Exit::Refused, "host-config add-cluster"),
         ("add-server web --cluster berlin a", Exit::Refused, "one cluster only"),
         ("set web --request-timeout 7s", Exit::Refused, "must be below the deadline"),
-        ("remove-servers db", Exit::NotFound, "no host configuration 'db'"),
+        ("clear-servers db", Exit::NotFound, "no host configuration 'db'"),
         ("delete web", Exit::Refused, "the client 'shop' uses it"),
     ] {
         assert_fails(&group, &format!("host-config {change}"), exit, why).await;
@@ -75,9 +75,9 @@ warning: the servers without a cluster are unused until 'keyraft host-config cle
     assert_eq!(group.run(1, &["host-config", "show", "web"]).await.stdout, expected);
 
     remove_member(&group, "m2").await;
-    let shown = run_json(&group, "host-config remove-servers web").await;
+    let shown = run_json(&group, "host-config clear-servers web").await;
     assert_eq!(shown["warnings"], json!(["the cluster 'berlin' has no server, so it is never chosen"]));
-    assert_eq!(run_json(&group, "host-config remove-clusters web").await["clusters"], json!([]));
+    assert_eq!(run_json(&group, "host-config clear-clusters web").await["clusters"], json!([]));
     run_json(&group, "client set shop --no-host-config").await;
     run_json(&group, "host-config delete web").await;
     assert_eq!(run_json(&group, "host-config list").await, json!({"host_configs": []}));
@@ -109,7 +109,7 @@ async fn operator_manages_the_group_until_it_is_removed() {
     let second = fs::read_to_string(&list).expect("reads").lines().nth(1).expect("has three").to_string();
     fs::write(list, second).expect("writes");
     let at_third = format!("--operator {bob} --via {} status", members[2].address);
-    assert_fails(&group, &format!("{at_third} --deadline 2"), Exit::Unreachable, "not in the list").await;
+    assert_fails(&group, &format!("{at_third} --timeout 2"), Exit::Unreachable, "not in the list").await;
     run_json(&group, &format!("--operator {bob} operator refresh")).await;
     run_json(&group, &at_third).await;
 
@@ -126,7 +126,7 @@ async fn operator_manages_the_group_until_it_is_removed() {
     group.kill(1);
     group.kill(2);
     group.start(0).await;
-    let stale = format!("--operator {ann} --via {} --deadline 4", members[0].address);
+    let stale = format!("--operator {ann} --via {} --timeout 4", members[0].address);
     assert_fails(&group, &format!("{stale} key list"), Exit::TryAgain, "no quorum confirms the operator")
         .await;
     // Its status needs no quorum, because that is when operators need it.
@@ -156,7 +156,7 @@ async fn group_with_a_member_that_knows_of_its_removal() -> (Group, String, Stri
 #[tokio::test]
 async fn member_that_knows_of_its_removal_does_not_answer_operators() {
     let (group, ann, address) = group_with_a_member_that_knows_of_its_removal().await;
-    let at_removed = format!("--operator {ann} --via {address} --deadline 3 status");
+    let at_removed = format!("--operator {ann} --via {address} --timeout 3 status");
     assert_fails(&group, &at_removed, Exit::Unreachable, "operator refresh").await;
     // Each command begins at a random member of the folder.
     for _ in 0..6 {
@@ -183,7 +183,7 @@ async fn other_certificates_do_not_make_an_operator() {
         for file in ["members.txt", "authority.pem"] {
             fs::copy(format!("{current}/{file}"), format!("{folder}/{file}")).expect("copies");
         }
-        assert_fails(&group, &format!("--operator {folder} --deadline 3 operator list"), exit, why).await;
+        assert_fails(&group, &format!("--operator {folder} --timeout 3 operator list"), exit, why).await;
     }
     wait_for_event(&group, 0, Event::CertificateRefused, "is not one that this member knows").await;
     wait_for_event(&group, 0, Event::RequestRefused, "ann").await;
@@ -200,7 +200,7 @@ async fn settings_are_pushed_to_another_group() {
     by_variable.args(["host-config", "create", "old"]).env("KEYRAFT_OPERATOR", &folder);
     assert!(by_variable.output().expect("runs").status.success());
     source.environment.push(("KEYRAFT_OPERATOR".into(), folder.clone()));
-    for change in ["create db", "create web --deadline 9s", "add-server web b", "add-server web a"] {
+    for change in ["create db", "create web --call-deadline 9s", "add-server web b", "add-server web a"] {
         run_json(&source, &format!("host-config {change}")).await;
     }
     run_json(&source, "option set weak_keys allow").await;
@@ -226,7 +226,7 @@ async fn settings_are_pushed_to_another_group() {
 
     assert_eq!(run_json(&source, &push).await["changes"], planned["changes"]);
     assert_eq!(run_json(&source, &push).await["changes"], json!([]));
-    assert_eq!(run_json(&target, "option show").await["weak_keys"], "allow");
+    assert_eq!(run_json(&target, "option list").await["weak_keys"], "allow");
     assert_eq!(names(&target).await, json!(["db", "old", "web"]));
     assert_eq!(names(&source).await, json!(["db", "web"]));
 

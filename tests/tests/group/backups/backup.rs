@@ -127,7 +127,7 @@ pub async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
     let login = format!("--module {} --login --pin {PIN} --generate-random 1", module().display());
     let target = Target::group_as("the restored group", &new, "client.toml", 0..1, "");
     StepRunner::new(&target).run_line("pkcs11-tool", &login).expect("logs in");
-    new.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
+    new.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await.assert_success();
     new.start(1).await;
     new.wait_in_sync().await;
     let (socket, second) = (&new.members[1].socket, new.status(1).await.answered_by);

@@ -154,7 +154,7 @@ async fn join_with_kept_keys() {
     }
     group.members.push(spare);
     let so_pin = group.path("so-pin").display().to_string();
-    let create_token = ["--create-token", "--so-pin-file", &so_pin];
+    let create_token = ["--create-token", "--token-so-pin-file", &so_pin];
     let refused = group.join(1, 0, &create_token).await;
     assert!(refused.code != 0 && refused.stderr.contains("delete and purge"), "{}", refused.text());
     run_json(&group, "key purge by-value").await;

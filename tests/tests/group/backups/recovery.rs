@@ -26,7 +26,8 @@ async fn offline_key_restores_every_key_without_a_token() {
 
     // While another member is running, its token may be intact.
     group.stop(0).await;
-    let restore = |key| ["recover", "--recovery-key", key, "--create-token", "--so-pin-file", "so-pin"];
+    let restore =
+        |key| ["force-restore", "--recovery-key", key, "--create-token", "--token-so-pin-file", "so-pin"];
     group.run(0, &restore(&private)).await.assert_error(Exit::Refused, "still running");
 
     group.stop(1).await;
@@ -51,7 +52,7 @@ async fn offline_key_restores_every_key_without_a_token() {
 
     // The others join again.
     fs::remove_dir_all(group.members[1].data()).expect("is cleared");
-    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
+    group.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
     let second = group.status(1).await.answered_by;
@@ -71,7 +72,8 @@ async fn interrupted_restore_is_finished_by_the_same_command() {
     fs::remove_dir_all(group.members[0].token(Embedded)).expect("the token is lost");
     let (data, before) = (group.members[0].data(), group.path("before"));
     copy_folder(&data, &before);
-    let restore = ["recover", "--recovery-key", &private, "--create-token", "--so-pin-file", "so-pin"];
+    let restore =
+        ["force-restore", "--recovery-key", &private, "--create-token", "--token-so-pin-file", "so-pin"];
     group.json(0, &restore).await;
 
     let after = group.path("after");
@@ -99,7 +101,7 @@ async fn interrupted_restore_is_finished_by_the_same_command() {
 async fn missing_recovery_key_is_reported() {
     let mut group = Group::prepare(&[Embedded]);
     group
-        .run(0, &["init", "--create-token", "--so-pin-file", "so-pin", "--no-recovery-key"])
+        .run(0, &["init", "--create-token", "--token-so-pin-file", "so-pin", "--no-recovery-key"])
         .await
         .assert_success();
     group.start(0).await;
@@ -109,7 +111,7 @@ async fn missing_recovery_key_is_reported() {
 
     group.stop(0).await;
     let (_, private) = new_key(&group, "recovery");
-    let refused = group.run(0, &["recover", "--recovery-key", &private]).await;
+    let refused = group.run(0, &["force-restore", "--recovery-key", &private]).await;
     refused.assert_error(Exit::Refused, "created without");
     group.run(0, &["recover"]).await.assert_error(Exit::Refused, "the group's only member");
 }

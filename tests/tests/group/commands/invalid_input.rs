@@ -62,8 +62,8 @@ async fn invalid_input_is_reported_and_changes_nothing() {
         (&["key", "verify", "pair", "--signature", &short, "--in", &short], Exit::Usage, "base64"),
         (&["key", "verify", "pair", "--signature", &signature, "--in", &short], Exit::Usage, "raw"),
         (&["key", "list", "--limit", "0"], Exit::Usage, "1..=1000000"),
-        (&["member", "weight", "m9", "1"], Exit::NotFound, "m9"),
-        (&["member", "weight", "m1", "1001"], Exit::Usage, "0..=1000"),
+        (&["member", "set-weight", "m9", "1"], Exit::NotFound, "m9"),
+        (&["member", "set-weight", "m1", "1001"], Exit::Usage, "0..=1000"),
         (&["member", "remove", "nobody"], Exit::NotFound, "member list"),
         (&["member", "remove", "m9"], Exit::NotFound, "m9"),
         (
@@ -76,13 +76,13 @@ async fn invalid_input_is_reported_and_changes_nothing() {
         (&["step-down", "--to", "m9"], Exit::Refused, "status"),
         (&["step-down"], Exit::Refused, "no member can take over as primary"),
         (&["invite", "--life", "0"], Exit::Usage, "1s to 30d"),
-        (&["status", "--deadline", "0"], Exit::Usage, "1s to 1h"),
+        (&["status", "--timeout", "0"], Exit::Usage, "1s to 1h"),
         (&["status", "--socket", &missing], Exit::Unreachable, "no member answers"),
         (&["status", "--config", &missing], Exit::Config, "config example"),
         (&["status", "--config", &short], Exit::Config, "not TOML"),
         (&["init"], Exit::Refused, "already contains a member's data"),
         (&["init", "--create-token"], Exit::Refused, "already contains a member's data"),
-        (&["init", "--so-pin-file", &short], Exit::Usage, "--create-token"),
+        (&["init", "--token-so-pin-file", &short], Exit::Usage, "--create-token"),
     ];
     let mut problems = Vec::new();
     for (arguments, exit, expected) in table {
@@ -132,7 +132,7 @@ async fn commands_succeed_on_a_healthy_group() {
         &["synchronize"],
         &["recover"],
         &["member", "list"],
-        &["option", "show"],
+        &["option", "list"],
         &["key", "list"],
     ] {
         group.json(0, arguments).await;
@@ -144,7 +144,7 @@ async fn existing_token_is_not_replaced_and_advice_is_given() {
     let group = Group::prepare(&[Embedded, SoftHsm]);
     for (index, kind) in [Embedded, SoftHsm].into_iter().enumerate() {
         let member = &group.members[index];
-        let init = ["init", "--create-token", "--so-pin-file", "so-pin"];
+        let init = ["init", "--create-token", "--token-so-pin-file", "so-pin"];
         group.json(index, &init).await;
         // The first attempt has left a token and possibly a damaged store. The user starts again.
         for entry in std::fs::read_dir(member.data()).expect("lists") {

@@ -284,7 +284,7 @@ async fn explain_shows_each_call_once_as_a_first_attempt() {
 async fn drill_loses_no_operation() {
     let mut group = Group::form(&[Embedded; 3]).await;
     let before = group.status(0).await;
-    let report = group.json(0, &["drill", "--seconds", "6"]).await;
+    let report = group.json(0, &["drill", "--duration", "6"]).await;
     assert_eq!((&report["lost"], &report["moved"]), (&0.into(), &true.into()), "{report}");
     for load in ["signatures", "changes"] {
         assert!(report[load]["done"].as_u64().is_some_and(|done| done > 10), "{report}");
@@ -296,14 +296,14 @@ async fn drill_loses_no_operation() {
 
     group.kill(2);
     group.wait_count_in_sync(2).await;
-    let refused = group.run(0, &["drill", "--seconds", "2"]).await;
+    let refused = group.run(0, &["drill", "--duration", "2"]).await;
     assert_eq!(refused.code, i32::from(Exit::Refused.code()), "{}", refused.text());
     assert!(
         refused.stderr.contains("out of sync") && refused.stderr.contains("--force"),
         "{}",
         refused.text()
     );
-    let forced = group.json(0, &["drill", "--seconds", "3", "--force"]).await;
+    let forced = group.json(0, &["drill", "--duration", "3", "--force"]).await;
     assert_eq!(forced["lost"], 0, "{forced}");
 }
 

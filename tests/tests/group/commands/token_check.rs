@@ -148,7 +148,7 @@ async fn check_init_and_join_explain_a_refusal_alike_and_the_group_stays_as_it_i
     let mut group = prepare(&[Shim, Embedded]);
     assert_eq!(group.json(1, &["token", "check"]).await["role"], "full");
     assert!(!group.members[1].data().exists());
-    group.json(1, &["init", "--create-token", "--so-pin-file", "so-pin"]).await;
+    group.json(1, &["init", "--create-token", "--token-so-pin-file", "so-pin"]).await;
     group.start(1).await;
     group.wait_count_in_sync(1).await;
     let report = group.json(1, &["token", "check", "--write"]).await;

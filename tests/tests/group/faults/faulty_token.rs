@@ -221,7 +221,7 @@ async fn request_that_crashes_members_crashes_at_most_two() {
     // The member that receives the request is the last candidate for primary.
     let first = &group.members[0];
     group.json(0, &["option", "set", "primary_override", "true"]).await;
-    group.json(0, &["member", "priority", &first.id.to_string(), "255"]).await;
+    group.json(0, &["member", "set-priority", &first.id.to_string(), "255"]).await;
     make_primary(&group, FAULTY).await;
     // The new primary distributes the order of candidates with its heartbeats.
     tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
@@ -423,7 +423,7 @@ async fn member_logs_in_by_protected_authentication_path() {
     for (arguments, exit, expected) in [
         (&["serve"][..], Exit::CheckFailed, "has no protected authentication path"),
         (&["check"], Exit::CheckFailed, "has no protected authentication path"),
-        (&["recover", "--create-token", "--so-pin-file", "so-pin"], Exit::Usage, "the vendor's tool"),
+        (&["recover", "--create-token", "--token-so-pin-file", "so-pin"], Exit::Usage, "the vendor's tool"),
     ] {
         let output = group.run(1, arguments).await;
         assert_eq!(output.code, i32::from(exit.code()), "{arguments:?}: {}", output.text());

@@ -45,7 +45,7 @@ async fn survivor_continues_alone_and_others_rejoin_as_new_members() {
     for key in &keys {
         check_usable(&member.socket, key, member.id, &[]).await;
     }
-    let output = group.run(0, &["--deadline", "1", "key", "create", "aes:256", "--label", "no"]).await;
+    let output = group.run(0, &["--timeout", "1", "key", "create", "aes:256", "--label", "no"]).await;
     assert_ne!(output.code, 0, "{}", output.text());
     group.stop(0).await;
     // The group's id is not entered.

@@ -167,7 +167,7 @@ async fn member_that_joins_after_force_quorum_ends_no_login() {
     group.wait_count_in_sync(1).await;
     fs::remove_dir_all(group.members[1].data()).expect("is removed");
     let _ = fs::remove_dir_all(group.members[1].token(Embedded));
-    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
+    group.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await.assert_success();
     group.kill(0);
     group.start(1).await;
     assert_eq!(process.request_error(&sign), "0x30", "CKR_DEVICE_ERROR, because the new member has no state");

@@ -187,7 +187,7 @@ pub async fn token_lost_by_a_running_member_is_detected_and_replaced() {
 
     group.kill(0);
     // The first member has never joined another one. It learns the addresses of the others from its store.
-    group.json(0, &["recover", "--create-token", "--so-pin-file", "so-pin"]).await;
+    group.json(0, &["recover", "--create-token", "--token-so-pin-file", "so-pin"]).await;
     group.start(0).await;
     group.wait_in_sync().await;
     check_keys(&group, 0, &[keys, meanwhile].concat()).await;

@@ -91,7 +91,7 @@ async fn refused_pin_is_not_tried_again_and_the_so_pin_unlocks() {
     }
     write_private(&pin, PIN);
     assert!(group.run(0, &["check"]).await.text().contains("has locked its PIN"));
-    group.json(0, &["recover", "--so-pin-file", "so-pin"]).await;
+    group.json(0, &["recover", "--token-so-pin-file", "so-pin"]).await;
     group.start(0).await;
     group.wait_in_sync().await;
     check_usable(&group.members[0].socket, &key, group.members[0].id, &[]).await;
@@ -157,7 +157,7 @@ async fn no_token_is_created_while_a_slot_that_may_have_it_fails() {
     // The member's slot is the first of two.
     let rules = [1, 3, 5, 7].map(|call| format!("C_GetTokenInfo fail 0x32 from {call} times 1"));
     group.members[0].set_token_faults(&rules.join("\n"));
-    let refused = group.run(0, &["recover", "--create-token", "--so-pin-file", "so-pin"]).await;
+    let refused = group.run(0, &["recover", "--create-token", "--token-so-pin-file", "so-pin"]).await;
     group.members[0].set_token_faults("");
     group.json(0, &["check"]).await;
     assert!(refused.text().contains("may exist"), "{}", refused.text());

@@ -184,7 +184,7 @@ impl Installation {
         let group = &mut self.kmip.group;
         wait_for_rotation(group, self.members.start).await;
         while self.members.len() < 3 {
-            let token = ["--create-token", "--so-pin-file", "so-pin"];
+            let token = ["--create-token", "--token-so-pin-file", "so-pin"];
             group.join(self.members.end, self.members.start, &token).await.assert_success();
             group.start(self.members.end).await;
             self.members.end += 1;

@@ -17,7 +17,7 @@ use std::fs;
 
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
-const CREATE_TOKEN: &str = "--create-token --so-pin-file so-pin";
+const CREATE_TOKEN: &str = "--create-token --token-so-pin-file so-pin";
 
 async fn expect(group: &Group, line: &str, exit: Exit, part: &str) {
     let text = run(group, 0, line, exit).await;

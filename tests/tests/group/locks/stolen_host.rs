@@ -104,7 +104,7 @@ async fn ordinary_group_yields_its_keys_until_it_is_locked() {
     group.join(1, 0, &CREATE_TOKEN).await.assert_success();
     group.start(1).await;
     locked::wait_settled(&mut group).await;
-    run_json(&group, "smk rotate --wait --deadline 55").await;
+    run_json(&group, "smk rotate --wait --timeout 55").await;
     keep_state(&group, "ordinary").await;
     let (traffic, keys) = (traffic_of(&group, capture).await, ["aes", "ec"]);
     for member in 0..2 {

@@ -14,7 +14,7 @@ async fn check_refused(group: &Group, index: usize, other: usize) {
         format!("{} with this certificate is not a member of this group as this member knows it", member.id);
     wait_logged([member], &[&message]).await;
     let before = list(&group.members[other].socket).await.len();
-    let arguments = ["--deadline", "1", "key", "create", "aes:256", "--label", "from outside"];
+    let arguments = ["--timeout", "1", "key", "create", "aes:256", "--label", "from outside"];
     let output = group.run(index, &arguments).await;
     assert_ne!(output.code, 0, "{}", output.text());
     let check = group.run(index, &["check"]).await;

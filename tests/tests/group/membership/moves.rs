@@ -112,7 +112,7 @@ async fn copy_member(group: &mut Group, original: usize, copy: usize) {
 async fn wait_for_status(group: &Group, index: usize, exit: Exit, text: &str) {
     eventually(async || {
         // If `status` waited for its deadline, the test would end it.
-        let output = group.run(index, &["--deadline", "120", "status"]).await;
+        let output = group.run(index, &["--timeout", "120", "status"]).await;
         let is_shown = output.code == i32::from(exit.code()) && output.stdout.contains(text);
         if is_shown { Ok(()) } else { Err(output.text()) }
     })

@@ -9,7 +9,7 @@ use keyraft_tests::test_application::log_in;
 use keyraft_tests::{Group, eventually};
 use serde_json::{Value, json};
 
-const CREATE_TOKEN: [&str; 3] = ["--create-token", "--so-pin-file", "so-pin"];
+const CREATE_TOKEN: [&str; 3] = ["--create-token", "--token-so-pin-file", "so-pin"];
 
 async fn create_site(group: &Group, members: &[&str]) {
     run_json(group, "host-config create site").await;
@@ -70,7 +70,7 @@ async fn places_outlast_a_restore_from_an_older_level_and_a_forced_quorum() {
     old.environment.push(("KEYRAFT_FIRST_RELEASE".into(), "1".into()));
     old.create_group_with(&["--recovery-key", &public]).await;
     create_site(&old, &["b", "a"]).await;
-    run_json(&old, "member weight b 40").await;
+    run_json(&old, "member set-weight b 40").await;
     let file = new.path("keys.backup").display().to_string();
     old.json(1, &["backup", "create", &file]).await;
     let removed = remove_member_at(&old, 0, "b").await;

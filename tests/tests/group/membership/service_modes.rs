@@ -14,7 +14,9 @@ const DEVICE_ERROR: &str = "0x30";
 #[tokio::test(flavor = "multi_thread")]
 async fn distributed_call_crashes_at_most_two_members() {
     let (group, config) = group_with(&[Shim; 3]).await;
-    for command in ["option set service_mode distributed", "member weight m2 1000", "member weight m3 0"] {
+    for command in
+        ["option set service_mode distributed", "member set-weight m2 1000", "member set-weight m3 0"]
+    {
         group.json(0, &Vec::from_iter(command.split(' '))).await;
     }
     group.wait_applied().await;

@@ -14,10 +14,10 @@ const KIND: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 async fn commands_set_roles_and_the_recovery_mode() {
     let mut group = Group::prepare(&[Embedded; 2]);
     let (so_pin, path) = (group.path("so-pin").display().to_string(), group.path("invitation"));
-    let token = ["--create-token", "--so-pin-file", &so_pin];
+    let token = ["--create-token", "--token-so-pin-file", &so_pin];
     group.json(0, &[&["init", "--label", "test"][..], &token].concat()).await;
     group.start(0).await;
-    let invitation = group.json(0, &["member", "add-standby"]).await;
+    let invitation = group.json(0, &["invite", "--standby"]).await;
     write_private(&path, invitation["invitation"].as_str().expect("is text"));
     group.json(1, &[&["join", &path.display().to_string()][..], &token].concat()).await;
     group.start(1).await;
@@ -31,12 +31,12 @@ async fn commands_set_roles_and_the_recovery_mode() {
     let status = group.run(0, &["status"]).await.stdout;
     assert!(status.contains("standby") && status.contains("recovery automatic"), "{status}");
 
-    let manual = group.json(1, &["recovery-mode", "manual"]).await;
-    assert_eq!((&manual["mode"], &manual["retries"]), (&"manual".into(), &0.into()));
+    group.json(1, &["option", "set", "auto_recovery", "0"]).await;
     group.wait_applied().await;
-    assert_eq!(group.json(0, &["status"]).await["options"]["auto_recovery"]["mode"], "manual");
+    let manual = &group.json(0, &["status"]).await["options"]["auto_recovery"];
+    assert_eq!((&manual["mode"], &manual["retries"]), (&"manual".into(), &0.into()));
     for (command, retries, interval_seconds) in
-        [("recovery-mode auto --retries 5 --interval 60", 5, 60), ("option set auto_recovery -1", -1, 1)]
+        [("option set auto_recovery 5,60", 5, 60), ("option set auto_recovery -1", -1, 1)]
     {
         group.json(0, &Vec::from_iter(command.split(' '))).await;
         group.wait_applied().await;
@@ -66,7 +66,7 @@ async fn wait_until_out_of_sync(group: &Group, of: usize) {
 async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
     let kinds = [Embedded, SoftHsm, Embedded];
     let mut group = Group::form(&kinds).await;
-    group.json(0, &["recovery-mode", "manual"]).await;
+    group.json(0, &["option", "set", "auto_recovery", "0"]).await;
     let kept_key = create_at(&group.members[0].socket, "kept", KIND).await.expect("is created");
     let deleted = create_at(&group.members[0].socket, "doomed", KIND).await.expect("is created");
     let so_pin = group.path("so-pin").display().to_string();
@@ -86,7 +86,7 @@ async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
     group.kill(1);
     wait_until_out_of_sync(&group, 1).await;
     group.start(1).await;
-    group.json(0, &["member", "recover", "m2"]).await;
+    group.json(0, &["member", "readmit", "m2"]).await;
     group.wait_in_sync().await;
 
     // A new token is used. The operator's request at the member itself is also a request to the group.
@@ -94,7 +94,7 @@ async fn new_token_gets_all_keys_and_old_token_loses_deleted_ones() {
     wait_until_out_of_sync(&group, 2).await;
     let later = create_at(&group.members[0].socket, "later", KIND).await.expect("is created");
     std::fs::remove_dir_all(group.members[2].token(kinds[2])).expect("the token is lost");
-    group.json(2, &["recover", "--create-token", "--so-pin-file", &so_pin]).await;
+    group.json(2, &["recover", "--create-token", "--token-so-pin-file", &so_pin]).await;
     group.start(2).await;
     group.wait_in_sync().await;
 

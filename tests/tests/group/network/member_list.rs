@@ -67,7 +67,7 @@ async fn application_that_is_idle_while_the_group_grows_is_named_until_its_next_
     let (mut idle, session) = log_in(&group.path("web/client.toml"));
     let sign = format!("sign {session} {}", idle.request_ok(&format!("ec {session} token key")));
 
-    assert_eq!(group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.code, 0);
+    assert_eq!(group.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await.code, 0);
     group.start(1).await;
     group.wait_in_sync().await;
     let is_named =

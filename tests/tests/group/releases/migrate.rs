@@ -95,7 +95,7 @@ async fn check_recorded_group(group: &mut Group) {
     let created: u64 = web.request_ok(&format!("aes {session} token new")).parse().expect("is a handle");
     assert!(created > 6, "the handle {created} was used before");
 
-    let joined = group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await;
+    let joined = group.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await;
     assert_eq!(joined.code, 0, "{joined:?}");
     group.start(1).await;
     group.wait_in_sync().await;
@@ -152,7 +152,8 @@ async fn directory_and_backup_of_fdd1f670_keep_their_keys_partition_and_clients(
         group.stop(member).await;
     }
     fs::remove_dir_all(group.members[0].data()).expect("is removed");
-    expect(&group, 0, &format!("backup restore {backup} --create-token --so-pin-file a/so-pin"), 0, "").await;
+    expect(&group, 0, &format!("backup restore {backup} --create-token --token-so-pin-file a/so-pin"), 0, "")
+        .await;
     group.start(0).await;
     group.wait_count_in_sync(1).await;
     check_keys(&group, 0).await;
@@ -178,18 +179,6 @@ async fn directory_of_b75852a_keeps_its_keys_handles_pin_and_client() {
     group.start(0).await;
     expect(&group, 0, "migrate", 0, "nothing to migrate").await;
     check_recorded_group(&mut group).await;
-
-    let status = group.json(0, &["status"]).await;
-    let member = &status["members"][1];
-    for (object, old, new) in [
-        (&status, "lineage", "epoch"),
-        (&status, "unsettled", "pending_changes"),
-        (member, "duty", "mode"),
-        (member, "troubles", "reconcile_failures"),
-        (member, "last_heard_ms", "last_contact_ms"),
-    ] {
-        assert!(object.get(old).is_some() && object[old] == object[new], "{old} in {object}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -238,7 +227,7 @@ async fn so_pin_unlocks_a_token_before_its_migration() {
     let mut group = unpack(UNMIGRATED);
     write_private(&group.path("a/pin"), "another-pin");
     expect(&group, 0, "migrate", 8, "PIN").await;
-    expect(&group, 0, "recover --so-pin-file a/so-pin", 0, "continue with 'keyraft migrate'").await;
+    expect(&group, 0, "recover --token-so-pin-file a/so-pin", 0, "continue with 'keyraft migrate'").await;
     group.json(0, &["migrate"]).await;
     group.start(0).await;
     group.wait_count_in_sync(1).await;

@@ -333,7 +333,7 @@ async fn member_that_is_too_old_is_refused_with_the_reason() {
     group.kill(2);
 
     group.members.push(newcomer);
-    let joined = group.join(3, 0, &["--create-token", "--so-pin-file", "so-pin"]).await;
+    let joined = group.join(3, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await;
     joined.assert_error(Exit::Refused, &reason);
     group.members.pop();
 
@@ -366,7 +366,7 @@ async fn release_that_is_too_old_starts_no_new_epoch() {
     let identity = Identity { level: Release::BUILT.newest_level, ..identity };
     data_dir::save(&data, &identity).expect("is written");
     check_refused(&group, &["force-quorum", "--discard-other-members"]).await;
-    check_refused(&group, &["recover", "--recovery-key", &private]).await;
+    check_refused(&group, &["force-restore", "--recovery-key", &private]).await;
     assert!(data_dir::load(&data).is_ok_and(|stored| stored == identity), "the identity was changed");
 
     std::fs::remove_dir_all(&data).expect("is removed");

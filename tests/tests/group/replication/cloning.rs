@@ -55,7 +55,7 @@ also_with_cloning! {
 async fn form(kinds: &[TokenKind], replication: &str) -> Group {
     let mut group = Group::prepare(kinds);
     group.create_group_with(&["--replication", replication]).await;
-    assert_eq!(group.json(0, &["smk", "status"]).await["replication"], replication);
+    assert_eq!(group.json(0, &["smk", "show"]).await["replication"], replication);
     group
 }
 
@@ -71,7 +71,7 @@ async fn new_token_is_in_sync_only_after_every_key_is_cloned_for_it() {
 
     write_private(&group.path("rotation.rewrapped"), "");
     group.members.push(late);
-    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
+    group.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await.assert_success();
     group.members[1].id = MemberId(2);
     set_user_pin(&group).await;
     let folder = group.path("web");
@@ -126,7 +126,10 @@ async fn recovery_key_leaves_the_token_and_an_edited_store_redirects_no_key() {
     group.stop(0).await;
     fs::remove_dir_all(group.members[0].token(Embedded)).expect("the token is lost");
     group
-        .json(0, &["recover", "--recovery-key", &private, "--create-token", "--so-pin-file", "so-pin"])
+        .json(
+            0,
+            &["force-restore", "--recovery-key", &private, "--create-token", "--token-so-pin-file", "so-pin"],
+        )
         .await;
     group.start(0).await;
     wait_for_event(&group, 0, Event::GenerationDestroyed, "g1").await;

@@ -13,7 +13,7 @@ use std::fs;
 
 const EAST_SECRET: &str = "the secret of the domain east";
 const ADD_EAST: &str = "domain add east --secret-file east-secret";
-const NEW_TOKEN: &str = "--create-token --so-pin-file so-pin";
+const NEW_TOKEN: &str = "--create-token --token-so-pin-file so-pin";
 const WARNING: &str = "if m2 is lost, no primary has a cloning domain in common";
 
 async fn join(group: &Group, index: usize) -> CommandOutput {

@@ -225,7 +225,7 @@ async fn real_tokens_follow_rotations_and_are_replaced_during_them() {
     group.json(1, &["smk", "rotate"]).await;
     wait_for_generations(&group, 0, &[1, 2]).await;
     eventually(async || {
-        let text = group.run(0, &["smk", "status"]).await.stdout;
+        let text = group.run(0, &["smk", "show"]).await.stdout;
         if text.contains("waits for m3 to import g2") { Ok(()) } else { Err(text) }
     })
     .await;
@@ -234,7 +234,7 @@ async fn real_tokens_follow_rotations_and_are_replaced_during_them() {
         wait_for_event(&group, member, Event::GenerationDestroyed, "g1").await;
     }
 
-    let create_token = ["--create-token", "--so-pin-file", "so-pin"];
+    let create_token = ["--create-token", "--token-so-pin-file", "so-pin"];
     // Its token is lost, and replaced during the next rotation.
     group.stop(2).await;
     group.json(1, &["smk", "rotate"]).await;
@@ -256,7 +256,7 @@ async fn real_tokens_follow_rotations_and_are_replaced_during_them() {
     let count = |end: &str| tags.iter().filter(|tag| tag.ends_with(end)).count();
     assert_eq!([count("smk.1"), count("smk.3"), count(".1.1")], [0, 1, keys.len()], "{tags:?}");
     fs::remove_dir_all(group.members[1].token(Embedded)).expect("the token is lost");
-    group.json(1, &[&["recover", "--recovery-key", &private][..], &create_token].concat()).await;
+    group.json(1, &[&["force-restore", "--recovery-key", &private][..], &create_token].concat()).await;
     group.start(1).await;
     wait_for_generations(&group, 1, &[5]).await;
     check_keys(&group, &keys).await;
@@ -378,7 +378,7 @@ pub async fn removed_member_reads_nothing_new_with_its_token_and_store() {
 #[tokio::test(flavor = "multi_thread")]
 async fn edited_store_neither_redirects_nor_plants_a_generation() {
     let mut group = Group::form_recoverable(&[Embedded]).await;
-    assert_eq!(group.json(0, &["--deadline", "50", "smk", "rotate", "--wait"]).await["rotating"], false);
+    assert_eq!(group.json(0, &["--timeout", "50", "smk", "rotate", "--wait"]).await["rotating"], false);
     wait_for_event(&group, 0, Event::GenerationDestroyed, "g1").await;
     group.stop(0).await;
     let (_, intact) = open_store(&group, 0);

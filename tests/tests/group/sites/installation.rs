@@ -192,7 +192,8 @@ async fn add_addresses(group: &Group) {
 }
 
 async fn add_host_config(group: &Group) {
-    run(group, &format!("host-config create sites --failover-threshold 60 --deadline {DEADLINE_MS}ms")).await;
+    run(group, &format!("host-config create sites --failover-threshold 60 --call-deadline {DEADLINE_MS}ms"))
+        .await;
     let clusters = SITES.iter().map(|(name, members)| (*name, &members[..]));
     for (name, members) in clusters.chain([("third", &[STANDBY][..])]) {
         run(group, &format!("host-config add-cluster sites {name}")).await;

@@ -176,7 +176,7 @@ pub(crate) async fn keys_of_a_token_are_adopted_or_stay_usable_at_their_member()
     );
 
     // The references outlive all of this, and a second run creates nothing.
-    group.json(0, &["smk", "rotate", "--wait", "--deadline", "50"]).await;
+    group.json(0, &["smk", "rotate", "--wait", "--timeout", "50"]).await;
     group.json(0, &["synchronize"]).await;
     group.stop(1).await;
     group.start(1).await;

@@ -254,7 +254,7 @@ async fn join_of_softhsm_takes_no_mechanism_or_parameter_away() {
         .expect("is created");
 
     group.members.push(softhsm);
-    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
+    group.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
     group.members[1].id = group.status(1).await.answered_by;

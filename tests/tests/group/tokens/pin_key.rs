@@ -40,7 +40,7 @@ async fn pins_of_all_releases_are_unsealed() {
     }
     for archive in recorded(ARCHIVE) {
         let mut group = prepare("tar", "--extract --no-same-owner --file", &archive);
-        group.json(0, &["init", "--create-token", "--so-pin-file", "so-pin"]).await;
+        group.json(0, &["init", "--create-token", "--token-so-pin-file", "so-pin"]).await;
         group.start(0).await;
         group.wait_count_in_sync(1).await;
         // This needs both the token's PIN and the domain's secret.
@@ -62,7 +62,7 @@ async fn sealed_member_opens_only_with_its_device_and_recovers_from_its_loss() {
 
     // Nothing is replaced before everything is proven.
     let database = fs::read(token.join("token.sql")).expect("is there");
-    let seal = async |so_pin| group.run(2, &[&SEAL_PIN[..], &["--so-pin-file", so_pin]].concat()).await;
+    let seal = async |so_pin| group.run(2, &[&SEAL_PIN[..], &["--token-so-pin-file", so_pin]].concat()).await;
     group.run(2, &["serve"]).await.assert_error(Exit::Config, "keyraft token seal-pin");
     group.run(2, &SEAL_PIN).await.assert_error(Exit::Usage, "--token-so-pin-file");
     seal("domain-secret").await.assert_error(Exit::Token, "refuses the security officer's PIN");

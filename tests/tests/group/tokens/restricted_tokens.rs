@@ -39,7 +39,7 @@ async fn found(profile: &str) -> (Group, Member) {
 /// As a standby, the other member does not lead, and executes only what is delegated to it.
 async fn add_standby(group: &mut Group, other: Member) {
     group.members.push(other);
-    group.join(1, 0, &["--create-token", "--so-pin-file", "so-pin"]).await.assert_success();
+    group.join(1, 0, &["--create-token", "--token-so-pin-file", "so-pin"]).await.assert_success();
     group.start(1).await;
     group.wait_in_sync().await;
     group.members[1].id = group.status(1).await.answered_by;

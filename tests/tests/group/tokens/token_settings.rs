@@ -52,7 +52,7 @@ async fn slow_token_serves_with_its_configured_slot_sessions_and_timeouts() {
         "C_GenerateKeyPair delay 21000 times 1\nC_Decrypt delay 3000 times 1\nC_Sign fail 0x30 from 3",
     );
     check_usable(&member.socket, &key, member.id, &[]).await;
-    group.json(0, &["--deadline", "120", "key", "create", "rsa:2048", "--label", "slow"]).await;
+    group.json(0, &["--timeout", "120", "key", "create", "rsa:2048", "--label", "slow"]).await;
     assert!(!member.log().contains(Event::TokenFailed.code()), "{}", member.log());
     assert_eq!(member.process(), Some(process));
 }

@@ -13,7 +13,7 @@ use keyraft_tests::{Group, eventually};
 use serde_json::json;
 
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
-const CREATE_TOKEN: [&str; 3] = ["--create-token", "--so-pin-file", "so-pin"];
+const CREATE_TOKEN: [&str; 3] = ["--create-token", "--token-so-pin-file", "so-pin"];
 
 /// A group with the embedded token, and a member with SoftHSM that has not joined.
 async fn form_without_second() -> Group {
@@ -40,7 +40,7 @@ async fn check_restores(old: &Group, usable: &CreatedKey) {
     let [backup, key] = ["backup", "recovery.key"].map(|name| old.path(name).display().to_string());
     let mut group = Group::prepare(&[Shim]);
     for command in
-        [restore(&backup, &key).to_vec(), [["recover", "--recovery-key", &key], CREATE_TOKEN].concat()]
+        [restore(&backup, &key).to_vec(), [["force-restore", "--recovery-key", &key], CREATE_TOKEN].concat()]
     {
         group.json(0, &command).await;
         group.start(0).await;
@@ -86,7 +86,7 @@ async fn token_without_an_existing_key_type_is_refused_or_serves_the_other_keys(
 
     run(&group, 0, "backup create backup", Exit::Done).await;
     make_primary(&group, 0).await;
-    let drill = group.run(0, &["drill", "--seconds", "3"]).await;
+    let drill = group.run(0, &["drill", "--duration", "3"]).await;
     assert!(drill.stderr.contains("m1 is the last member that can use 1 key: 'ed'"), "{}", drill.text());
     for index in [1, 0] {
         group.stop(index).await;

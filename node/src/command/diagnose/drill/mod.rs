@@ -20,7 +20,7 @@ use std::time::Instant;
 #[derive(Debug, Args)]
 pub struct Drill {
     /// Duration of the load. The primary changes after a third of it
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value_t = 10,
+    #[arg(long = "duration", value_name = "DURATION", default_value_t = 10,
         value_parser = values::seconds::<u64>(2..=600))]
     pub seconds: u64,
     /// Proceed even if members are down

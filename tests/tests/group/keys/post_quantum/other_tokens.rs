@@ -18,7 +18,7 @@ async fn softhsm_joins_only_without_such_keys_and_new_ones_need_two_options() {
     create_at(&group.members[0].socket, "earlier", ML_DSA).await.expect("needs no option");
 
     group.members.push(softhsm);
-    let create_token = ["--create-token", "--so-pin-file", "so-pin"];
+    let create_token = ["--create-token", "--token-so-pin-file", "so-pin"];
     let joined = group.join(1, 0, &create_token).await;
     joined.assert_error(Exit::Refused, "does not support keys of type ml-dsa:65");
     assert_eq!(group.status(0).await.members.len(), 1);

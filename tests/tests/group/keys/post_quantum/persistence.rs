@@ -30,7 +30,7 @@ fn keys_survive_restarts_rotation_and_restore_and_are_never_stored_unencrypted()
         check_not_stored(&group, &secrets);
         start_and_use(&mut group, 3, &pairs).await;
 
-        group.json(0, &["smk", "rotate", "--wait", "--deadline", "50"]).await;
+        group.json(0, &["smk", "rotate", "--wait", "--timeout", "50"]).await;
         group.json(0, &["backup", "create", "keys.backup"]).await;
         (0..3).for_each(|index| group.kill(index));
         check_not_stored(&group, &secrets);
