@@ -4,7 +4,7 @@ use super::Access;
 use crate::transport::client_certificate::{describe, issue};
 use crate::transport::pki::{self, PkiError};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ClientChange, KeyIssuer, ManagementChange};
+use keyraft_core::domain::{CertificateUse, ClientChange, KeyIssuer, ManagementChange};
 use keyraft_core::events::Event;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CertificateSource, Change, Enrollment, EnrollmentPurpose, FailureKind,
@@ -23,11 +23,16 @@ impl Access {
         let Enrollment { name, purpose, source, used_by } = enrollment;
         let bad_request = |error: PkiError| ApiError::new(FailureKind::BadRequest, error);
         let refuse = |why: &str| Err(bad_request(PkiError::Certificate(why.into())));
-        let (issuer, issuer_key) = self.kmip_issuer()?;
+        let (authority, (kmip_ca, kmip_key)) = (self.authority()?, self.kmip_issuer()?);
         let certificate = match source {
             CertificateSource::Existing(certificate) => certificate,
             CertificateSource::Issue { public_key, subject, days } => {
-                issue((&issuer, &issuer_key), (self.cx.group, &name), &public_key, subject.as_deref(), days)
+                // The module gets its renewals from the members' CA, which heads its authority.pem.
+                let (issuer, issuer_key) = match used_by {
+                    CertificateUse::Module => (&authority.certificate, self.authority_key(&authority)?),
+                    CertificateUse::Both | CertificateUse::Kmip => (&kmip_ca, kmip_key),
+                };
+                issue((issuer, &issuer_key), (self.cx.group, &name), &public_key, subject.as_deref(), days)
                     .map_err(bad_request)?
             }
         };
@@ -36,8 +41,7 @@ impl Access {
             return refuse("it has expired: create a new one, or use --csr");
         }
         // Every member knows these keys, also after its removal.
-        if [issuer, self.authority()?.certificate].iter().any(|ca| pki::fingerprint(ca) == Ok(described.tls))
-        {
+        if [kmip_ca, authority.certificate].iter().any(|ca| pki::fingerprint(ca) == Ok(described.tls)) {
             return refuse("it is that of the group's CA: use the client's own certificate");
         }
         let key = described.tls;

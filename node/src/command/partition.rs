@@ -142,7 +142,7 @@ impl Action for PartitionCommand {
     }
 }
 
-pub(crate) async fn find_partition(client: Requests<'_>, name: &Name) -> Result<PartitionRow> {
+async fn find_partition(client: Requests<'_>, name: &Name) -> Result<PartitionRow> {
     partitions::find(&client, name).await?.ok_or_else(|| {
         let what = format!("there is no partition '{name}'");
         CommandError::new(Exit::NotFound, what, "see 'keyraft partition list'")

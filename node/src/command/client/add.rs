@@ -3,14 +3,11 @@
 use super::enrollment::{CertificateOptions, Folder};
 use crate::cli::global::default_partition;
 use crate::command::credentials::NewCredentials;
-use crate::command::partition::find_partition;
 use crate::command::prelude::*;
 use keyraft::operations::client_folder::{CONFIG, FolderContents};
-use keyraft::operations::clients::{is_kmip_client, partitions_of};
-use keyraft::operations::partitions::token_uri;
-use keyraft_client::operator_folder::KEY;
+use keyraft::operations::clients::partitions_of;
 use keyraft_core::domain::{ApplicationName, Certification, ClientRole, KeyDefaults, LoginMethod, NewClient};
-use keyraft_protocol::{EnrollmentPurpose, PartitionRow};
+use keyraft_protocol::EnrollmentPurpose;
 
 /// Options of `client add`.
 #[derive(Debug, Args)]
@@ -67,81 +64,45 @@ fn purpose_of(add: &ClientAdd) -> EnrollmentPurpose {
     })
 }
 
-/// Without the options of feature level 6, this sends the requests that older groups know.
-pub(crate) async fn add_or_replace(client: Requests<'_>, all: &ClientAdd) -> Result<CommandOutput> {
-    let ClientAdd { name, options, .. } = all;
-    let (out, host_config) =
-        (&all.out.clone().unwrap_or_else(|| name.to_string().into()), all.host_config.clone());
-    let has_options = all.kmip || all.keys.is_some() || *options != CertificateOptions::default();
-    if has_options || all.replace && is_kmip_client(&client, name).await? {
-        Folder { name, out, is_for_kmip: all.kmip, options }.enroll(client, purpose_of(all)).await
-    } else if all.replace {
-        certify_client(client, name, out, &Certification::ReplaceClient { keep_old: false }).await
-    } else if let Some(partition) = all.partition.clone() {
-        let role = all.role.unwrap_or(ClientRole::User);
-        certify_client(client, name, out, &Certification::AddClient { partition, role, host_config }).await
-    } else {
-        add_client(client, name, out, host_config).await
-    }
+pub(crate) async fn add_or_replace(client: Requests<'_>, add: &ClientAdd) -> Result<CommandOutput> {
+    let ClientAdd { name, options, .. } = add;
+    let out = &add.out.clone().unwrap_or_else(|| name.to_string().into());
+    Folder { name, out, is_for_kmip: add.kmip, options }.enroll(client, purpose_of(add)).await
 }
 
-/// `client add` for an officer of `default`, which works at every feature level.
+/// `client add` for an officer of `default`.
 pub(crate) async fn add_client(
     client: Requests<'_>,
     name: &ApplicationName,
     out: &Path,
     host_config: Option<Name>,
 ) -> Result<CommandOutput> {
-    let add = async |request| client.request(typed::add_client(name.clone(), request, host_config)).await;
-    write_folder(client, name, out, "was added", &[], add).await
+    let add = ClientAdd {
+        name: name.clone(),
+        out: Some(out.into()),
+        kmip: false,
+        host_config,
+        partition: None,
+        role: None,
+        keys: None,
+        replace: false,
+        options: CertificateOptions::default(),
+    };
+    add_or_replace(client, &add).await
 }
 
-/// `client add` with `--partition` or `--replace`.
+/// A new folder for a client of a restored group. Its old keys have to stay valid without an end, which an enrollment
+/// cannot ask for.
 pub(crate) async fn certify_client(
     client: Requests<'_>,
     name: &ApplicationName,
     out: &Path,
     purpose: &Certification,
 ) -> Result<CommandOutput> {
-    let (done, partitions) = if let Certification::AddClient { partition, role, .. } = purpose {
-        (
-            format!("was added as {role} of the partition {partition}"),
-            vec![find_partition(client, partition).await?],
-        )
-    } else {
-        ("has a new key in place of its old one".into(), partitions_of(&client, name).await?)
-    };
-    let (objects, tokens) = (client.objects()?, partitions.iter().map(token_uri).collect::<Vec<_>>());
-    let certify = async |request: Vec<u8>| objects.certify(name, &request, purpose).await;
-    let mut output = write_folder(client, name, out, &done, &partitions, certify).await?;
-    output.text.extend(tokens.iter().map(|uri| format!("\nIt finds a key as {uri};object=LABEL")));
-    Ok(output.with(Tokens { uris: tokens }))
-}
-
-async fn write_folder(
-    client: Requests<'_>,
-    name: &ApplicationName,
-    out: &Path,
-    done: &str,
-    partitions: &[PartitionRow],
-    certify: impl AsyncFnOnce(Vec<u8>) -> Result<typed::Certified, ApiError>,
-) -> Result<CommandOutput> {
-    let contents = FolderContents::read(&client.objects()?, partitions).await?;
+    let objects = client.objects()?;
+    let contents = FolderContents::read(&objects, &partitions_of(&client, name).await?).await?;
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
-    let answer = certify(new.signing_request()?).await;
+    let answer = objects.certify(name, &new.signing_request()?, purpose).await;
     new.finish(answer, &contents.config(), &contents.kmip_authorities)?;
-    let text = format!(
-        "the client {name} {done}. Copy {} to its machine in a way that keeps {KEY} secret, and set \
-         KEYRAFT_CONFIG to the path of {CONFIG} there",
-        out.display()
-    );
-    Ok(CommandOutput::new(
-        text,
-        Added { client: name.clone(), folder: out.display().to_string(), members: contents.members },
-    ))
-}
-
-fields! {
-    struct Added { client: Name, folder: String, members: Vec<String> }
-    struct Tokens { uris: Vec<String> }
+    Ok(CommandOutput::done(format!("the client {name} has the new folder {}", out.display())))
 }

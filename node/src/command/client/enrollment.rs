@@ -1,4 +1,4 @@
-//! `client renew`, and `client add` with the options of feature level 6. Each is one change, and can be repeated.
+//! `client renew` and `client add`. Each is one change, and can be repeated.
 
 use super::files;
 use crate::command::credentials::NewCredentials;
@@ -6,13 +6,12 @@ use crate::command::prelude::*;
 use crate::encoding::to_pem;
 use crate::output::name_value_table;
 use crate::secret;
-use keyraft::operations::client_folder::{CONFIG, kmip_authorities};
-use keyraft::operations::clients::record;
+use keyraft::operations::client_folder::{CONFIG, FolderContents};
+use keyraft::operations::clients::{partitions_of, record};
 use keyraft::operations::files::{NewFile, prepare_folder};
-use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
-    CertificateUse, ClientCertificate, ClientDetails, Curve, Feature, Fingerprint, KeyAlgorithm, LoginMethod,
+    CertificateUse, ClientCertificate, ClientDetails, Curve, Fingerprint, KeyAlgorithm, LoginMethod,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
@@ -52,6 +51,9 @@ fn parse_key_type(text: &str) -> Result<KeyAlgorithm, String> {
 /// Ten years.
 pub(crate) const DEFAULT_DAYS: u16 = 3653;
 
+/// The module renews its certificate by itself.
+const MODULE_DAYS: u16 = (limits::CERTIFICATE_LIFE.as_secs() / (24 * 60 * 60)) as u16;
+
 const PKCS12: &str = "client.p12";
 
 const PKCS12_PASSWORD: &str = "client.p12.password";
@@ -70,16 +72,11 @@ impl Folder<'_> {
         let Self { name, out, options, .. } = *self;
         let password = options.pkcs12.then(|| files::given_password(options.password_file.as_deref()));
         let password = password.transpose()?;
-        let members = client.objects()?.settings().await?.members;
-        let members: Vec<String> = members.into_values().map(|member| member.address).collect();
         let status = client.status().await?;
-        if let Err(missing) = status.require(Feature::ClientRecords) {
-            return Err(CommandError::refused(format!("this needs {missing}"), "upgrade all members"));
-        }
         let previous = record(&client, &status, name).await?.and_then(|it| it.details.certificate);
         let used_by = self.used_by(&purpose, previous.as_ref());
         let kmip_servers = client.request(typed::certificates()).await?.ports;
-        let (source, key) = self.source(previous)?;
+        let (source, key) = self.source(previous, used_by)?;
 
         let enrollment = Enrollment { name: name.clone(), purpose, source, used_by };
         let (certificate, topology) = match (client.objects()?.enroll(&enrollment).await, &key) {
@@ -88,14 +85,18 @@ impl Folder<'_> {
         };
         let finish = async {
             let details = record(&client, &status, name).await?.unwrap_or_default().details;
-            let authorities = kmip_authorities(&client).await?;
+            let contents =
+                FolderContents::read(&client.objects()?, &partitions_of(&client, name).await?).await?;
+            let authorities = &contents.kmip_authorities;
             let mut files = vec![NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate))];
             if used_by == CertificateUse::Kmip && !out.join(CONFIG).exists() {
-                files.push(NewFile::public(AUTHORITY, certificates_pem(&authorities)));
+                files.push(NewFile::public(AUTHORITY, certificates_pem(authorities)));
             } else {
-                let config = ClientFile::of_folder(Path::new(""), &members, None).to_toml();
-                let authority = crate::encoding::authority_pem_with(&topology, &authorities);
-                files.extend([NewFile::public(AUTHORITY, authority), NewFile::public(CONFIG, config)]);
+                let authority = crate::encoding::authority_pem_with(&topology, authorities);
+                files.extend([
+                    NewFile::public(AUTHORITY, authority),
+                    NewFile::public(CONFIG, contents.config()),
+                ]);
             }
             if let (Some(password), Some(key)) = (password, &key) {
                 let issuer = authorities.first().unwrap_or(&topology.authority);
@@ -112,7 +113,7 @@ impl Folder<'_> {
                 details,
                 folder: out,
                 files: shown,
-                members,
+                contents,
                 kmip_servers,
             }))
         };
@@ -138,9 +139,11 @@ impl Folder<'_> {
     fn source(
         &self,
         previous: Option<ClientCertificate>,
+        used_by: CertificateUse,
     ) -> Result<(CertificateSource, Option<NewCredentials>)> {
+        let default_days = if used_by == CertificateUse::Module { MODULE_DAYS } else { DEFAULT_DAYS };
         let (days, password) =
-            (self.options.days.unwrap_or(DEFAULT_DAYS), self.options.password_file.as_deref());
+            (self.options.days.unwrap_or(default_days), self.options.password_file.as_deref());
         if let Some(path) = &self.options.certificate {
             let certificate = files::read_certificate(path, password)?;
             let described = describe(&certificate, CertificateUse::Kmip).map_err(|why| {
@@ -234,8 +237,8 @@ struct EnrolledClient<'a> {
     folder: &'a Path,
     /// The files there, each with its meaning.
     files: Vec<(&'static str, PathBuf)>,
-    /// The addresses of the members, and those of their KMIP ports.
-    members: Vec<String>,
+    contents: FolderContents,
+    /// The addresses of the members' KMIP ports.
     kmip_servers: Vec<String>,
 }
 
@@ -274,6 +277,14 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
     }
     let table = name_value_table(lines.into_iter().map(|(name, value)| [name.into(), value]));
     text.push_str(&format!(". Give it these settings, and keep its key secret:\n\n{table}\n\n"));
+    if *used_by != CertificateUse::Kmip {
+        text.push_str(&format!(
+            "Copy the folder to its machine, and set KEYRAFT_CONFIG to the path of {CONFIG} there.\n"
+        ));
+        text.extend(
+            client.contents.token_uris.iter().map(|uri| format!("It finds a key as {uri};object=LABEL\n")),
+        );
+    }
     text.extend(details.expires().map(|end| format!("The certificate expires at {}. ", format_utc(end))));
     text.push_str("Earlier backups do not know this certificate: run 'keyraft backup create'");
     if *used_by == CertificateUse::Kmip && kmip_servers.is_empty() {
@@ -289,7 +300,8 @@ fields! {
     struct Enrolled(it: &EnrolledClient<'_>, files: &[(&str, String)]) {
         client: Name = it.enrollment.name.clone(),
         folder: String = it.folder.display().to_string(),
-        members: Vec<String> = it.members.clone(),
+        members: Vec<String> = it.contents.members.clone(),
+        uris: Vec<String> = it.contents.token_uris.clone(),
         files: BTreeMap<String, String> =
             files.iter().map(|(what, path)| (what.to_lowercase().replace(' ', "_"), path.clone())).collect(),
         kmip_servers: Vec<String> = it.kmip_servers.clone(),
