@@ -1,46 +1,54 @@
-//! The configuration file. An error contains the file, the key, the problem and the solution. Reading it
-//! changes nothing. The file contains only the sources of secrets, which are read when a command needs them.
+//! A member's configuration file.
+//!
+//! A file becomes the settings of a member in three steps:
+//!
+//! 1. serde reads it into the types of `file`, whose values check themselves. The same types give the example file and
+//!    the manual's reference, so that neither can describe a key that does not exist.
+//! 2. [`Config::parse`] checks what concerns several keys, resolves paths against the file's directory, and applies the
+//!    defaults. Options that describe a member, such as those of `setup` and `token check`, are written as such a file and
+//!    take the same way, so they have no checks or defaults of their own.
+//! 3. The file names only the sources of secrets. They are read when a command needs the member itself, so a command that
+//!    only looks for the socket needs no access to them, and reading a file changes nothing.
+//!
+//! An error names the file, the line, the key, and what helps. It does not repeat a value that has the wrong type, which may
+//! be a secret in the wrong place.
 
-mod documentation; // the example and the reference
 mod file; // the file as it is written
 mod formation; // the peers
-mod keys; // all keys of the file
-mod kmip; // the KMIP port
+mod schema; // the example, the reference, and errors about single keys
 #[cfg(test)]
 mod tests;
-mod value_kind; // the types of values
+mod values; // the types of values
 
-pub use documentation::{example, reference};
 pub use formation::FormationSection;
+pub use schema::{example, reference};
 
 use crate::exit::{CommandError, Exit, Result};
 use crate::pin_key::PinKey;
 use crate::secret::SecretSource;
-use file::{DomainFile, File, LogFile, TimingsFile, TokenFile};
+use file::{DomainFile, File, LogFile, MemberFile, TimingsFile, TokenFile};
 use keyraft_client::toml_file::{self, Lines, TomlError};
 use keyraft_core::domain::Residency;
 use keyraft_core::limits;
 use keyraft_engine::raft::{Timings, TimingsError, check_timings};
 use keyraft_engine::transport::KmipConfig;
+use keyraft_engine::transport::pki::kmip::host_names;
 use keyraft_token::{KeyUri, OaepHash, TokenSettings};
+use serde_path_to_error::Segment;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use tracing::level_filters::LevelFilter;
+use values::{Fips, HashName, LogFormat, Login, ResidencyName, Text, duration_or};
 
 /// The checked configuration of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The path of the file.
     pub path: PathBuf,
-    /// The display name.
     pub name: String,
-    /// The data directory.
     pub data: PathBuf,
-    /// Where it listens.
     pub listen: SocketAddr,
     /// The address for other members.
     pub advertise: String,
@@ -56,7 +64,6 @@ pub struct Config {
     pub client_folder: Option<PathBuf>,
     /// Network interfaces whose state is considered when the primary is selected.
     pub monitored_interfaces: Vec<String>,
-    /// The token.
     pub token: TokenSection,
     /// The name of the cloning domain.
     pub domain: String,
@@ -64,9 +71,7 @@ pub struct Config {
     pub domain_secret: SecretSource,
     /// The peers of a group that forms itself.
     pub formation: Option<FormationSection>,
-    /// Logging.
     pub log: LogSection,
-    /// Raft's timing.
     pub timings: Timings,
 }
 
@@ -93,7 +98,6 @@ pub struct TokenSection {
     pub settings: TokenSettings,
 }
 
-/// Logging.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSection {
     /// True for one JSON object per line.
@@ -154,8 +158,15 @@ impl Config {
                 remedy,
             )
         };
-        keys::check(&toml_file::parse(text).map_err(syntax)?).map_err(locate)?;
-        Self::from_file(path, toml_file::parse(text).map_err(syntax)?).map_err(locate)
+        let table: toml::Table = toml_file::parse(text).map_err(syntax)?;
+        let file = serde_path_to_error::deserialize(table.clone()).map_err(|error| {
+            let keys = error.path().iter().filter_map(|segment| match segment {
+                Segment::Map { key } => Some(key.as_str()),
+                _ => None,
+            });
+            schema::explain(&table, keys)
+        });
+        file.and_then(|file| Self::from_file(path, file)).map_err(locate)
     }
 
     /// The peers with their secret.
@@ -171,16 +182,11 @@ impl Config {
     fn from_file(path: &Path, mut file: File) -> Checked<Self> {
         let dir = path.parent().unwrap_or(Path::new("/"));
         let member = file.member;
-        check_text("member.name", &member.name, limits::TEXT_MAX_BYTES)?;
-        check_text("domain.name", &file.domain.name, limits::TEXT_MAX_BYTES)?;
-        let listen: SocketAddr = member.listen.parse().map_err(|_| {
-            let why = format!("is '{}', which is not an IP address with a port", member.listen);
-            config_error("member.listen", why, "write it like 0.0.0.0:7400 or [::]:7400")
-        })?;
-        let kmip = kmip::port(dir, &member)?;
-        let metrics = member.metrics.map(|text| metrics_address(&text)).transpose()?;
-        let data = dir.join(member.data);
-        let socket = member.socket.map_or_else(|| data.join("keyraft.sock"), |s| dir.join(s));
+        check_text("member.name", &member.name.0, limits::TEXT_MAX_BYTES)?;
+        check_text("domain.name", &file.domain.name.0, limits::TEXT_MAX_BYTES)?;
+        let kmip = kmip_port(dir, &member)?;
+        let data = dir.join(member.data.0);
+        let socket = member.socket.map_or_else(|| data.join("keyraft.sock"), |socket| dir.join(socket.0));
         if socket.as_os_str().len() > SOCKET_PATH_MAX_BYTES {
             let why = format!(
                 "results in {}, but the path of a socket can have at most {SOCKET_PATH_MAX_BYTES} bytes",
@@ -188,58 +194,25 @@ impl Config {
             );
             return Err(config_error("member.socket", why, "choose a shorter path, for example below /run"));
         }
-        let advertise = advertise_address(member.advertise, listen)?;
+        let advertise = advertise_address(member.advertise.map(String::from), member.listen)?;
         let (pin, domain_secret) = match sealed_source(dir, &data, &file.token, &file.domain)? {
             Some(sealed) => (Some(sealed.clone()), sealed),
             None => (token_pin(dir, &mut file.token)?, domain_secret(dir, &mut file.domain)?),
         };
-        let module = match file.token.module.as_str() {
-            "embedded" => None,
-            library => Some(dir.join(library)),
-        };
-        if file.token.label.is_some() && file.token.serial.is_some() {
-            return Err(config_error(
-                "token.serial",
-                "cannot be combined with token.label",
-                "use only one of them",
-            ));
-        }
-        if let Some(label) = &file.token.label {
-            check_text("token.label", label, TOKEN_LABEL_MAX_BYTES)?;
-        }
-        for name in file.token.environment.keys() {
-            if name.is_empty() || name.contains(['=', '\0']) {
-                return Err(config_error(
-                    "token.environment",
-                    format!("has a variable with the invalid name '{name}'"),
-                    "write NAME = \"value\"",
-                ));
-            }
-        }
         Ok(Self {
+            token: token_section(dir, file.token, pin)?,
             formation: FormationSection::check(dir, file.formation, &advertise)?,
-            name: member.name,
+            name: member.name.0,
             data,
-            listen,
+            listen: member.listen,
             advertise,
-            metrics,
+            metrics: member.metrics,
             kmip,
             socket,
             socket_users: member.socket_users,
-            client_folder: member.client_folder.map(|folder| dir.join(folder)),
-            monitored_interfaces: member.monitored_interfaces,
-            token: TokenSection {
-                settings: token_settings(&file.token)?,
-                slot: file.token.slot,
-                residency: residency(&file.token),
-                fips: file.token.fips.filter(|mode| mode != "auto").map(|mode| mode == "on"),
-                module,
-                label: file.token.label,
-                serial: file.token.serial,
-                pin,
-                environment: file.token.environment,
-            },
-            domain: file.domain.name,
+            client_folder: member.client_folder.map(|folder| dir.join(folder.0)),
+            monitored_interfaces: member.monitored_interfaces.0,
+            domain: file.domain.name.0,
             domain_secret,
             log: log_section(file.log)?,
             timings: timings(&file.timings)?,
@@ -254,14 +227,61 @@ const SOCKET_PATH_MAX_BYTES: usize = 107;
 const DEFAULT_FILTER: &str = "info,openraft=error";
 /// CK_TOKEN_INFO.label
 const TOKEN_LABEL_MAX_BYTES: usize = 32;
+/// `token.module` for the token that needs no library.
+const EMBEDDED: &str = "embedded";
 
-fn residency(token: &TokenFile) -> Option<Residency> {
-    Some(match token.residency.as_deref()? {
-        "session" => Residency::Session,
-        "on-demand" => {
-            Residency::OnDemand { keys: token.on_demand_keys.unwrap_or(limits::ON_DEMAND_KEYS_DEFAULT) }
-        }
-        _ => Residency::Token,
+fn kmip_port(dir: &Path, member: &MemberFile) -> Checked<Option<KmipConfig>> {
+    let Some(listen) = member.kmip else { return Ok(None) };
+    if member.kmip_certificate.is_some() != member.kmip_key.is_some() {
+        let why = "and member.kmip_certificate belong together";
+        return Err(config_error("member.kmip_key", why, "set both or none"));
+    }
+    let files = member.kmip_certificate.as_ref().zip(member.kmip_key.as_ref());
+    let own = Vec::from_iter(
+        member.advertise.clone().map(String::from).into_iter().chain([member.listen.to_string()]),
+    );
+    Ok(Some(KmipConfig {
+        listen,
+        certificate: files.map(|(chain, key)| (dir.join(&chain.0), dir.join(&key.0))),
+        names: host_names(&member.kmip_names.0, listen.ip(), own.iter()),
+        tls12: member.kmip_tls12,
+    }))
+}
+
+fn token_section(dir: &Path, token: TokenFile, pin: Option<SecretSource>) -> Checked<TokenSection> {
+    if token.label.is_some() && token.serial.is_some() {
+        return Err(config_error(
+            "token.serial",
+            "cannot be combined with token.label",
+            "use only one of them",
+        ));
+    }
+    if let Some(label) = &token.label {
+        check_text("token.label", &label.0, TOKEN_LABEL_MAX_BYTES)?;
+    }
+    // The name is not repeated, because it may be NAME=secret.
+    if token.environment.keys().any(|name| name.is_empty() || name.contains(['=', '\0'])) {
+        return Err(config_error(
+            "token.environment",
+            "has a variable with an invalid name",
+            "write NAME = \"value\"",
+        ));
+    }
+    let keys = token.on_demand_keys.map_or(limits::ON_DEMAND_KEYS_DEFAULT, |keys| keys.0);
+    Ok(TokenSection {
+        settings: token_settings(&token)?,
+        slot: token.slot,
+        residency: token.residency.map(|name| match name {
+            ResidencyName::Token => Residency::Token,
+            ResidencyName::Session => Residency::Session,
+            ResidencyName::OnDemand => Residency::OnDemand { keys },
+        }),
+        fips: token.fips.filter(|mode| *mode != Fips::Auto).map(|mode| mode == Fips::On),
+        module: (token.module.0 != EMBEDDED).then(|| dir.join(token.module.0)),
+        label: token.label.map(String::from),
+        serial: token.serial.map(String::from),
+        pin,
+        environment: token.environment,
     })
 }
 
@@ -270,16 +290,13 @@ fn token_settings(token: &TokenFile) -> Checked<TokenSettings> {
         let why = "cannot be combined with token.label or token.serial";
         return Err(config_error("token.slot", why, "use only one of them"));
     }
-    if token.module == "embedded" && (token.slot.is_some() || token.initialize_args.is_some()) {
+    if token.module.0 == EMBEDDED && (token.slot.is_some() || token.initialize_args.is_some()) {
         let key = if token.slot.is_some() { "token.slot" } else { "token.initialize_args" };
         return Err(config_error(key, "does not apply to the embedded token", "remove it"));
     }
     let (mut settings, dialect) = (TokenSettings::default(), &token.dialect);
-    // `keys::check` has refused other names.
-    let adaptations = |names: &[String]| names.iter().filter_map(|name| name.parse().ok()).collect();
-    let hash = |name| if name == "sha1" { OaepHash::Sha1 } else { OaepHash::Sha256 };
-    settings.initialize_args.clone_from(&token.initialize_args);
-    settings.sessions = token.sessions.unwrap_or(settings.sessions);
+    settings.initialize_args = token.initialize_args.clone().map(String::from);
+    settings.sessions = token.sessions.map_or(settings.sessions, |sessions| sessions.0.into());
     settings.session_copies = token.session_copies.unwrap_or(settings.session_copies);
     settings.concurrent_writes = token.concurrent_writes.unwrap_or(settings.concurrent_writes);
     for (duration, millis) in [
@@ -287,22 +304,21 @@ fn token_settings(token: &TokenFile) -> Checked<TokenSettings> {
         (&mut settings.timeouts.write, token.write_timeout_ms),
         (&mut settings.timeouts.generate, token.generate_timeout_ms),
         (&mut settings.timeouts.open, token.open_timeout_ms),
-        (&mut settings.health_interval, token.health_interval_ms),
     ] {
         *duration = duration_or(millis, *duration);
     }
+    settings.health_interval = duration_or(token.health_interval_ms, settings.health_interval);
     settings.dialect.wrap_mechanism = dialect.wrap_mechanism;
-    settings.dialect.oaep_hash = dialect.oaep_hash.as_deref().map(hash);
-    settings.dialect.always = adaptations(&dialect.always);
-    settings.dialect.never = adaptations(&dialect.never);
+    settings.dialect.oaep_hash = dialect.oaep_hash.map(|name| match name {
+        HashName::Sha1 => OaepHash::Sha1,
+        HashName::Sha256 => OaepHash::Sha256,
+    });
+    settings.dialect.always.clone_from(&dialect.always.0);
+    settings.dialect.never.clone_from(&dialect.never.0);
     settings.check().map_err(|(name, valid)| {
         config_error(&format!("token.{name}"), "is not valid", format!("use {valid}"))
     })?;
     Ok(settings)
-}
-
-fn duration_or(millis: Option<u64>, default: Duration) -> Duration {
-    millis.map_or(default, Duration::from_millis)
 }
 
 fn check_text(key: &str, text: &str, max: usize) -> Checked<()> {
@@ -311,13 +327,6 @@ fn check_text(key: &str, text: &str, max: usize) -> Checked<()> {
         return Err(config_error(key, why, "use a shorter text without control characters"));
     }
     Ok(())
-}
-
-fn metrics_address(text: &str) -> Checked<SocketAddr> {
-    text.parse().map_err(|_| {
-        let why = format!("is '{text}', which is not an IP address with a port");
-        config_error("member.metrics", why, "write it like 127.0.0.1:9464 or [::1]:9464")
-    })
 }
 
 fn advertise_address(configured: Option<String>, listen: SocketAddr) -> Checked<String> {
@@ -368,10 +377,10 @@ fn is_reserved_for_examples(host: &str) -> bool {
 /// The source of the token's PIN. None if the token has a protected authentication path.
 fn token_pin(dir: &Path, token: &mut TokenFile) -> Checked<Option<SecretSource>> {
     let sources = (token.pin_file.take(), token.pin_env.take(), token.pin_credential.take());
-    if token.login.as_deref() != Some("protected") {
+    if token.login != Some(Login::Protected) {
         return secret_source(dir, "token.pin", sources.0, sources.1, sources.2).map(Some);
     }
-    if token.module == "embedded" {
+    if token.module.0 == EMBEDDED {
         let remedy = "remove it and configure a PIN, or use the PKCS#11 library of a token that supports it";
         return Err(config_error(
             "token.login",
@@ -404,7 +413,7 @@ fn sealed_source(
 ) -> Checked<Option<SecretSource>> {
     let Some(uri) = &token.pin_key else { return Ok(None) };
     let error = |why: &str, remedy: &str| config_error("token.pin_key", why, remedy);
-    if token.module != "embedded" || token.login.as_deref() == Some("protected") {
+    if token.module.0 != EMBEDDED || token.login == Some(Login::Protected) {
         return Err(error("is only for the PIN of the embedded token", "remove it"));
     }
     let names = [&token.pin_env, &token.pin_credential, &domain.secret_env, &domain.secret_credential];
@@ -416,7 +425,7 @@ fn sealed_source(
     }
     let example =
         "write it like pkcs11:token=tpm;object=keyraft?module-path=/usr/lib/device.so&pin-source=file:pin";
-    let uri = KeyUri::parse(uri).map_err(|why| error(&why, example))?;
+    let uri = KeyUri::parse(&uri.0).map_err(|why| error(&why, example))?;
     let device_pin = uri.pin_source.as_deref().map(|text| {
         let source = pin_source(dir, text).and_then(|source| check_source("token.pin", source).ok());
         source
@@ -424,7 +433,7 @@ fn sealed_source(
             .ok_or_else(|| error("has an invalid pin-source", "use file:PATH, env:NAME or credential:NAME"))
     });
     let device_pin = device_pin.transpose()?;
-    let timeout = token.open_timeout_ms.map_or(limits::TOKEN_OPEN, Duration::from_millis);
+    let timeout = duration_or(token.open_timeout_ms, limits::TOKEN_OPEN);
     Ok(Some(SecretSource::Sealed { key: Box::new(PinKey { uri, data: data.into(), timeout }), device_pin }))
 }
 
@@ -443,15 +452,15 @@ pub(crate) fn pin_source(dir: &Path, text: &str) -> Option<SecretSource> {
 fn secret_source(
     dir: &Path,
     key: &str,
-    file: Option<PathBuf>,
-    environment: Option<String>,
-    credential: Option<String>,
+    file: Option<Text>,
+    environment: Option<Text>,
+    credential: Option<Text>,
 ) -> Checked<SecretSource> {
     let mut sources: Vec<SecretSource> = file
-        .map(|f| SecretSource::File(dir.join(f)))
+        .map(|file| SecretSource::File(dir.join(file.0)))
         .into_iter()
-        .chain(environment.map(SecretSource::Environment))
-        .chain(credential.map(SecretSource::Credential))
+        .chain(environment.map(|name| SecretSource::Environment(name.0)))
+        .chain(credential.map(|name| SecretSource::Credential(name.0)))
         .collect();
     match (sources.pop(), sources.is_empty()) {
         (Some(source), true) => check_source(key, source),
@@ -482,7 +491,7 @@ fn check_source(key: &str, source: SecretSource) -> Checked<SecretSource> {
 }
 
 fn log_section(file: LogFile) -> Checked<LogSection> {
-    let filter = file.filter.unwrap_or_else(|| DEFAULT_FILTER.into());
+    let filter = file.filter.map_or_else(|| DEFAULT_FILTER.into(), String::from);
     let problem = match tracing_subscriber::EnvFilter::try_new(&filter) {
         Err(error) => Some(format!("is not a valid filter: {error}")),
         // A word that is not a level would be interpreted as the name of a module, and all other messages
@@ -500,7 +509,7 @@ fn log_section(file: LogFile) -> Checked<LogSection> {
             "use a level (error, warn, info, debug, trace) or module=level",
         ));
     }
-    Ok(LogSection { json: file.format.as_deref() == Some("json"), filter })
+    Ok(LogSection { json: file.format == Some(LogFormat::Json), filter })
 }
 
 /// True for a level, and for a module or span with a level.

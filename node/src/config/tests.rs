@@ -1,5 +1,6 @@
-use super::keys::KEYS;
+use super::schema::{Key, all_keys};
 use super::*;
+use std::time::Duration;
 
 const MINIMAL: &str = r#"
 [member]
@@ -37,6 +38,10 @@ fn with(section: &str, name: &str, value: Option<&str>) -> String {
         }
     }
     toml::to_string(&table).expect("writes")
+}
+
+fn with_key(key: &Key, value: Option<&str>) -> String {
+    with(&key.path[..key.path.len() - 1].join("."), key.name(), value)
 }
 
 #[test]
@@ -85,40 +90,59 @@ fn example_configuration_is_valid() {
     assert!(error.message.contains("'member.advertise'") && error.message.contains("placeholder"), "{error}");
     let config = parse(&example().replace("a.example.net", "a.internal")).expect("the example is good");
     assert_eq!(config.name, "a");
-    for key in KEYS {
-        assert!(example().contains(&format!("{} = ", key.name)), "{} is in the example", key.name);
-    }
-    // All commented-out examples are valid as well.
-    for key in
-        KEYS.iter().filter(|k| !k.shown && !k.name.starts_with("pin_") && !k.name.starts_with("secret_"))
-    {
-        let text = with(key.section, key.name, Some(key.example)).replace("embedded", "/x.so");
-        parse(&text).unwrap_or_else(|e| panic!("{}.{}: {e}", key.section, key.name));
+    assert!(all_keys().len() > 50);
+    for key in all_keys() {
+        let name = key.name();
+        assert!(example().contains(&format!("{name} = ")), "{name} is in the example");
+        // All commented-out examples are valid as well.
+        if !key.is_shown() && !name.starts_with("pin_") && !name.starts_with("secret_") {
+            let text = with_key(&key, Some(&key.example())).replace("embedded", "/x.so");
+            parse(&text).unwrap_or_else(|e| panic!("{:?}: {e}", key.path));
+        }
     }
 }
 
 /// Every key with a value of the wrong type: the error contains the file, the key and the expected value.
 #[test]
 fn wrong_value_type_is_reported_for_every_key() {
-    for key in KEYS {
-        let flag = if matches!(key.kind, value_kind::ValueKind::Flag) { "\"true\"" } else { "true" };
+    for key in all_keys() {
+        let flag = if key.example().parse::<bool>().is_ok() { "\"true\"" } else { "true" };
         for invalid in ["1.5", flag, "[true]", "{ x = 1 }", "\"\""] {
-            let problem = parse(&with(key.section, key.name, Some(invalid))).expect_err(key.name);
+            let problem = parse(&with_key(&key, Some(invalid))).expect_err(key.name());
             assert_eq!(problem.exit, Exit::Config);
-            let full = format!("'{}.{}'", key.section, key.name);
+            let full = format!("'{}'", key.path.join("."));
             assert!(problem.message.starts_with("/etc/keyraft/keyraft.toml: "), "{problem}");
             assert!(problem.message.contains(&full), "{invalid}: {problem}");
-            assert!(problem.help.contains(key.example), "{problem}");
+            assert!(problem.help.contains(&key.example()), "{problem}");
         }
     }
 }
 
 #[test]
+fn error_names_the_line_but_not_a_misplaced_secret() {
+    let lines = [
+        "slot = 'hunter2'",
+        "login = 'hunter2'",
+        "pin = 'hunter2'",
+        "use_timeout_ms = 'hunter2'",
+        "dialect = 'hunter2'",
+        "environment = { 'PIN=hunter2' = '' }",
+    ];
+    for line in lines {
+        let problem =
+            parse(&MINIMAL.replace("[token]", &format!("[token]\n{line}"))).expect_err(line).to_string();
+        assert!(problem.contains("line 7: key 'token.") && !problem.contains("hunter2"), "{problem}");
+    }
+}
+
+#[test]
 fn missing_required_key_is_reported() {
-    for key in KEYS.iter().filter(|k| k.required) {
-        let problem = parse(&with(key.section, key.name, None)).expect_err(key.name);
-        assert!(problem.message.contains(&format!("'{}.{}' is missing", key.section, key.name)), "{problem}");
-        assert!(problem.help.contains(key.example), "{problem}");
+    let required = Vec::from_iter(all_keys().into_iter().filter(|key| key.is_required));
+    assert_eq!(required.len(), 5);
+    for key in required {
+        let problem = parse(&with_key(&key, None)).expect_err(key.name());
+        assert!(problem.message.contains(&format!("'{}' is missing", key.path.join("."))), "{problem}");
+        assert!(problem.help.contains(&key.example()), "{problem}");
     }
     assert!(parse("").expect_err("is refused").message.contains("member.name"));
 }
