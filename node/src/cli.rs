@@ -1,9 +1,9 @@
 //! Reads the command line.
 
-mod dashes; // what `-` means in place of a path
 pub(crate) mod global; // the options of all commands
 pub(crate) mod help; // tasks and examples in the help
 pub(crate) mod names; // names in place of ids
+pub(crate) mod stream_path; // what `-` means in place of a path
 pub(crate) mod values; // parsers of values
 
 use crate::command::Command;
@@ -64,7 +64,7 @@ impl Cli {
         let matches = parse(Self::command()).or_else(|_| parse(Self::with_help()));
         let matches = matches.unwrap_or_else(|error| exit_with(&with_escaped_value(error)));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        if let Err(error) = dashes::check(&Self::command(), &matches) {
+        if let Err(error) = stream_path::check(&Self::command(), &matches) {
             error.print(cli.global.json);
             std::process::exit(error.exit.code().into());
         }

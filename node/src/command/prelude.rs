@@ -5,6 +5,7 @@ pub(crate) use super::report::{print, with_findings, with_problem};
 pub(crate) use crate::cli::global::Global;
 pub(crate) use crate::cli::help::Task;
 pub(crate) use crate::cli::names::MemberName;
+pub(crate) use crate::cli::stream_path::StreamPath;
 pub(crate) use crate::cli::values;
 pub(crate) use crate::config::Config;
 pub(crate) use crate::confirmation::confirm;

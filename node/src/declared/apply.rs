@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Args)]
 pub struct Apply {
     /// TOML file in the format of 'keyraft export', or - for standard input
-    file: PathBuf,
+    file: StreamPath,
     /// Show the difference, and change nothing. The exit code is 15 if there is one
     #[arg(long)]
     dry_run: bool,

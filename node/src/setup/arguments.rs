@@ -1,5 +1,6 @@
 //! The arguments of `setup`. Each has an environment variable, for containers.
 
+use crate::cli::stream_path::StreamPath;
 use crate::cli::values;
 use crate::exit::{CommandError, Result};
 use crate::recovery_key::read_public;
@@ -20,7 +21,7 @@ pub struct Setup {
     /// Join a group: file with the output of 'keyraft invite --with-secrets', or - for standard input. The
     /// environment variable KEYRAFT_INVITATION can hold that output instead
     #[arg(long, env = "KEYRAFT_JOIN", value_name = "FILE")]
-    pub join: Option<PathBuf>,
+    pub join: Option<StreamPath>,
     /// Restore a group from this backup, with this machine as its first member. Needs --recovery-key. Stop all old
     /// members first
     #[arg(long, env = "KEYRAFT_RESTORE", value_name = "FILE")]
@@ -93,7 +94,7 @@ pub struct Setup {
     /// Generate the recovery key of a new group, and write the private key to this new file or pipe, or - for
     /// standard output. It cannot be among the member's files
     #[arg(long, env = "KEYRAFT_RECOVERY_KEY_OUT", value_name = "FILE")]
-    pub recovery_key_out: Option<PathBuf>,
+    pub recovery_key_out: Option<StreamPath>,
     /// Create a locked group, whose locked keys cannot be taken from a suitable HSM. Needs --recovery-key
     #[arg(long, env = "KEYRAFT_LOCKED", value_parser = BoolishValueParser::new())]
     pub locked: bool,

@@ -64,7 +64,8 @@ pub(super) fn ask_for_recovery_key(options: &mut Setup) -> Result<()> {
     match answer {
         "print" => options.recovery_key_out = Some(recovery_key::STANDARD_OUTPUT.into()),
         "file" => {
-            options.recovery_key_out = Some(ask_path("New file for the private key, on a removable disk")?)
+            options.recovery_key_out =
+                Some(ask_path("New file for the private key, on a removable disk")?.into())
         }
         "existing" => options.recovery_key = vec![ask_path("File with the public recovery key")?],
         _ => options.no_recovery_key = true,

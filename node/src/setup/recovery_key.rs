@@ -62,7 +62,7 @@ pub(super) fn plan(options: &Setup, installation: &Installation) -> Result<Optio
     // A failed attempt has written the file, which the operator may have copied since.
     if let Some(earlier) = &earlier
         && out.is_file()
-        && let Ok(key) = read_private(std::slice::from_ref(out)).map(|key| given(key.public()))
+        && let Ok(key) = read_private(&[out.to_path_buf()]).map(|key| given(key.public()))
         && key.public == **earlier
     {
         return Ok(Some(key));

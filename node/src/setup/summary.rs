@@ -49,7 +49,11 @@ pub(super) fn summary(
     } else if lock.is_some_and(|lock| lock.rotation_due) {
         step("Replace the locked SMK by a ceremony", output::ROTATE_COMMAND);
     }
-    let written = options.recovery_key_out.clone().filter(|path| mode == Mode::NewGroup && path.is_file());
+    let written = options
+        .recovery_key_out
+        .as_deref()
+        .map(ToOwned::to_owned)
+        .filter(|path| mode == Mode::NewGroup && path.is_file());
     let recovery_key = installation.private_recovery_key().or(written);
     if let Some(path) = &recovery_key {
         step(MOVE_THE_KEY, &path.display().to_string());

@@ -22,7 +22,7 @@ use std::sync::Arc;
 #[derive(Debug, Args)]
 pub struct BackupFile {
     /// File written by 'keyraft backup create', or - for standard input
-    pub file: PathBuf,
+    pub file: StreamPath,
     /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
     /// of each share. Without it, the command sees no objects
     #[arg(long, value_name = "KEY")]
@@ -33,7 +33,7 @@ pub struct BackupFile {
 #[derive(Debug, Args)]
 pub struct BackupRestore {
     /// File written by 'keyraft backup create', or - for standard input
-    pub file: PathBuf,
+    pub file: StreamPath,
     /// The private recovery key: a file (mode 600) or a pkcs11: URI. For a split key, repeat the option with the file
     /// of each share
     #[arg(long, value_name = "KEY", required = true)]

@@ -27,7 +27,7 @@ pub enum BackupCommand {
     /// Write all objects and settings of the group to a file that only the offline recovery key decrypts
     Create {
         /// The file, which must not exist, or - for standard output. With --keep, a directory
-        file: PathBuf,
+        file: StreamPath,
         /// Write a file with the time in its name into the directory, and delete all but the newest N such files
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         keep: Option<u16>,

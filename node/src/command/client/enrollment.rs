@@ -24,10 +24,10 @@ use zeroize::Zeroizing;
 pub struct CertificateOptions {
     /// Sign this certificate request, with its subject, instead of creating a key
     #[arg(long, value_name = "FILE", conflicts_with = "key_type")]
-    pub csr: Option<PathBuf>,
+    pub csr: Option<StreamPath>,
     /// Accept this certificate, from any issuer, at the KMIP port. The file may also contain the certificate's chain
     #[arg(long, value_name = "FILE", conflicts_with_all = ["key_type", "days"])]
-    pub certificate: Option<PathBuf>,
+    pub certificate: Option<StreamPath>,
     /// Type of the new TLS key, such as rsa:2048. By default the type of the client's present key, or else ec:p256
     #[arg(long, value_name = "TYPE", value_parser = parse_key_type)]
     pub key_type: Option<KeyAlgorithm>,

@@ -11,7 +11,7 @@ use crate::inputs::Inputs;
 pub struct Join {
     /// File with the output of `keyraft invite`, or - for standard input
     #[arg(value_name = "FILE")]
-    pub invitation: PathBuf,
+    pub invitation: StreamPath,
     /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,

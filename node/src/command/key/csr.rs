@@ -30,7 +30,7 @@ pub struct KeyCsr {
     pub names: RequestNames,
     /// File for the request. Standard output by default
     #[arg(long, value_name = "FILE")]
-    pub out: Option<PathBuf>,
+    pub out: Option<StreamPath>,
 }
 
 impl Action for KeyCsr {

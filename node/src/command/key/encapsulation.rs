@@ -15,7 +15,7 @@ pub struct KeyKem {
     pub key: String,
     /// File for the secret. Only you can read a new one. Standard output by default
     #[arg(long, value_name = "FILE")]
-    pub secret: Option<PathBuf>,
+    pub secret: Option<StreamPath>,
     /// Encoding of the ciphertext and the secret. By default raw, as in openssl, and base64 on a terminal
     #[arg(long, value_enum)]
     pub encoding: Option<Encoding>,
@@ -29,7 +29,7 @@ pub struct KeyKem {
 pub struct KeyEncapsulate {
     /// File for the ciphertext. Standard output by default, if the secret goes to a file
     #[arg(long, value_name = "FILE")]
-    pub out: Option<PathBuf>,
+    pub out: Option<StreamPath>,
     /// The key and the secret.
     #[command(flatten)]
     pub with: KeyKem,
@@ -66,7 +66,7 @@ impl Action for KeyEncapsulate {
 pub struct KeyDecapsulate {
     /// File with the ciphertext. Standard input by default
     #[arg(long = "in", value_name = "FILE")]
-    pub input: Option<PathBuf>,
+    pub input: Option<StreamPath>,
     /// The key and the secret.
     #[command(flatten)]
     pub with: KeyKem,

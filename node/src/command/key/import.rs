@@ -25,7 +25,7 @@ pub struct KeyImport {
     #[arg(value_name = "FILE|TYPE", value_parser = PathBufValueParser::new().try_map(file_or_kind), required_unless_present_any = ["input", "kind"])]
     first: Option<FileOrKind>,
     /// The file, if the first argument is a type. Standard input by default
-    file: Option<PathBuf>,
+    file: Option<StreamPath>,
     /// What the file must contain: a key type as for 'keyraft key create', 'certificate' or 'data'. Required only for
     /// data and for the bare bytes of a secret key
     #[arg(long = "type", value_name = "TYPE", value_parser = import_kind)]
@@ -45,7 +45,7 @@ pub struct KeyImport {
     pub traits: KeyTraits,
     /// The same as FILE
     #[arg(long = "in", value_name = "FILE", conflicts_with = "file")]
-    input: Option<PathBuf>,
+    input: Option<StreamPath>,
     /// Encoding of the file, unless it is PEM. By default raw. Without this option, a secret that looks like
     /// hexadecimal or base64 text is refused
     #[arg(long, value_enum)]

@@ -19,10 +19,10 @@ use zeroize::Zeroizing;
 pub struct Streams {
     /// File with the data. Standard input by default
     #[arg(long = "in", value_name = "FILE")]
-    pub input: Option<PathBuf>,
+    pub input: Option<StreamPath>,
     /// File for the result. Standard output by default
     #[arg(long, value_name = "FILE")]
-    pub out: Option<PathBuf>,
+    pub out: Option<StreamPath>,
 }
 
 /// The name of a mechanism. Help and errors list all of them.

@@ -72,10 +72,10 @@ pub struct KeyVerify {
     pub with: KeyUse,
     /// File with the data. Standard input by default
     #[arg(long = "in", value_name = "FILE")]
-    pub input: Option<PathBuf>,
+    pub input: Option<StreamPath>,
     /// File with the signature
     #[arg(long, value_name = "FILE")]
-    pub signature: PathBuf,
+    pub signature: StreamPath,
     /// Format of an ECDSA signature
     #[arg(long, value_enum, default_value = "der")]
     pub format: Format,
@@ -90,6 +90,14 @@ pub struct KeyVerify {
 impl Action for KeyVerify {
     const TASK: Task = Task::UseKey(2);
     const EXAMPLES: &[&str] = &["key verify web --in document --signature document.sig"];
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        if streams::file(self.input.as_deref()).or(streams::file(Some(&self.signature))).is_none() {
+            let what = "--in and --signature would both read standard input";
+            return Err(CommandError::usage(what, "give a file for one of them"));
+        }
+        self.at_member(global)
+    }
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Public).await?;

@@ -32,7 +32,7 @@ pub struct ValueGet {
     name: String,
     /// File for the content. Only you can read a new one. Standard output by default
     #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
+    out: Option<StreamPath>,
     #[command(flatten)]
     read: ReadChoice,
 }

@@ -15,7 +15,7 @@ pub struct ValuePut {
     name: String,
     /// File with the content, at most 64 KiB. Standard input by default
     #[arg(long = "in", value_name = "FILE")]
-    input: Option<PathBuf>,
+    input: Option<StreamPath>,
     /// Only if the value has this revision
     #[arg(long, value_name = "REVISION")]
     if_revision: Option<u64>,

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub struct AuditFind {
     /// A certificate, a CRL, a certificate request or a signature, in PEM, DER, base64, hexadecimal or raw. '-' is
     /// standard input
-    pub file: PathBuf,
+    pub file: StreamPath,
     /// For a signature: the file that it claims to sign, which is compared with the record
     #[arg(long, value_name = "FILE")]
     pub data: Option<PathBuf>,
