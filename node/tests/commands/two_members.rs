@@ -81,10 +81,12 @@ fn check_tables(member: &Member) {
         let tables =
             if line == "status" { &text[text.find("MEMBER").expect("has a table")..] } else { &text };
         assert!(tables.lines().count() > 1, "{line}:\n{text}");
-        assert!(tables.lines().all(|row| row.len() <= 80 || row.starts_with("warning:")), "{line}:\n{text}");
+        // The rows of a table are never broken, but values beside their names are.
+        let is_wrapped = line == show || line == "option list";
+        assert!(!is_wrapped || tables.lines().all(|row| row.len() <= 80), "{line}:\n{text}");
     }
     let list = wait_for_exit(member, "key list", 0);
-    assert!(list.contains(&id), "{list}");
+    assert!(list.lines().any(|row| row.contains(&label) && row.contains(&id)), "{list}");
 }
 
 fn check_names(a: &Member, b: &Member) {

@@ -131,8 +131,7 @@ mod tests {
             view.text,
             "TIME          CLIENT  OPERATION  MECHANISM  OBJECT  MEMBER     TRY  MS   RESULT\n\
              23:59:59.000  web     sign       ECDSA      7       m1              1.2  CKR_OK\n\
-             23:59:59.000  web     login                         m2 via m1  3    1.2  ...\n  \
-             result: CKR_PIN_INCORRECT: the PIN is wrong\n\
+             23:59:59.000  web     login                         m2 via m1  3    1.2  CKR_PIN_INCORRECT: the PIN is wrong\n\
              times are in UTC, on 2024-02-29\n\
              no answer from m3: this list may be incomplete"
         );
