@@ -369,6 +369,6 @@ mod tests {
     #[test]
     fn paths_are_quoted_for_a_shell() {
         assert_eq!(shell_quote(Path::new("/etc/keyraft/pin")), "/etc/keyraft/pin");
-        assert_eq!(shell_quote(Path::new("it's $x")), r"'it'\''s $x'");
+        assert_eq!(shell_quote(Path::new("it's $x")), r#""it's "'$x'"#);
     }
 }

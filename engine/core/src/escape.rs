@@ -30,9 +30,5 @@ pub fn lines(text: &str) -> String {
 
 /// A text as one word of a shell's command. It is quoted only if it has to be.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', "'\\''"))
+    shlex::Quoter::new().allow_nul(true).quote(text).expect("only a null character is refused").into()
 }

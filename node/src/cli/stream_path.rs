@@ -47,7 +47,11 @@ pub(super) fn check(command: &Command, matches: &ArgMatches) -> Result<()> {
 }
 
 fn is_plain_path(arg: &Arg) -> bool {
-    arg.get_value_parser().type_id() == TypeId::of::<PathBuf>()
+    let kind = arg.get_value_parser().type_id();
+    // A token's module is a text, which is a path or a word.
+    let is_named_so =
+        arg.get_value_names().into_iter().flatten().any(|name| name.split('|').any(|part| part == "FILE"));
+    kind == TypeId::of::<PathBuf>() || kind == TypeId::of::<String>() && is_named_so
 }
 
 fn name(arg: &Arg) -> String {

@@ -93,21 +93,19 @@ pub(super) fn recommend(mut section: Table, checked: &TokenSection, found: &Suit
         TokenRole::Sealing => {
             let pin = match &checked.pin {
                 Some(SecretSource::File(path)) => {
-                    format!("&pin-source=file:{}", percent_encode(&path.to_string_lossy(), "/"))
+                    format!("&pin-source=file:{}", encode_path(path))
                 }
                 Some(SecretSource::Environment(name)) => {
-                    format!("&pin-source=env:{}", percent_encode(name, ""))
+                    format!("&pin-source=env:{}", percent_encode(name))
                 }
                 Some(SecretSource::Credential(name)) => {
-                    format!("&pin-source=credential:{}", percent_encode(name, ""))
+                    format!("&pin-source=credential:{}", percent_encode(name))
                 }
                 _ => String::new(),
             };
-            let module = percent_encode(&checked.module.as_ref()?.to_string_lossy(), "/");
-            let uri = format!(
-                "pkcs11:token={};object=keyraft?module-path={module}{pin}",
-                percent_encode(label, "")
-            );
+            let module = encode_path(checked.module.as_ref()?);
+            let uri =
+                format!("pkcs11:token={};object=keyraft?module-path={module}{pin}", percent_encode(label));
             section.retain(|key, _| key == "environment");
             section.extend([("module".into(), "embedded".into()), ("pin_key".into(), uri.into())]);
         }
@@ -122,6 +120,10 @@ pub(super) fn recommend(mut section: Table, checked: &TokenSection, found: &Suit
         }
     }
     Some(section)
+}
+
+fn encode_path(path: &Path) -> String {
+    Vec::from_iter(path.to_string_lossy().split('/').map(percent_encode)).join("/")
 }
 
 /// Without the values that may contain secrets.

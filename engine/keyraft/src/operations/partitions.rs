@@ -48,13 +48,12 @@ pub(crate) fn whole_seconds(time: Duration) -> u64 {
 /// The PKCS#11 URI of a partition's token (RFC 7512). A group's label can be longer than a token's.
 pub fn token_uri(row: &PartitionRow) -> String {
     let label = &row.label[..row.label.floor_char_boundary(PARTITION_NAME_MAX_BYTES)];
-    format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' '), ""))
+    format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' ')))
 }
 
 /// Percent-encodes a part of a URI.
-pub fn percent_encode(text: &str, kept: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c) || kept.contains(c);
-    text.bytes()
-        .map(|byte| if is_plain(byte.into()) { char::from(byte).into() } else { format!("%{byte:02X}") })
-        .collect()
+pub fn percent_encode(text: &str) -> String {
+    const ENCODED: &percent_encoding::AsciiSet =
+        &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    percent_encoding::utf8_percent_encode(text, ENCODED).to_string()
 }

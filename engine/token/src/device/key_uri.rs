@@ -87,15 +87,10 @@ fn values(part: &str, separator: char, names: &[&'static str]) -> Result<Values,
     Ok(values)
 }
 
+/// A stray `%` is refused, where the crate would keep it.
 fn decode(value: &str) -> Option<Vec<u8>> {
-    let mut parts = value.as_bytes().split(|byte| *byte == b'%');
-    let mut bytes = parts.next()?.to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.extend(data_encoding::HEXLOWER_PERMISSIVE.decode(digits).ok()?);
-        bytes.extend(rest);
-    }
-    Some(bytes)
+    let has_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    value.split('%').skip(1).all(has_digits).then(|| percent_encoding::percent_decode_str(value).collect())
 }
 
 fn text(values: &Values, name: &str) -> Result<Option<String>, String> {
