@@ -23,16 +23,18 @@ impl Access {
         let Enrollment { name, purpose, source, used_by } = enrollment;
         let bad_request = |error: PkiError| ApiError::new(FailureKind::BadRequest, error);
         let refuse = |why: &str| Err(bad_request(PkiError::Certificate(why.into())));
-        let (authority, (kmip_ca, kmip_key)) = (self.authority()?, self.kmip_issuer()?);
+        let authority = self.authority()?;
         let certificate = match source {
             CertificateSource::Existing(certificate) => certificate,
             CertificateSource::Issue { public_key, subject, days } => {
                 // The module gets its renewals from the members' CA, which heads its authority.pem.
                 let (issuer, issuer_key) = match used_by {
-                    CertificateUse::Module => (&authority.certificate, self.authority_key(&authority)?),
-                    CertificateUse::Both | CertificateUse::Kmip => (&kmip_ca, kmip_key),
+                    CertificateUse::Module => {
+                        (authority.certificate.clone(), self.authority_key(&authority)?)
+                    }
+                    CertificateUse::Both | CertificateUse::Kmip => self.kmip_issuer()?,
                 };
-                issue((issuer, &issuer_key), (self.cx.group, &name), &public_key, subject.as_deref(), days)
+                issue((&issuer, &issuer_key), (self.cx.group, &name), &public_key, subject.as_deref(), days)
                     .map_err(bad_request)?
             }
         };
@@ -41,7 +43,9 @@ impl Access {
             return refuse("it has expired: create a new one, or use --csr");
         }
         // Every member knows these keys, also after its removal.
-        if [kmip_ca, authority.certificate].iter().any(|ca| pki::fingerprint(ca) == Ok(described.tls)) {
+        let kmip_ca = self.cx.state.read(|state| state.kmip_authority().cloned());
+        if kmip_ca.iter().chain([&authority]).any(|ca| pki::fingerprint(&ca.certificate) == Ok(described.tls))
+        {
             return refuse("it is that of the group's CA: use the client's own certificate");
         }
         let key = described.tls;

@@ -24,8 +24,8 @@ pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
         }
         Listed::Own(_) => return Err(ApiError::unexpected_answer().into()),
     };
-    let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
-    Ok(source.describe(list_clients(&clients, &details, partitions.as_deref(), &status.suspended_clients)))
+    let partitions = client.request(typed::partitions()).await?;
+    Ok(source.describe(list_clients(&clients, &details, &partitions, &status.suspended_clients)))
 }
 
 pub(crate) async fn show_one(client: Requests<'_>, who: &Principal) -> Result<CommandOutput> {
@@ -36,12 +36,12 @@ pub(crate) async fn show_one(client: Requests<'_>, who: &Principal) -> Result<Co
         return Err(CommandError::new(Exit::NotFound, what, "see 'keyraft client list'"));
     }
     let status = client.status().await?;
-    let partitions = client.request_if_allowed(&status, typed::partitions()).await?;
+    let partitions = client.request(typed::partitions()).await?;
     let record = match row {
         Some(row) => clients::record(&client, &status, &row.name).await?,
         None => None,
     };
-    Ok(show_client(who, row, record.as_ref(), partitions.as_deref(), &client.request(typed::quotas()).await?))
+    Ok(show_client(who, row, record.as_ref(), &partitions, &client.request(typed::quotas()).await?))
 }
 
 /// `client grant`, or without a role `client revoke`.
@@ -86,20 +86,17 @@ fn changed_grants(
     CommandOutput::new(text, Grants::new(client, &roles)).with(Oldest { oldest_grant: oldest.cloned() })
 }
 
-/// `client list`. A group below feature level 4 has no `partitions`.
+/// `client list`.
 fn list_clients(
     clients: &[ClientRow],
     details: &clients::Records,
-    partitions: Option<&[PartitionRow]>,
+    partitions: &[PartitionRow],
     suspended: &[Principal],
 ) -> CommandOutput {
-    let mut grants = roles_by_client(partitions.unwrap_or_default());
+    let mut grants = roles_by_client(partitions);
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     for row in clients {
-        let roles = match partitions {
-            Some(_) => grants.remove(&Principal::of_application(&row.name)).unwrap_or_default(),
-            None => vec![initial_role()],
-        };
+        let roles = grants.remove(&Principal::of_application(&row.name)).unwrap_or_default();
         let (login, key) = (row.login.to_string(), hex(&row.tls.0));
         let fields = Client::new(row.name.to_string(), Some(row), details.get(&row.name), Some(&roles));
         let keys = fields.details.keys.as_deref().unwrap_or("-").into();
@@ -131,13 +128,13 @@ fn show_client(
     who: &Principal,
     row: Option<&ClientRow>,
     details: Option<&ClientRecord>,
-    partitions: Option<&[PartitionRow]>,
+    partitions: &[PartitionRow],
     all_quotas: &[QuotaRow],
 ) -> CommandOutput {
-    let roles = partitions.map_or(Some(vec![initial_role()]), |rows| roles_by_client(rows).remove(who));
+    let roles = roles_by_client(partitions).remove(who);
     // No answer tells a user of sockets who has lost all grants from one whose grants were never changed.
     let roles = roles.or(row.map(|_| Vec::new()));
-    let oldest = partitions.into_iter().flatten().find(|partition| partition.oldest_grant_of.contains(who));
+    let oldest = partitions.iter().find(|partition| partition.oldest_grant_of.contains(who));
     let name = row.map_or(who.to_string(), |row| row.name.to_string());
     let mut json = output::to_json(Client::new(name, row, details, roles.as_ref()));
     add_fields(&mut json, Oldest { oldest_grant: oldest.map(|partition| partition.name.clone()) });
