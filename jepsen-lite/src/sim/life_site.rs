@@ -124,8 +124,7 @@ impl SimulatedSite {
                 let plan = plan.await?;
                 Ok(plan.force_new_cluster(&config).await?.warnings)
             }),
-            Command::ForceRestore(command) => {
-                let options = &command.options;
+            Command::ForceRestore(options) => {
                 let running =
                     self.simulation.machines.iter().filter(|one| one.is_running()).map(|one| one.index);
                 let others = RunningMembers(SimJoinConnector { network, machine: index }, running.collect());

@@ -25,6 +25,12 @@ impl std::ops::Deref for StreamPath {
     }
 }
 
+impl AsRef<Path> for StreamPath {
+    fn as_ref(&self) -> &Path {
+        &self.0
+    }
+}
+
 impl ValueParserFactory for StreamPath {
     type Parser = MapValueParser<PathBufValueParser, fn(PathBuf) -> Self>;
 

@@ -139,6 +139,7 @@ fn show_option(option: &OptionInfo, status: &GroupStatus) -> CommandOutput {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::AutoRecovery;
 
     #[test]
     fn options_are_parsed_by_name() {
