@@ -158,7 +158,6 @@ impl GroupSlots {
                 self.record_list(&reply, requested);
                 !reply.body.may_be_stale
             }
-            // Members of older releases end up here too. Their group has only `default`.
             Err(error) => {
                 debug_log(&format_args!("the partitions were not listed: {error}"));
                 !error.is_temporary()

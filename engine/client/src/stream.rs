@@ -7,7 +7,7 @@ use cryptoki_sys::CKR_DATA_LEN_RANGE;
 use keyraft_core::domain::input_lengths::mac_bytes;
 use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, UseKind};
 use keyraft_core::limits::{CIPHER_OVERHEAD_MAX_BYTES, STREAM_PART_BYTES, WHOLE_MESSAGE_MAX_BYTES};
-use keyraft_protocol::{ApiError, FailureKind, SecretBytes, SlotAnswer, StreamAction, StreamId, StreamStep};
+use keyraft_protocol::{ApiError, SecretBytes, SlotAnswer, StreamAction, StreamId, StreamStep};
 use zeroize::Zeroizing;
 
 /// Sends the steps of a stream, with its key and mechanism.
@@ -223,14 +223,9 @@ impl Stream {
 
     async fn begin(&self, to: &impl SendStep) -> CallResult<Progress> {
         let step = StreamStep::Begin { ciphertext_bytes: self.ciphertext_bytes as u64 };
-        match to.send_step(self.kind.clone(), step).await.map(|reply| reply.body.answer) {
-            Ok(SlotAnswer::Stream(id)) => Ok(Progress { id, sent: 0, received: 0 }),
-            Ok(_) => Err(UnexpectedAnswer.into()),
-            Err(GroupCallError::Failed(failure)) if failure.kind == FailureKind::Unsupported => {
-                let text = format!("the data is too long for one call, and {failure}");
-                Err(ApiError::pkcs11(CKR_DATA_LEN_RANGE, text).into())
-            }
-            Err(error) => Err(error),
+        match to.send_step(self.kind.clone(), step).await?.body.answer {
+            SlotAnswer::Stream(id) => Ok(Progress { id, sent: 0, received: 0 }),
+            _ => Err(UnexpectedAnswer.into()),
         }
     }
 }
@@ -244,7 +239,7 @@ mod tests {
     use super::*;
     use crate::run_blocking;
     use keyraft_core::domain::{LogIndex, MemberId};
-    use keyraft_protocol::SlotReply;
+    use keyraft_protocol::{FailureKind, SlotReply};
 
     const IV: [u8; GENERATED_IV_BYTES] = [1; _];
     const TAG: [u8; CIPHER_OVERHEAD_MAX_BYTES] = [2; _];

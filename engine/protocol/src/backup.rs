@@ -116,7 +116,7 @@ pub struct OpenedBackup {
     pub summary: BackupSummary,
     /// True if a quorum has confirmed that it has every acknowledged change.
     pub has_quorum: bool,
-    /// What is recorded once the file is on disk. None below feature level 4.
+    /// What is recorded once the file is on disk.
     pub point: Option<BackupPoint>,
     /// What it lacks of each member. None if the member could not be asked.
     pub left_out: Vec<(MemberId, Option<Vec<LeftOutObject>>)>,
@@ -174,12 +174,12 @@ pub enum KeyRestoreRequest {
         generation: Generation,
         /// The objects under its envelope key, which proves that the sender has the recovery key.
         objects: Envelope,
-        /// For the audit log. Needs feature level 8.
+        /// For the audit log.
         source: Option<super::RestoreSource>,
     },
-    /// Asks for the locked SMK of the generation in the answer to Prepare. Needs feature level 7.
+    /// Asks for the locked SMK of the generation in the answer to Prepare.
     LockedSmk(Generation),
-    /// Asks whether the group has the keys themselves. Needs feature level 8.
+    /// Asks whether the group has the keys themselves.
     Find {
         /// Where they would go. None if that partition does not exist.
         partition: Option<PartitionId>,
@@ -201,7 +201,6 @@ pub struct RestoreTarget {
     pub self_blob: Vec<u8>,
     /// The recipients in a group without an SMK.
     pub cloning: Option<CloneRecipients>,
-    /// None for each origin in the request. Members below feature level 8 name an object with that origin, and its
-    /// partition, but that may be another key.
+    /// None for each origin in the request. It only keeps its place in the wire format.
     pub existing: Vec<Option<(ObjectId, PartitionId)>>,
 }

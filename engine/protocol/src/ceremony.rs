@@ -281,7 +281,7 @@ pub enum CeremonyStep {
     RetireTransportKey,
     /// Tells it the key that has replaced that one. SubjectPublicKeyInfo, DER.
     SetTransportKey(Vec<u8>),
-    /// Tells it up to which entry the sender has erased the earlier versions of keys. From feature level 8.
+    /// Tells it up to which entry the sender has erased the earlier versions of keys.
     Erased(keyraft_core::domain::LogIndex),
 }
 

@@ -166,35 +166,35 @@ pub enum ClientRequest {
     },
     /// The copies of members that are running. It needs no quorum.
     Copies,
-    /// An application reports that its configuration allows this member only. Needs feature level 3.
+    /// An application reports that its configuration allows this member only.
     FixedMember,
-    /// Asks all members which connected applications could use no other one. Needs feature level 3.
+    /// Asks all members which connected applications could use no other one.
     DependentApplications,
     /// Records a backup whose file is complete and on disk.
     RecordBackup(keyraft_core::domain::BackupPoint),
     /// A step of the restore of chosen objects from a backup.
     KeyRestore(Box<super::backup::KeyRestoreRequest>),
-    /// When the certificates of KMIP ports and clients expire. Needs feature level 6.
+    /// When the certificates of KMIP ports and clients expire.
     Certificates,
-    /// Reads or replaces the CA of the KMIP ports. Needs feature level 6.
+    /// Reads or replaces the CA of the KMIP ports.
     KmipAuthority(super::KmipAuthorityRequest),
-    /// The status or a ceremony of a locked group. Needs feature level 7.
+    /// The status or a ceremony of a locked group.
     Lock(super::LockRequest),
-    /// A list from the member's own state, if it has no quorum. Needs a member with feature level 8.
+    /// A list from the member's own state, if it has no quorum.
     OwnList(super::OwnListRequest),
-    /// The names of members that others cannot look up. Needs a member with feature level 8.
+    /// The names of members that others cannot look up.
     FailedLookups,
-    /// Asks whether a primary confirms the member now. The member needs feature level 8, but its group does not.
+    /// Asks whether a primary confirms the member now.
     Standing,
-    /// Asks a member whose history conflicts with the group's what only it knows. Needs feature level 8.
+    /// Asks a member whose history conflicts with the group's what only it knows.
     ConflictReport,
-    /// Begins or observes the verification of envelopes and tokens. Needs feature level 8.
+    /// Begins or observes the verification of envelopes and tokens.
     Scrub(super::ScrubRequest),
     /// Asks what depends on some of the members.
     Dependencies,
     /// Reads, approves or cancels the requests that need approval.
     Approval(Box<super::ApprovalCall>),
-    /// Reads audit logs, or what they record. Needs a member with feature level 8.
+    /// Reads audit logs, or what they record.
     Audit(super::AuditRequest),
     /// A change with an id. However often it is repeated, it is executed once, and has the same result.
     Once(super::Change, #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>),

@@ -13,7 +13,7 @@ pub enum Persistence {
     Replicated,
     /// CKA_TOKEN = false: encrypted, and stored by the module.
     Session,
-    /// Like Replicated, and protected from the start. Only for operators. Needs feature level 4.
+    /// Like Replicated, and protected from the start. Only for operators.
     Protected,
 }
 
@@ -89,7 +89,7 @@ pub enum CreateMethod {
         /// The new key's template.
         template: Attributes,
     },
-    /// Several objects of the group at once. Needs feature level 5.
+    /// Several objects of the group at once.
     Batch(Batch),
 }
 

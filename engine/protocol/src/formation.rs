@@ -1,5 +1,5 @@
 //! What the holders of a join secret ask each other. These messages travel only encrypted with that secret, in
-//! [`JoinRequest::WithSecret`](super::JoinRequest::WithSecret), and need feature level 8.
+//! [`JoinRequest::WithSecret`](super::JoinRequest::WithSecret).
 
 use super::{SecretBytes, Topology};
 use keyraft_core::domain::{

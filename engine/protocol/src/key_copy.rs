@@ -33,7 +33,7 @@ pub enum KeyCopyRequest {
         /// Whether they are protected.
         protected: bool,
     },
-    /// Begins the ceremony in which the target group receives a locked key. This and the next need feature level 7.
+    /// Begins the ceremony in which the target group receives a locked key.
     PrepareLocked,
     /// Asks the source group for the request to the holder of its recovery key.
     ExportLocked {

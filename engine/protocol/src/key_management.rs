@@ -22,10 +22,10 @@ pub enum KeyManagement {
     Restore(Change, Vec<ObjectId>),
     /// Deletes an object, which is then kept for the whole time, as after ForceDestroy. The answer is Done.
     Destroy(Change, ObjectId),
-    /// Which of up to `limits::READ_AHEAD_MAX` objects are locked. The answer is Locks. Needs feature level 7.
+    /// Which of up to `limits::READ_AHEAD_MAX` objects are locked. The answer is Locks.
     ListLocks(Vec<ObjectId>),
     /// The fingerprints of up to `limits::FINGERPRINTS_PER_REQUEST_MAX` existing or kept objects. The answer is
-    /// Fingerprints. Needs feature level 8.
+    /// Fingerprints.
     ListFingerprints(Vec<ObjectId>),
 }
 

@@ -168,7 +168,7 @@ pub enum Channel {
     /// A member with a new token that requests the group's keys. It cannot prove that it has the envelope key
     /// yet, so no other request is accepted.
     Recovery,
-    /// A member that another one refuses. It may only compare their histories. From feature level 8.
+    /// A member that another one refuses. It may only compare their histories.
     Comparison,
 }
 
@@ -178,10 +178,10 @@ pub enum Request {
     /// Between members.
     Member(MemberRequest),
     /// From a local client, or forwarded by a member.
-    Client(#[serde(deserialize_with = "compat::read_client_request")] ClientRequest),
+    Client(ClientRequest),
     /// From a joining member.
     Join(JoinRequest),
-    /// Between members, from feature level 3. The answer is [`Response::Member`].
+    /// Between members. The answer is [`Response::Member`].
     Process(ProcessRequest),
 }
 

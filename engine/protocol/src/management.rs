@@ -35,13 +35,13 @@ pub enum ManagementRequest {
     Operators,
     /// The quotas and the usage of clients, at the read index.
     Quotas,
-    /// The places of members as this member knows them, also without a quorum. Needs feature level 3.
+    /// The places of members as this member knows them, also without a quorum.
     Places,
-    /// The partitions with their grants, also without a quorum. Needs feature level 4.
+    /// The partitions with their grants, also without a quorum.
     Partitions,
-    /// Like Operators, but only the read-only ones. Needs feature level 4.
+    /// Like Operators, but only the read-only ones.
     ReadOnlyOperators,
-    /// Signs a certificate, and lists its key with [`ManagementChange::Certify`]. Needs feature level 4.
+    /// Signs a certificate, and lists its key with [`ManagementChange::Certify`].
     Certify {
         /// Repeating the request with the same id executes it once.
         id: Change,
@@ -52,9 +52,9 @@ pub enum ManagementRequest {
         /// What the key is for.
         purpose: Certification,
     },
-    /// Adds a client, or renews its certificate, once for each id. The answer is Certified. Needs feature level 6.
+    /// Adds a client, or renews its certificate, once for each id. The answer is Certified.
     Enroll(Change, Enrollment),
-    /// The records of clients, at the read index. Needs feature level 6.
+    /// The records of clients, at the read index.
     ClientDetails,
     /// The roles of the operators, at the read index.
     OperatorRoles,

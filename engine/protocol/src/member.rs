@@ -81,19 +81,19 @@ pub enum MemberRequest {
     AuditHead(AuditHeadRequest),
     /// Asks for this member's recent activity.
     Activity,
-    /// Asks which connected applications could use no other member. Needs feature level 3.
+    /// Asks which connected applications could use no other member.
     DependentApplications,
-    /// Asks for the certificates of this member's KMIP port. Needs feature level 6.
+    /// Asks for the certificates of this member's KMIP port.
     Certificates,
-    /// A step of a ceremony. Needs feature level 7.
+    /// A step of a ceremony.
     Ceremony(Box<super::CeremonyStep>),
-    /// The names of members that it cannot look up. Needs feature level 8.
+    /// The names of members that it cannot look up.
     FailedLookups,
-    /// A member with another history reads the group's state. Needs feature level 8.
+    /// A member with another history reads the group's state.
     Conflict(super::ConflictRequest),
-    /// Asks what this member knows about its scrubs. Needs feature level 8.
+    /// Asks what this member knows about its scrubs.
     ScrubStatus,
-    /// Asks for an envelope that is damaged at the sender. Needs feature level 8.
+    /// Asks for an envelope that is damaged at the sender.
     Envelope(keyraft_core::domain::ContentKey),
     /// Asks this member to apply the log up to an entry, and to store that. The answer is Acknowledged.
     StoreApplied(LogIndex),
@@ -114,7 +114,7 @@ pub enum RaftCall {
     Transfer,
     /// A chunk of a snapshot
     Snapshot,
-    /// One of the above, with a comparison of the two members' histories. Needs feature level 8.
+    /// One of the above, with a comparison of the two members' histories.
     Compared,
 }
 

@@ -37,13 +37,13 @@ impl MemberRequest {
                 (Base, false)
             }
             R::CommitJoin(_, None) => (Base, false),
-            R::CommitJoin(_, Some(_)) | R::Ceremony(_) => (LockedGroups, false),
-            R::DependentApplications => (Dependencies, true),
-            R::Certificates => (KmipAuthority, true),
-            R::FailedLookups => (MemberReports, true),
-            R::Conflict(_) => (Histories, true),
-            R::ScrubStatus => (Scrubs, true),
-            R::Envelope(_) => (Scrubs, false),
+            R::CommitJoin(_, Some(_)) | R::Ceremony(_) => (Base, false),
+            R::DependentApplications => (Base, true),
+            R::Certificates => (Base, true),
+            R::FailedLookups => (Base, true),
+            R::Conflict(_) => (Base, true),
+            R::ScrubStatus => (Base, true),
+            R::Envelope(_) => (Base, false),
             R::StoreApplied(_) => (Finality, false),
             R::CountUses(_) => (KeyUses, false),
         };

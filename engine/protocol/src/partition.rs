@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The slot of an application's call. The order of the variants is the wire format: below feature level 4, this is a
-/// `bool`, whose values are encoded like the first two.
+/// The slot of an application's call. The order of the variants is the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SlotName {
     /// The partition `default`.
@@ -57,7 +56,7 @@ impl From<Option<MemberId>> for CallTarget {
     }
 }
 
-/// Below feature level 4, this is an `Option`, whose values are encoded like the first two variants.
+/// The wire format of [`CallTarget`].
 #[derive(Serialize, Deserialize)]
 enum EncodedTarget {
     Anywhere,

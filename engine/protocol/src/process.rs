@@ -1,4 +1,4 @@
-//! Which process runs a member, and where. These messages need feature level 3.
+//! Which process runs a member, and where.
 
 use super::MemberRequest;
 use keyraft_core::domain::MemberId;

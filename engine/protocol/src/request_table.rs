@@ -12,9 +12,7 @@ use super::join::DomainChange;
 use super::key_adoption::KeyAdoptionRequest;
 use super::key_copy::KeyCopyRequest;
 use super::management::{Enrollment, EnrollmentPurpose, ManagementRequest};
-use super::{
-    ApprovalCall, CreateMethod, KeyManagement, KmipAuthorityRequest, Persistence, SlotName, SlotRequest,
-};
+use super::{ApprovalCall, KeyManagement, KmipAuthorityRequest, SlotRequest};
 use keyraft_core::domain::{
     AttributeType,
     Feature::{self, *},
@@ -86,14 +84,12 @@ impl ClientRequest {
         let listing = |feature| read(feature).sent_by(Senders::AllOperators);
         let diagnostic = |feature| listing(feature).without_quorum();
         match self {
-            Self::Slot(call) => slot_row(call.slot, &call.request).sent_by(Senders::SlotClients),
-            Self::Operator(call) => {
-                slot_row(call.at.partition.into(), &call.request).sent_by(if is_listing(&call.request) {
-                    Senders::AllOperators
-                } else {
-                    Senders::FullOperators
-                })
-            }
+            Self::Slot(call) => slot_row(&call.request).sent_by(Senders::SlotClients),
+            Self::Operator(call) => slot_row(&call.request).sent_by(if is_listing(&call.request) {
+                Senders::AllOperators
+            } else {
+                Senders::FullOperators
+            }),
             Self::CompareAndSet(_) => row(Base, Primary, Modification),
             // Older members get the request without its id.
             Self::Once(_, request) => request.info(),
@@ -130,11 +126,9 @@ impl ClientRequest {
                 change(Base).audited("step-down", to.map(|to| format!("to {to}")).unwrap_or_default())
             }
             Self::SetOption(option) => change(option.feature()).audited("option set", self.audit_details()),
-            Self::SetPin { partition, role, keep_old_seconds: 0, .. } => change(Base)
-                .audited("pin set", role)
-                .needs_partitions_if(partition.to_string() != PartitionId::DEFAULT_NAME),
+            Self::SetPin { role, keep_old_seconds: 0, .. } => change(Base).audited("pin set", role),
             Self::SetPin { role, keep_old_seconds: seconds, .. } => {
-                change(Partitions).audited("pin set", format!("{role}, keeps the old PIN for {seconds} s"))
+                change(Base).audited("pin set", format!("{role}, keeps the old PIN for {seconds} s"))
             }
             Self::AddClient { name, .. } => change(Base).audited("client add", name),
             Self::RemoveClient(name) => change(Base).audited("client remove", name),
@@ -150,31 +144,30 @@ impl ClientRequest {
             Self::Management(request) => match &**request {
                 ManagementRequest::Change { change, .. } => management_change_row(change),
                 ManagementRequest::Enroll(_, Enrollment { name, purpose, .. }) => match purpose {
-                    EnrollmentPurpose::Add(_) => {
-                        change(ClientRecords).audited("client add", self.audit_details())
+                    EnrollmentPurpose::Add(_) => change(Base).audited("client add", self.audit_details()),
+                    EnrollmentPurpose::Renew { overlap_seconds } => {
+                        change(Base).audited("client renew", format!("{name}: overlap {overlap_seconds} s"))
                     }
-                    EnrollmentPurpose::Renew { overlap_seconds } => change(ClientRecords)
-                        .audited("client renew", format!("{name}: overlap {overlap_seconds} s")),
                 },
-                ManagementRequest::ClientDetails => listing(ClientRecords),
-                ManagementRequest::Partitions => diagnostic(Partitions),
+                ManagementRequest::ClientDetails => listing(Base),
+                ManagementRequest::Partitions => diagnostic(Base),
                 ManagementRequest::Certify { purpose, .. } => {
-                    change(purpose.feature()).audited(purpose.label(), self.audit_details())
+                    change(Base).audited(purpose.label(), self.audit_details())
                 }
                 ManagementRequest::AddOperator { name, is_read_only: false, .. } => {
                     change(Base).audited("operator add", name)
                 }
                 ManagementRequest::AddOperator { name, is_read_only: true, .. } => {
-                    change(ReadOnlyOperators).audited("operator add", format!("{name}, read-only"))
+                    change(Base).audited("operator add", format!("{name}, read-only"))
                 }
                 ManagementRequest::Settings | ManagementRequest::Operators | ManagementRequest::Quotas => {
                     listing(Base)
                 }
-                ManagementRequest::ReadOnlyOperators => listing(ReadOnlyOperators),
+                ManagementRequest::ReadOnlyOperators => listing(Base),
                 ManagementRequest::ClientRecords { .. } => listing(ClientOrigins),
                 ManagementRequest::Retired => listing(Retirements),
-                ManagementRequest::OperatorRoles => listing(OperatorRoles),
-                ManagementRequest::Places => diagnostic(Places),
+                ManagementRequest::OperatorRoles => listing(Base),
+                ManagementRequest::Places => diagnostic(Base),
             },
 
             Self::Recover => local_change(Base).audited("recover", ""),
@@ -188,7 +181,7 @@ impl ClientRequest {
             Self::KeyAdoption(KeyAdoptionRequest::Adopt(object, partition)) => local_change(Base)
                 .audited("key adopt", format!("handle {}", object.handle))
                 .in_partition(*partition),
-            Self::SetMemberAddress { member, address } => local_change(MemberProcesses)
+            Self::SetMemberAddress { member, address } => local_change(Base)
                 .in_conflict(true)
                 .audited("member set-address", format!("{member} {address}")),
 
@@ -196,74 +189,69 @@ impl ClientRequest {
             Self::Backup(BackupRequest::Open { prefer_quorum }) => RequestInfo {
                 works_without_quorum: !prefer_quorum,
                 works_in_conflict: !prefer_quorum,
-                ..read(BackupRecords).audited("backup create", "")
+                ..read(Base).audited("backup create", "")
             },
             Self::Backup(BackupRequest::Page { .. } | BackupRequest::End(_)) => read(Base).without_quorum(),
-            Self::Backup(BackupRequest::LeftOut) => read(BackupRecords).in_conflict(true),
-            Self::Backup(BackupRequest::Status) => diagnostic(BackupRecords),
-            Self::Backup(BackupRequest::Keys) => listing(RecoveryKeys).during_upgrade(),
-            Self::RecordBackup(point) => row(BackupRecords, Primary, Modification)
+            Self::Backup(BackupRequest::LeftOut) => read(Base).in_conflict(true),
+            Self::Backup(BackupRequest::Status) => diagnostic(Base),
+            Self::Backup(BackupRequest::Keys) => listing(Base),
+            Self::RecordBackup(point) => row(Base, Primary, Modification)
                 .audited("backup record", point.index)
                 .shown_as("backup create"),
             Self::KeyRestore(step) => match &**step {
-                KeyRestoreRequest::Prepare(_) => row(BackupRecords, Primary, Nothing),
-                KeyRestoreRequest::Create { partition, source, .. } => {
-                    change(if source.is_some() { Auditing } else { BackupRecords })
-                        .audited("backup restore", self.audit_details())
-                        .in_partition(*partition)
+                KeyRestoreRequest::Prepare(_) => row(Base, Primary, Nothing),
+                KeyRestoreRequest::Create { partition, .. } => {
+                    change(Base).audited("backup restore", self.audit_details()).in_partition(*partition)
                 }
-                KeyRestoreRequest::Find { .. } => row(Fingerprints, Primary, Nothing).during_upgrade(),
-                KeyRestoreRequest::LockedSmk(_) => row(LockedGroups, Primary, Nothing),
+                KeyRestoreRequest::Find { .. } => row(Base, Primary, Nothing),
+                KeyRestoreRequest::LockedSmk(_) => row(Base, Primary, Nothing),
             },
             Self::Backup(BackupRequest::Begin) => read(Base).in_conflict(true).audited("backup create", ""),
 
             Self::Status => diagnostic(Base).sent_by(Senders::All),
-            Self::Standing => diagnostic(MemberReports).during_upgrade().sent_by(Senders::All),
-            Self::ConflictReport => diagnostic(Histories).during_upgrade(),
+            Self::Standing => diagnostic(Base).sent_by(Senders::All),
+            Self::ConflictReport => diagnostic(Base),
             // Applications would take that of a member in conflict for newer than the group's.
             Self::Topology { .. } => diagnostic(Base).in_conflict(false).sent_by(Senders::AllButSocketUsers),
-            Self::FixedMember => read(Dependencies).sent_by(Senders::AllButSocketUsers),
+            Self::FixedMember => read(Base).sent_by(Senders::AllButSocketUsers),
             Self::Approval(call) => match &**call {
-                ApprovalCall::Rules => diagnostic(Approvals),
-                ApprovalCall::After(_) => listing(Approvals),
+                ApprovalCall::Rules => diagnostic(Base),
+                ApprovalCall::After(_) => listing(Base),
                 // A rule says who approves, and can name an operator that is otherwise read-only.
-                ApprovalCall::Approve(id, approval) => change(Approvals)
+                ApprovalCall::Approve(id, approval) => change(Base)
                     .audited(
                         "approval approve",
                         format!("request {id}, key {}", Fingerprint::of(&approval.public_key)),
                     )
                     .sent_by(Senders::AllOperators),
-                ApprovalCall::Cancel(id, _) => change(Approvals)
+                ApprovalCall::Cancel(id, _) => change(Base)
                     .audited("approval cancel", format!("request {id}"))
                     .sent_by(Senders::AllOperators),
-                ApprovalCall::CheckRemoval(_) => read(Approvals),
+                ApprovalCall::CheckRemoval(_) => read(Base),
                 ApprovalCall::Propose(change) => {
                     row(change.feature(), Primary, Nothing).sent_by(Senders::Members)
                 }
             },
-            Self::Copies => diagnostic(MemberProcesses),
-            Self::DependentApplications => diagnostic(Dependencies),
+            Self::Copies => diagnostic(Base),
+            Self::DependentApplications => diagnostic(Base),
             Self::Lock(request) => lock_row(request),
             // An isolated member may have missed the removal of an operator, so those with a certificate need a quorum.
-            Self::OwnList(_) => listing(MemberReports).during_upgrade(),
+            Self::OwnList(_) => listing(Base),
             Self::Audit(super::AuditRequest::SudoUser(_)) => {
-                diagnostic(Auditing).during_upgrade().sent_by(Senders::LocalOperators)
+                diagnostic(Base).sent_by(Senders::LocalOperators)
             }
-            Self::Audit(_) => listing(Auditing).in_conflict(true).during_upgrade(),
-            Self::FailedLookups => diagnostic(MemberReports).during_upgrade(),
-            Self::Certificates => diagnostic(KmipAuthority),
+            Self::Audit(_) => listing(Base).in_conflict(true),
+            Self::FailedLookups => diagnostic(Base),
+            Self::Certificates => diagnostic(Base),
             Self::Scrub(request) => match request {
-                super::ScrubRequest::Status => diagnostic(Scrubs),
-                super::ScrubRequest::Begin { .. } => {
-                    read(Scrubs).without_quorum().audited("check --deep", "")
-                }
-                super::ScrubRequest::Wait(_) => read(Scrubs).without_quorum(),
-            }
-            .during_upgrade(),
+                super::ScrubRequest::Status => diagnostic(Base),
+                super::ScrubRequest::Begin { .. } => read(Base).without_quorum().audited("check --deep", ""),
+                super::ScrubRequest::Wait(_) => read(Base).without_quorum(),
+            },
             Self::KmipAuthority(request) => match request {
-                KmipAuthorityRequest::Show => diagnostic(KmipAuthority),
-                KmipAuthorityRequest::Create => change(KmipAuthority).audited("kmip-ca create", ""),
-                KmipAuthorityRequest::Activate(key) => change(KmipAuthority).audited("kmip-ca activate", key),
+                KmipAuthorityRequest::Show => diagnostic(Base),
+                KmipAuthorityRequest::Create => change(Base).audited("kmip-ca create", ""),
+                KmipAuthorityRequest::Activate(key) => change(Base).audited("kmip-ca activate", key),
             },
             Self::StatusAtReadIndex | Self::Coverage { .. } | Self::Clients | Self::AuditHeads(_) => {
                 listing(Base)
@@ -320,27 +308,26 @@ fn key_copy_row(step: &KeyCopyRequest) -> RequestInfo {
         KeyCopyRequest::Prepare(_) => read(Base),
         KeyCopyRequest::Export { target, .. } => read(Base)
             .audited("key copy export", format!("{} to group {}", target.change.request, target.group)),
-        KeyCopyRequest::Import { target, partition, protected, .. } => change(Base)
-            .audited("key copy import", target.change.request)
-            .in_partition(*partition)
-            .needs_partitions_if(*protected),
-        KeyCopyRequest::PrepareLocked => read(LockedGroups).audited("ceremony request", "copy"),
-        KeyCopyRequest::ExportLocked { recipient, .. } => read(LockedGroups).audited(
+        KeyCopyRequest::Import { target, partition, .. } => {
+            change(Base).audited("key copy import", target.change.request).in_partition(*partition)
+        }
+        KeyCopyRequest::PrepareLocked => read(Base).audited("ceremony request", "copy"),
+        KeyCopyRequest::ExportLocked { recipient, .. } => read(Base).audited(
             "key copy export",
             format!("{} to group {}", recipient.target.id, recipient.target.group),
         ),
         KeyCopyRequest::ImportLocked { answer, partition, .. } => {
-            change(LockedGroups).audited("key copy import", answer.summary.target.id).in_partition(*partition)
+            change(Base).audited("key copy import", answer.summary.target.id).in_partition(*partition)
         }
-        KeyCopyRequest::ReceiveLocked(..) => read(LockedGroups),
+        KeyCopyRequest::ReceiveLocked(..) => read(Base),
     }
 }
 
 fn lock_row(request: &LockRequest) -> RequestInfo {
-    let change = row(LockedGroups, Route::Primary, InDoubt::Modification);
+    let change = row(Base, Route::Primary, InDoubt::Modification);
     match request {
         LockRequest::Status => {
-            row(LockedGroups, Route::Here, InDoubt::Nothing).sent_by(Senders::AllOperators).without_quorum()
+            row(Base, Route::Here, InDoubt::Nothing).sent_by(Senders::AllOperators).without_quorum()
         }
         LockRequest::Begin(BeginCeremony { purpose, without, accept, .. }) => {
             let without = without.iter().map(|member| format!(", without {member}"));
@@ -354,7 +341,7 @@ fn lock_row(request: &LockRequest) -> RequestInfo {
             change.audited("ceremony apply", format!("{} ({})", answer.request.id, answer.request.purpose))
         }
         // Without a ceremony, a key of its own and a backup would give an operator all keys.
-        LockRequest::SetRecoveryKeys(new) => RequestInfo { feature: RecoveryKeys, ..change }
+        LockRequest::SetRecoveryKeys(new) => change
             .sent_by(if new.ceremony.is_some() { Senders::FullOperators } else { Senders::LocalOperators })
             .audited(
                 // A ceremony can still be cancelled.
@@ -367,33 +354,17 @@ fn lock_row(request: &LockRequest) -> RequestInfo {
     }
 }
 
-fn slot_row(slot: SlotName, request: &SlotRequest) -> RequestInfo {
-    use {CreateMethod as C, KeyManagement as K, SlotRequest as R};
-    let feature = match request {
-        R::Info | R::Login { .. } | R::Renew | R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => {
-            Base
-        }
+#[expect(clippy::wildcard_enum_match_arm, reason = "`SlotRequest::in_doubt` has no wildcard")]
+fn slot_row(request: &SlotRequest) -> RequestInfo {
+    let row = |feature| row(feature, Route::Here, request.in_doubt());
+    match request {
         // An earlier member would find nothing.
-        R::Find { template, .. } if template.contains_key(&AttributeType::KMIP_SEARCH) => KmipSearches,
-        R::Find { .. } | R::Read(_) | R::ReadAhead { .. } | R::ReadValue(_) | R::SetAttributes { .. } => Base,
-        R::Destroy { .. } | R::Use { .. } | R::Wrap { .. } | R::Random { .. } | R::Reseal { .. } => Base,
-        R::Create { keep, by, .. } => match **by {
-            C::Batch(_) => Batches,
-            _ if matches!(keep, Persistence::Protected) => Partitions,
-            C::Generate { .. } | C::GeneratePair { .. } | C::Create { .. } | C::Copy { .. } => Base,
-            C::Unwrap { .. } | C::Derive { .. } | C::Encapsulate { .. } | C::Decapsulate { .. } => Base,
-        },
-        R::Stream { .. } => Streams,
-        R::Partitions | R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::Restore(..)) => Partitions,
-        R::Manage(K::Destroy(..) | K::ForceDestroy(..)) => Partitions,
-        R::Manage(K::ListLocks(_)) => LockedGroups,
-        R::Manage(K::ListFingerprints(_)) => Fingerprints,
-        R::Values(_) => Values,
-        R::AwaitMembers => KeyUses,
-    };
-    let row = row(feature, Route::Here, request.in_doubt());
-    RequestInfo { works_during_upgrade: matches!(request, R::Partitions) || feature == KmipSearches, ..row }
-        .needs_partitions_if(matches!(slot, SlotName::Partition(_)))
+        SlotRequest::Find { template, .. } if template.contains_key(&AttributeType::KMIP_SEARCH) => {
+            RequestInfo { works_during_upgrade: true, ..row(KmipSearches) }
+        }
+        SlotRequest::AwaitMembers => row(KeyUses),
+        _ => row(Base),
+    }
 }
 
 /// True for a call that only lists objects. A search for a value would confirm a guessed one.
@@ -418,11 +389,9 @@ fn is_listing(request: &SlotRequest) -> bool {
 }
 
 impl RequestInfo {
-    /// What the whole group needs, because the request may reach any member. Those of earlier levels are
-    /// either executed where they arrive, or refused by the log.
+    /// What the whole group needs beyond release 0.3.0, because the request may reach any member.
     pub fn group_feature(&self) -> Option<Feature> {
-        Some(self.feature)
-            .filter(|feature| feature.level().supports(Partitions) && !self.works_during_upgrade)
+        Some(self.feature).filter(|feature| *feature != Base && !self.works_during_upgrade)
     }
 
     fn sent_by(self, senders: Senders) -> Self {
@@ -437,10 +406,6 @@ impl RequestInfo {
         Self { works_in_conflict, ..self }
     }
 
-    fn during_upgrade(self) -> Self {
-        Self { works_during_upgrade: true, ..self }
-    }
-
     /// The action is part of the audit log's format. It is also the command, unless `shown_as` follows.
     fn audited(self, action: &'static str, detail: impl Display) -> Self {
         Self { audit: Some((action, detail.to_string())), ..self.shown_as(action) }
@@ -451,12 +416,7 @@ impl RequestInfo {
     }
 
     fn in_partition(self, partition: PartitionId) -> Self {
-        Self { partition, ..self.needs_partitions_if(!partition.is_default()) }
-    }
-
-    fn needs_partitions_if(self, is_needed: bool) -> Self {
-        let is_newer = is_needed && !self.feature.level().supports(Partitions);
-        Self { feature: if is_newer { Partitions } else { self.feature }, ..self }
+        Self { partition, ..self }
     }
 }
 

@@ -93,6 +93,7 @@ pub enum Dependence {
     OneSocket,
     /// Its list has only this member's address, and is fixed: by a setting, or until its next call.
     FixedList,
-    /// It knows one address, which may be a load balancer's, and is too old to use the group's list.
+    /// It knows one address, which may be a load balancer's, and is too old to use the group's list. Only
+    /// members of release 0.3.0 serve and report such an application.
     OlderRelease,
 }

@@ -302,11 +302,11 @@ pub enum SlotRequest {
         /// The object.
         sealed: Box<Sealed>,
     },
-    /// The caller's partitions, whichever slot the call names. Needs feature level 4.
+    /// The caller's partitions, whichever slot the call names.
     Partitions,
-    /// A call that only operators may make. Needs feature level 4.
+    /// A call that only operators may make.
     Manage(KeyManagement),
-    /// A step of an operation that is too long for Use. Needs feature level 5.
+    /// A step of an operation that is too long for Use.
     Stream {
         /// The key.
         key: KeyRef,

@@ -1,4 +1,4 @@
-//! Whether a member's state is that of its group. These messages need feature level 8.
+//! Whether a member's state is that of its group.
 
 use keyraft_core::domain::{HistoryDigest, LogIndex, MemberId, ObjectId, Position};
 use serde::{Deserialize, Serialize};

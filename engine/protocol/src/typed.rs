@@ -119,6 +119,7 @@ requests! {
     cancel_ceremony() -> Option<CeremonyId> = R::Lock(LockRequest::Cancel), A::Lock(LockAnswer::Cancelled(id)) => id;
     accept_token(name: String) -> () = R::Lock(LockRequest::AcceptToken(name)), A::Done => ();
 
+    dependencies() -> super::Dependencies = R::Dependencies, A::Dependencies(all) => all;
     check() -> Vec<String> = R::Check, A::Findings(lines) => lines;
     scrub_status() -> Vec<(MemberId, Option<ScrubStatus>)> =
         R::Scrub(ScrubRequest::Status), A::Scrub(ScrubAnswer::Status(rows)) => rows;
@@ -191,11 +192,6 @@ requests! {
     adopt_key(object: ForeignObject, partition: PartitionId) -> AdoptionRow =
         R::KeyAdoption(KeyAdoptionRequest::Adopt(object, partition)),
         A::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => row;
-}
-
-/// Asks what depends on some of the members. Empty if the member's release does not know that.
-pub fn dependencies() -> TypedRequest<super::Dependencies> {
-    TypedRequest { request: ClientRequest::Dependencies, read: super::compat::read_dependencies }
 }
 
 #[cfg(test)]

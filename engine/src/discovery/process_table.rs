@@ -11,8 +11,6 @@ use std::time::Instant;
 pub enum Found {
     /// This process of the member.
     Process(MemberProcess),
-    /// A process of the member that is too old to identify itself.
-    OlderRelease,
     /// The member is not there.
     Absent,
     /// There was no answer.
@@ -27,11 +25,7 @@ impl Found {
 
     /// True if another process has answered that runs the member.
     pub fn is_other_than(&self, process: &MemberProcess) -> bool {
-        match self {
-            Self::Process(found) => found.id != process.id && !found.is_copy,
-            Self::OlderRelease => true,
-            Self::Absent | Self::Silent => false,
-        }
+        matches!(self, Self::Process(found) if found.id != process.id && !found.is_copy)
     }
 }
 
@@ -102,11 +96,6 @@ impl ProcessTable {
         self.accepted.insert(member, Accepted { process, reached_at });
     }
 
-    /// No process is known to run the member.
-    pub fn forget(&mut self, member: MemberId) {
-        self.accepted.remove(&member);
-    }
-
     /// A copy has called from this address. True if it was not reported before.
     pub fn note_copy(&mut self, member: MemberId, id: u64, address: &str, now: Instant) -> bool {
         self.accepted.retain(|of, accepted| (*of, accepted.process.id) != (member, id));
@@ -142,7 +131,6 @@ mod tests {
         for (address, found, expected) in [
             ("new:1", Found::Process(original.clone()), Decision::Refuse),
             ("old:1", Found::Process(original), Decision::Refuse),
-            ("new:1", Found::OlderRelease, Decision::Refuse),
             ("new:1", Found::Process(refused_copy), Decision::Accept),
             ("new:1", Found::Process(process(2, "new:1")), Decision::Accept),
             ("new:1", Found::Absent, Decision::Accept),

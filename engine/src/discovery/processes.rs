@@ -43,11 +43,6 @@ impl Processes {
         MemberAnswer::Process(Box::new(ProcessReport { process, verdict, addresses, copies }))
     }
 
-    /// A member that does not name its process runs an older release, whose address is that in the member list.
-    pub fn note_older_process(&self, member: MemberId) {
-        self.discovery.directory.processes.lock().forget(member);
-    }
-
     /// The members in the replicated list, or those at this member's admission until the list contains it.
     pub(super) fn known_members(&self) -> Vec<MemberId> {
         let listed = self.cx.members();
@@ -65,7 +60,6 @@ impl Processes {
         let request = Request::Process(ProcessRequest::Identify);
         match self.cx.links.call_at(member, address, request, limits::CONNECT).await {
             Ok(Response::Member(MemberAnswer::Process(report))) => Found::Process(report.process),
-            Ok(Response::Member(_)) => Found::OlderRelease,
             Err(NoContact::Absent(_)) => Found::Absent,
             Ok(_) | Err(NoContact::Silent(_)) => Found::Silent,
         }

@@ -37,12 +37,9 @@ use crate::serving::Serving;
 use crate::transport::pki::{ApplicationSubject, CertSubject};
 use crate::transport::{Caller, ConnectionId, Handler};
 use futures::future::{BoxFuture, FutureExt};
-use keyraft_core::domain::{
-    ClientCertificate, Feature, FeatureLevel, Generation, MemberId, PartitionId, Principal,
-};
+use keyraft_core::domain::{ClientCertificate, FeatureLevel, Generation, MemberId, PartitionId, Principal};
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, admit, suspension_error};
-use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, JoinRequest, MemberAnswer,
     MemberRequest, OtherEpoch, Request, Response,
@@ -97,7 +94,6 @@ impl Service {
             }
             // A recovering member may only ask for its readmission. The transport enforces this.
             (Caller::Member(from) | Caller::Recovering(from), Request::Member(request)) => {
-                self.0.processes.note_older_process(from);
                 self.0.handle_member_request(connection, from, request).await.map(Response::Member)
             }
             (caller @ (Caller::Application(_) | Caller::Kmip(_)), Request::Client(mut request)) => {
@@ -216,13 +212,8 @@ impl Handler for Service {
         self.0.diagnostics.forget_comparison(connection);
     }
 
-    fn observe(&self, connection: ConnectionId, caller: &Caller, codec: Codec, request: &Request) {
-        self.0.operation_log.record_dependence(
-            connection,
-            caller,
-            codec.supports(Feature::Dependencies),
-            request,
-        );
+    fn observe(&self, connection: ConnectionId, caller: &Caller, request: &Request) {
+        self.0.operation_log.record_dependence(connection, caller, request);
         self.0.objects.record_stream_connection(connection, request);
         self.0.audit.note_sudo_user(connection, caller, request);
     }

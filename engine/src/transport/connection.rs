@@ -153,7 +153,7 @@ impl Connection {
         let sent = timeout_at(deadline, self.queue.send(frame)).await.map_err(busy)?;
         sent.map_err(|_| LinkError::Unreachable("the connection was closed".into()))?;
         match timeout_at(deadline, answer).await {
-            Ok(Ok(response)) => Ok(self.codec.read_response(response)),
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(_)) => Err(LinkError::Lost),
             Err(_) => Err(LinkError::Deadline),
         }

@@ -18,7 +18,7 @@ pub(super) fn check_caller(
     certificate: Option<&CertSubject>,
     admits: impl Fn(&CertSubject) -> bool,
 ) -> ApiResult<Caller> {
-    check_release(ours, theirs).map_err(forbidden)?;
+    ours.check_peer(theirs).map_err(forbidden)?;
     if theirs.group.is_some() && theirs.group != ours.group {
         return Err(forbidden("the caller belongs to another group: check the address".into()));
     }
@@ -119,13 +119,13 @@ pub(super) fn not_proved(member: MemberId) -> ApiError {
 
 /// Checks the hello of a local client: its release must work with this one.
 pub(super) fn check_local(theirs: &Hello) -> ApiResult<()> {
-    check_release(&Hello::anonymous(), theirs).map_err(forbidden)
+    Hello::anonymous().check_peer(theirs).map_err(forbidden)
 }
 
 /// Checks the answer at the connecting side: it must come from the intended member, of the same group and
 /// cluster epoch.
 pub(super) fn check_member(ours: &Hello, theirs: &Hello, expected: MemberId) -> Result<(), String> {
-    check_release(ours, theirs)?;
+    ours.check_peer(theirs)?;
     if theirs.group != ours.group {
         return Err("it belongs to another group".into());
     }
@@ -137,7 +137,7 @@ pub(super) fn check_member(ours: &Hello, theirs: &Hello, expected: MemberId) -> 
 
 /// Checks the answer at a joining member or local client.
 pub(super) fn check_anonymous(theirs: &Hello) -> Result<(), String> {
-    check_release(&Hello::anonymous(), theirs)
+    Hello::anonymous().check_peer(theirs)
 }
 
 /// Refuses a member that could not decode the log. A member that needs a higher level is accepted, because this
@@ -147,10 +147,6 @@ pub(super) fn check_group_level(theirs: &Hello, level: FeatureLevel) -> Result<(
         return Err(UnsupportedLevel { release: theirs.release, level }.to_string());
     }
     Ok(())
-}
-
-fn check_release(ours: &Hello, theirs: &Hello) -> Result<(), String> {
-    ours.release.common_level(theirs.release).map(drop)
 }
 
 fn check_epoch(ours: &Hello, theirs: &Hello) -> Result<(), String> {
@@ -247,7 +243,7 @@ mod tests {
     fn wrong_hello_is_refused_with_the_reason() {
         type Change = fn(&mut Hello, &mut Option<MemberSubject>);
         let cases: [(Change, &str); 10] = [
-            (|hello, _| hello.release.newest_level = FeatureLevel(0), "is too old"),
+            (|hello, _| hello.release.newest_level = FeatureLevel(7), "is too old"),
             (|hello, _| hello.group = Some(GroupId([9; 8])), "another group"),
             (|hello, _| hello.group = None, "must name its group"),
             (|_, identity| identity.as_mut().expect("an identity").group = GroupId([9; 8]), "another group"),
@@ -277,7 +273,7 @@ mod tests {
         };
         assert_eq!(check(|_| ()), Ok(()));
         assert_eq!(check(|hello| hello.release = Release::BUILT.next()), Ok(()));
-        assert!(check(|hello| hello.release.newest_level = FeatureLevel(0)).is_err());
+        assert!(check(|hello| hello.release.newest_level = FeatureLevel(7)).is_err());
         assert!(check(|hello| hello.group = None).is_err());
         assert!(check(|hello| hello.member = Some(MemberId(3))).is_err());
         assert!(check(|hello| hello.epoch = ClusterEpoch(1)).is_err());

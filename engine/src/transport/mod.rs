@@ -53,7 +53,6 @@ pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId, PartitionId};
-use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
@@ -126,8 +125,8 @@ pub trait Handler: Send + Sync + 'static {
     /// A request was refused without a call of [`Handler::handle`], because its caller may not send it.
     fn record_forbidden(&self, _caller: &Caller, _request: &Request, _failure: &ApiError) {}
 
-    /// A request has arrived from a caller with this codec.
-    fn observe(&self, _connection: ConnectionId, _caller: &Caller, _codec: Codec, _request: &Request) {}
+    /// A request has arrived.
+    fn observe(&self, _connection: ConnectionId, _caller: &Caller, _request: &Request) {}
 
     /// The connection is closed, and none of its requests is in progress.
     fn closed(&self, _connection: ConnectionId) {}

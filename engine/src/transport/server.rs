@@ -410,7 +410,7 @@ impl Server {
                 finish(calls).await;
                 alone = Some(last_call.lock().await);
             }
-            self.handler.observe(connection, caller, *codec, &request);
+            self.handler.observe(connection, caller, &request);
             let handler = self.handler.clone();
             let (caller, codec) = (caller.clone(), *codec);
             let queue = queue.clone();

@@ -294,25 +294,18 @@ async fn answer(network: Network, handler: Arc<dyn Handler>, caller: Caller, inc
     let codec = Codec::new(release.newest_level.min(Release::current().newest_level));
     let request = match request {
         Request::Client(request) => {
-            codec.write_client_request(&request).map(|sent| Request::Client(sent.into_owned()))
+            codec.write_client_request(&request).map(|sent| Request::Client(sent.clone()))
         }
         request => codec.write_request(request),
     };
-    let response = match request
-        .map(|request| handler.try_handle_inline(connection, &caller, received(&request)))
-    {
+    let response = match request.map(|request| handler.try_handle_inline(connection, &caller, request)) {
         Err(refusal) => Ok(Response::Failed(refusal)),
         Ok(Ok(response)) => Ok(response),
         // The same timeout as in the real listener.
         Ok(Err(request)) => tokio::time::timeout(OVERALL, handler.handle(connection, caller, *request)).await,
     };
     if let Ok(response) = response {
-        let response = codec.read_response(codec.write_response(response));
+        let response = codec.write_response(response);
         network.answer(call, encode(&response).map_err(|error| LinkError::Refused(error.to_string())));
     }
-}
-
-/// A request as its receiver decodes it, which turns released forms into current ones.
-fn received(request: &Request) -> Request {
-    decode(&encode(request).expect("it was decoded"), FRAME_MAX_BYTES).expect("every form can be decoded")
 }

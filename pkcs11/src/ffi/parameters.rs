@@ -55,7 +55,7 @@ unsafe fn copy_context(pointer: *const CK_BYTE, length: CK_ULONG) -> Result<Vec<
 pub(super) unsafe fn mechanism(raw: *const CK_MECHANISM) -> Result<Mechanism> {
     // SAFETY: by this function's contract.
     let mechanism = unsafe { optional_mechanism(raw)? }.ok_or(BAD)?;
-    // These are only for signatures. A member of an older release could not decode them in order to refuse.
+    // These are only for signatures.
     if matches!(mechanism.parameters, Parameters::SignContext { .. } | Parameters::HashSignContext { .. }) {
         return Err(Rv(CKR_MECHANISM_INVALID));
     }

@@ -1,4 +1,5 @@
-//! The messages of all releases keep their meaning: they decode to the same values, and encode to the same bytes.
+//! Recorded messages keep their meaning: they decode to the same values, and encode to the same bytes. Of the releases
+//! before 0.3.0, only hellos and log entries are still read.
 
 use crate::samples::bytes;
 use crate::wire::{hellos, requests, responses};
@@ -11,22 +12,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::path::Path;
-
-/// The recorded names that differ from today's, which follow them. Twins have become one variant, and errors have a
-/// caveat.
-const RENAMED: [(&str, &str); 11] = [
-    ("Client/SetPartitionPin/User/SecretBytes", "Client/SetPin/User/SecretBytes"),
-    ("Client/AdoptInto/Adoption/RequestId", "Client/Adopt/Adoption/RequestId"),
-    ("Client/KeyAdoption/AdoptInto/ForeignObject", "Client/KeyAdoption/Adopt/ForeignObject"),
-    ("Client/KeyCopy/ImportInto/CopyTarget", "Client/KeyCopy/Import/CopyTarget"),
-    ("Client/Management/AddReadOnlyOperator", "Client/Management/AddOperator"),
-    ("Member/CommitLockedJoin/ProvenJoin/NewToken", "Member/CommitJoin/ProvenJoin/NewToken"),
-    ("Join/Prove", "Join/Prove/None"),
-    ("Join/ProveLocked/TokenReport/Copy", "Join/Prove/Some/TokenReport"),
-    ("Join/LockedChallenge", "Join/Challenge"),
-    ("Join/AdmittedWithNotice/Delivery/Roster", "Join/Admitted/Delivery/Roster"),
-    ("Failed/ApiError/Refused", "Failed/ApiError/Refused/None"),
-];
 
 /// The names of the enum variants and structs in a value. They show a variant that has moved, even if the one in
 /// its place has the same fields.
@@ -42,36 +27,41 @@ fn line<T: Serialize + Debug>(value: &T) -> String {
 
 /// The codec for the release whose recording this is.
 fn codec_of(recording: &Path) -> Codec {
-    let hellos = std::fs::read_to_string(recording.with_file_name("hellos.txt")).expect("is there");
-    let bytes =
-        HEXLOWER.decode(hellos.split_whitespace().nth(1).expect("bytes").as_bytes()).expect("hexadecimal");
-    Codec::new(codec::decode::<Hello>(&bytes, bytes.len()).expect("a hello").release.newest_level)
+    Codec::new(hellos_beside(recording)[0].release.newest_level)
 }
 
-/// `pass_on` receives a value from a release, and sends it to the same one.
-fn check<T: Serialize + DeserializeOwned + Debug>(file: &str, samples: &[T], pass_on: fn(Codec, T) -> T) {
+fn hellos_beside(recording: &Path) -> Vec<Hello> {
+    let hellos = std::fs::read_to_string(recording.with_file_name("hellos.txt")).expect("is there");
+    let decode = |line: &str| {
+        let bytes = HEXLOWER.decode(line.split_once(' ')?.1.as_bytes()).ok()?;
+        codec::decode(&bytes, bytes.len()).ok()
+    };
+    hellos.lines().map(|line| decode(line).expect("is a hello")).collect()
+}
+
+/// `pass_on` receives a value from the release of a recording, and sends it to the same one.
+fn check<T: Serialize + DeserializeOwned + Debug>(file: &str, samples: &[T], pass_on: fn(&Path, T) -> T) {
     if let Some(path) = recording(file) {
         std::fs::write(path, samples.iter().map(line).collect::<String>()).expect("is written");
     }
     for path in recorded(file) {
-        let peer = codec_of(&path);
         for recorded in std::fs::read_to_string(&path).expect("is there").lines() {
             let (names, hex) = recorded.split_once(' ').expect("names and bytes");
             let bytes = HEXLOWER.decode(hex.as_bytes()).expect("hexadecimal");
             let value: T = codec::decode(&bytes, bytes.len())
                 .unwrap_or_else(|error| panic!("{names} of {}: {error}", path.display()));
-            let names = RENAMED.iter().find(|(old, _)| *old == names).map_or(names, |(_, new)| new);
             let expected = format!("{names} {hex}\n");
             assert_eq!(line(&value), expected, "{}", path.display());
-            assert_eq!(line(&pass_on(peer, value)), expected, "{}", path.display());
+            assert_eq!(line(&pass_on(&path, value)), expected, "{}", path.display());
         }
     }
 }
 
-fn pass_on_request(peer: Codec, request: Request) -> Request {
+fn pass_on_request(recording: &Path, request: Request) -> Request {
+    let peer = codec_of(recording);
     match request {
         Request::Client(request) => {
-            peer.write_client_request(&request).map(|sent| Request::Client(sent.into_owned()))
+            peer.write_client_request(&request).map(|sent| Request::Client(sent.clone()))
         }
         request => peer.write_request(request),
     }
@@ -82,9 +72,22 @@ fn pass_on_request(peer: Codec, request: Request) -> Request {
 fn messages_of_all_releases_are_understood() {
     check("hellos.txt", &hellos(), |_, hello| hello);
     check("requests.txt", &requests(), pass_on_request);
-    check::<Response>("responses.txt", &responses(), |peer, response| {
-        peer.write_response(peer.read_response(response))
+    check::<Response>("responses.txt", &responses(), |recording, response| {
+        codec_of(recording).write_response(response)
     });
     check("log-commands.txt", &crate::partitions::commands(), |_, command| command);
     check("log-outcomes.txt", &crate::partitions::outcomes(), |_, outcome| outcome);
+}
+
+#[test]
+fn hellos_are_accepted_from_0_3_0_on() {
+    let ours = Hello::anonymous();
+    for path in recorded("hellos.txt") {
+        for theirs in hellos_beside(&path) {
+            let is_accepted = theirs.release.version >= [0, 3, 0];
+            assert_eq!(ours.check_peer(&theirs).is_ok(), is_accepted, "{}", path.display());
+            // This is the check that release 0.3.0 makes.
+            assert!(!is_accepted || theirs.release.common_level(ours.release).is_ok(), "{}", path.display());
+        }
+    }
 }

@@ -19,7 +19,7 @@ pub use sockets::{MemberAddress, Sockets, run_blocking};
 
 use crate::CallError;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{MemberId, Release};
+use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::compat::Codec;
 use keyraft_protocol::frames::blocking::{FrameStream, Pipe};
@@ -191,8 +191,9 @@ impl Connection {
     fn receive_welcome(&mut self) -> Result<(), CallError> {
         match self.read().map_err(CallError::Unreachable)? {
             (_, ResponseFrame::Welcome(hello)) => {
-                let level = Release::current().common_level(hello.release);
-                level.map_err(|why| ApiError::new(FailureKind::Forbidden, why))?;
+                Hello::anonymous()
+                    .check_peer(&hello)
+                    .map_err(|why| ApiError::new(FailureKind::Forbidden, why))?;
                 (self.member, self.codec) = (hello.member, Codec::new(hello.release.newest_level));
                 Ok(())
             }
@@ -218,7 +219,7 @@ impl Connection {
         self.frames.stream().set_deadlines(Deadlines { deadline, byte_timeout });
         match self.frames.send(
             id,
-            &RequestFrame::Request(RequestRef::Client(&request)),
+            &RequestFrame::Request(RequestRef::Client(request)),
             limits::FRAME_MAX_BYTES,
         ) {
             Ok(()) => Ok(PendingRequest(id)),
@@ -291,9 +292,6 @@ impl Connection {
 
     fn read(&mut self) -> io::Result<(u64, ResponseFrame<Response>)> {
         match self.frames.read(limits::FRAME_MAX_BYTES) {
-            Ok(Some((id, ResponseFrame::Response(response)))) => {
-                Ok((id, ResponseFrame::Response(self.codec.read_response(response))))
-            }
             Ok(Some(reply)) => Ok(reply),
             Ok(None) => Err(io::ErrorKind::UnexpectedEof.into()),
             Err(frame::FrameError::Stream(error)) => Err(error),

@@ -1,4 +1,4 @@
-//! Creates several objects at once, and only if their names are not in use. Needs feature level 5.
+//! Creates several objects at once, and only if their names are not in use.
 
 use super::{NewObject, ObjectClient, SendRequest, row};
 use keyraft_core::domain::Attributes;

@@ -84,7 +84,6 @@ impl<R: SendRequest> ObjectClient<R> {
     }
 }
 
-/// Refuses other keys before anything is sent, because members of release 0.1.0 cannot decode these requests.
 fn ml_kem(key: ObjectId, algorithm: Option<KeyAlgorithm>) -> Result<MlKem, ApiError> {
     let Some(KeyAlgorithm::MlKem(set)) = algorithm else {
         let text = format!("object {key} is not an ML-KEM key: only those encapsulate and decapsulate");

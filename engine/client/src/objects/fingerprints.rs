@@ -1,9 +1,9 @@
 //! Asks for the fingerprints of objects.
 
 use super::{ObjectClient, SendRequest};
-use keyraft_core::domain::{KeyFingerprint, NoFingerprint, ObjectId};
+use keyraft_core::domain::{KeyFingerprint, ObjectId};
 use keyraft_core::limits;
-use keyraft_protocol::{ApiError, FailureKind, KeyManagement, SlotAnswer, SlotRequest};
+use keyraft_protocol::{ApiError, KeyManagement, SlotAnswer, SlotRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// The fingerprint of each of these existing or kept objects, in the same order.
@@ -16,14 +16,9 @@ impl<R: SendRequest> ObjectClient<R> {
             let rest = objects[all.len()..].iter().copied();
             let asked = Vec::from_iter(rest.take(limits::FINGERPRINTS_PER_REQUEST_MAX));
             let count = asked.len();
-            let reply = self.call(SlotRequest::Manage(KeyManagement::ListFingerprints(asked))).await;
-            match reply.map(|reply| reply.body.answer) {
-                Ok(SlotAnswer::Fingerprints(page)) if (1..=count).contains(&page.len()) => all.extend(page),
-                Ok(_) => return Err(ApiError::unexpected_answer()),
-                Err(failure) if failure.kind == FailureKind::Unsupported => {
-                    all.resize(objects.len(), KeyFingerprint::Absent(NoFingerprint::OlderGroup));
-                }
-                Err(failure) => return Err(failure),
+            match self.call(SlotRequest::Manage(KeyManagement::ListFingerprints(asked))).await?.body.answer {
+                SlotAnswer::Fingerprints(page) if (1..=count).contains(&page.len()) => all.extend(page),
+                _ => return Err(ApiError::unexpected_answer()),
             }
         }
         Ok(all)

@@ -196,7 +196,6 @@ impl NamedMechanism {
         if context.is_empty() {
             return Ok(mechanism);
         }
-        // The key is checked too, because members of release 0.1.0 cannot decode this parameter.
         let has_context = matches!(
             (self, key),
             (Self::MlDsa, Some(KeyAlgorithm::MlDsa(_))) | (Self::SlhDsa, Some(KeyAlgorithm::SlhDsa(_)))

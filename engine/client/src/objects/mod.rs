@@ -178,35 +178,10 @@ impl<R: SendRequest> ObjectClient<R> {
     ) -> Result<Vec<ObjectRow>, ApiError> {
         self.check_new_label(attributes).await?;
         if matches!(object, NewObject::Key(algorithm, _) if algorithm.is_pair()) {
-            match self.create_together(&[(object.clone(), attributes.clone())], &Condition::default()).await {
-                // A group below feature level 5 needs two requests.
-                Err(failure) if failure.kind == FailureKind::Unsupported => {}
-                created => return created?.ok_or_else(ApiError::unexpected_answer),
-            }
+            let pair = [(object.clone(), attributes.clone())];
+            let created = self.create_together(&pair, &Condition::default()).await?;
+            return created.ok_or_else(ApiError::unexpected_answer);
         }
-        let mut rows = self.create_once(object, attributes).await?;
-        if let NewObject::Key(algorithm, _) = object
-            && algorithm.is_pair()
-            && let Some(private) = rows.first()
-            && let Some(spki) = private.bytes(AttributeType::PUBLIC_KEY_INFO)
-        {
-            // C_CreateObject creates a single object, so the public key is another one.
-            let public = NewObject::PublicKey(*algorithm, spki.to_vec());
-            let created = self.create_once(&public, &of_public_key(&private.attributes)).await;
-            let created = created.map_err(|failure| ApiError {
-                message: format!("private key {} has no public key yet: {failure}", private.object),
-                ..failure
-            })?;
-            rows.extend(created);
-        }
-        Ok(rows)
-    }
-
-    async fn create_once(
-        &self,
-        object: &NewObject,
-        attributes: &Attributes,
-    ) -> Result<Vec<ObjectRow>, ApiError> {
         let reply = self.change(|change| create_request(change, object, attributes)).await?;
         created_rows(reply.body.answer, object, attributes)
     }

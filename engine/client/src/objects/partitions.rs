@@ -2,7 +2,7 @@
 
 use super::{ObjectClient, SendRequest};
 use crate::health::CallClass;
-use keyraft_core::domain::{ClientRole, ManagementChange, Name, ObjectId, PartitionChange, PartitionId};
+use keyraft_core::domain::{ManagementChange, Name, ObjectId, PartitionChange, PartitionId};
 use keyraft_protocol::{
     ApiError, DeletedObject, FailureKind, GrantedPartition, KeyLocks, KeyManagement, KeyRef, SlotAnswer,
     SlotRequest,
@@ -65,24 +65,11 @@ impl<R: SendRequest> ObjectClient<R> {
 
     /// Also returns whether the list may be stale.
     async fn request_partitions(&self) -> Result<(Vec<GrantedPartition>, bool), ApiError> {
-        let reply = self.session.send(self, None, SlotRequest::Partitions, CallClass::Search).await;
-        let may_be_stale = reply.as_ref().is_ok_and(|reply| reply.body.may_be_stale);
-        match reply.map(|reply| reply.body.answer).map_err(ApiError::from) {
-            Ok(SlotAnswer::Partitions(partitions)) => Ok((partitions, may_be_stale)),
-            Ok(_) => Err(ApiError::unexpected_answer()),
-            // A group with a member of an older release has no other partition.
-            Err(failure) if failure.kind == FailureKind::Unsupported => {
-                let name = PartitionId::DEFAULT_NAME.parse().map_err(|_| failure)?;
-                let default = GrantedPartition {
-                    id: PartitionId::DEFAULT,
-                    name,
-                    role: ClientRole::Officer,
-                    token: None,
-                };
-                Ok((vec![default], false))
-            }
-            Err(failure) => Err(failure),
-        }
+        let reply = self.session.send(self, None, SlotRequest::Partitions, CallClass::Search).await?.body;
+        let SlotAnswer::Partitions(partitions) = reply.answer else {
+            return Err(ApiError::unexpected_answer());
+        };
+        Ok((partitions, reply.may_be_stale))
     }
 
     /// Changes a partition, its grants or its objects. All members in sync have applied the change afterwards.
@@ -122,12 +109,8 @@ impl<R: SendRequest> ObjectClient<R> {
     pub async fn protected(&self) -> Result<Vec<ObjectId>, ApiError> {
         let mut all = Vec::new();
         loop {
-            let page =
-                match self.call(SlotRequest::Manage(KeyManagement::ListProtected(all.last().copied()))).await
-                {
-                    Err(failure) if failure.kind == FailureKind::Unsupported => return Ok(all),
-                    reply => reply?.found()?,
-                };
+            let request = SlotRequest::Manage(KeyManagement::ListProtected(all.last().copied()));
+            let page = self.call(request).await?.found()?;
             all.extend(page.objects);
             if !page.more {
                 return Ok(all);
@@ -144,16 +127,13 @@ impl<R: SendRequest> ObjectClient<R> {
         for part in
             objects.chunks(keyraft_core::limits::READ_AHEAD_MAX).chain(objects.is_empty().then_some(objects))
         {
-            let reply = self.call(SlotRequest::Manage(KeyManagement::ListLocks(part.to_vec()))).await;
-            match reply.map(|reply| reply.body.answer) {
-                Ok(SlotAnswer::Locks(Some(locks))) => {
+            match self.call(SlotRequest::Manage(KeyManagement::ListLocks(part.to_vec()))).await?.body.answer {
+                SlotAnswer::Locks(Some(locks)) => {
                     all.refuses_unlocked = locks.refuses_unlocked;
                     all.keys.extend(locks.keys);
                 }
-                Ok(SlotAnswer::Locks(None)) | Err(ApiError { kind: FailureKind::Unsupported, .. }) => {
-                    return Ok(None);
-                }
-                other => return other.and(Err(ApiError::unexpected_answer())),
+                SlotAnswer::Locks(None) => return Ok(None),
+                _ => return Err(ApiError::unexpected_answer()),
             }
         }
         Ok(Some(all))
@@ -164,11 +144,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// Like [`ObjectClient::delete`], or this client is no operator.
     pub async fn delete_manually(&self, object: ObjectId) -> Result<(), ApiError> {
-        match self.change(|change| Ok(SlotRequest::Manage(KeyManagement::Destroy(change, object)))).await {
-            // A group of an older feature level keeps nothing.
-            Err(failure) if failure.kind == FailureKind::Unsupported => self.delete(object).await,
-            reply => reply.map(drop),
-        }
+        self.change(|change| Ok(SlotRequest::Manage(KeyManagement::Destroy(change, object)))).await.map(drop)
     }
 
     /// Deletes an object even if it is protected, or has CKA_DESTROYABLE = false.
@@ -205,14 +181,10 @@ impl<R: SendRequest> ObjectClient<R> {
     /// Like [`ObjectClient::deleted`].
     pub async fn find_deleted(&self, object: ObjectId) -> Result<Option<DeletedObject>, ApiError> {
         let request = SlotRequest::Manage(KeyManagement::ListDeleted(object.0.checked_sub(1).map(ObjectId)));
-        match self.call(request).await.map(|reply| reply.body.answer) {
-            Ok(SlotAnswer::Deleted { objects, .. }) => {
-                Ok(objects.into_iter().find(|kept| kept.object == object))
-            }
-            Ok(_) => Err(ApiError::unexpected_answer()),
-            Err(failure) if failure.kind == FailureKind::Unsupported => Ok(None),
-            Err(failure) => Err(failure),
-        }
+        let SlotAnswer::Deleted { objects, .. } = self.call(request).await?.body.answer else {
+            return Err(ApiError::unexpected_answer());
+        };
+        Ok(objects.into_iter().find(|kept| kept.object == object))
     }
 
     /// Purges a deleted object that nobody will want back, if it is kept and this client is an operator.

@@ -38,7 +38,7 @@ impl<R: SendRequest> ObjectClient<R> {
         Ok(rows.iter().map(|row| row.object).collect())
     }
 
-    /// The same if a condition holds, and otherwise None. Needs feature level 5.
+    /// The same if a condition holds, and otherwise None.
     ///
     /// # Errors
     /// The group refuses it, or does not answer in time.

@@ -11,12 +11,6 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A struct that can gain a field.
-pub(super) trait Growable {
-    /// Makes it a value that has the released form.
-    fn clear_new_fields(&mut self);
-}
-
 fn next<'de, A: SeqAccess<'de>, T: Deserialize<'de>>(fields: &mut A) -> Result<T, A::Error> {
     fields.next_element()?.ok_or_else(|| A::Error::custom("a field is missing"))
 }
@@ -26,12 +20,6 @@ macro_rules! growable {
     ($name:ident { 1 => $first:ident $(, $number:literal => $field:ident)+ }
      optional { $($new_number:literal => $new:ident),* } tag $tag:expr) => {
         keyraft_core::numbered_fields!(answer $name { 1 => $first $(, $number => $field)+ } optional { $($new_number => $new),* });
-
-        impl Growable for $name {
-            fn clear_new_fields(&mut self) {
-                $(self.$new = Default::default();)*
-            }
-        }
 
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,25 +1,46 @@
-//! The forms in which earlier releases send requests and answers. Other code sees only the current types.
+//! How this release works with the one before it. Other code sees only the current types.
+//!
+//! A group is upgraded one member at a time, and applications follow later, so every connection may have release 0.3.0 at
+//! its other end. Programs from before that are refused at the hello, whose form and whose refusal every release can
+//! decode.
 //!
 //! A value is encoded in its released form whenever that can express it, and every form can be decoded without knowing
-//! who has sent it. So only one step depends on the peer: [`Codec`] takes out of a message what the peer lacks, and
-//! reads the texts in which an older peer sends what has a field today.
+//! who has sent it. So only one step depends on the peer: [`Codec`] holds back what the peer cannot decode, because the
+//! peer would close the connection, with all other requests on it. An answer needs no feature of its own, since it only
+//! goes to a peer that knows its request.
 
-mod answer_levels; // the feature level of each answer
-mod answers; // what an older peer gets and sends as an answer
 mod growable; // released structs that can gain a field
-mod requests; // what an older peer gets and sends as a request
 #[cfg(test)]
 mod tests;
-mod texts; // fields that released structs carry in a text
-mod twins; // variants that were released in two forms
-mod variants; // enums that need nothing beyond what contains them
+mod twins; // variants that are sent in two forms
 
-pub(crate) use answers::read_dependencies;
-pub(crate) use requests::read_client_request;
-pub use texts::SEALED_PIN_MARK;
-
-use crate::{ApiError, ApiResult, FailureKind, GroupStatus};
+use crate::{
+    Answer, ApiError, ApiResult, ApprovalAnswer, ClientRequest, FailureKind, GroupStatus, Hello,
+    MemberAnswer, MemberRequest, ProcessRequest, Request, Response,
+};
 use keyraft_core::domain::{Feature, FeatureLevel, MissingFeature, Release};
+
+/// The level of release 0.3.0. It limits peers only: a member opens data of every level.
+const OLDEST_PEER: FeatureLevel = FeatureLevel(8);
+
+/// Follows the model of a token whose PIN is sealed. Groups have stored it, so it never changes.
+pub const SEALED_PIN_MARK: &str = ", PIN sealed by a device";
+
+impl Hello {
+    /// Refuses a peer whose release does not work with that of this hello, with a message for the operator.
+    pub fn check_peer(&self, peer: &Self) -> Result<(), String> {
+        let (ours, theirs) = (self.release, peer.release);
+        if theirs.newest_level < OLDEST_PEER {
+            return Err(format!(
+                "keyraft {theirs} is too old: it has feature level {}, and keyraft {ours} works only with level \
+                 {OLDEST_PEER} (release 0.3.0) and later. Upgrade that module, command or member. Upgrade the \
+                 members of a group to 0.3.0 first, or stop them all and upgrade them at once",
+                theirs.newest_level
+            ));
+        }
+        ours.common_level(theirs).map(drop)
+    }
+}
 
 /// Converts messages for the other side of a connection.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,9 +54,57 @@ impl Codec {
         Self { level }
     }
 
-    /// True if the peer has the feature.
-    pub fn supports(self, feature: Feature) -> bool {
-        self.level.supports(feature)
+    /// A client's request as the peer can decode it, unless the peer's release lacks it.
+    pub fn write_client_request(self, request: &ClientRequest) -> ApiResult<&ClientRequest> {
+        if self.is_current() {
+            return Ok(request);
+        }
+        self.check(request.info().feature)?;
+        Ok(match request {
+            ClientRequest::Once(_, request) if !self.level.supports(Feature::Finality) => request,
+            request => request,
+        })
+    }
+
+    /// A member's request as the peer can decode it, unless the peer's release lacks it.
+    pub fn write_request(self, mut request: Request) -> ApiResult<Request> {
+        if !self.is_current()
+            && let Request::Member(request) | Request::Process(ProcessRequest::Call(_, request)) =
+                &mut request
+        {
+            self.check(request.info().feature)?;
+            if let MemberRequest::Forward(request) = request
+                && !self.level.supports(Feature::Finality)
+            {
+                request.take_id();
+            }
+        }
+        Ok(request)
+    }
+
+    /// A response as the peer can decode it.
+    #[must_use]
+    pub fn write_response(self, mut response: Response) -> Response {
+        let answer = match &mut response {
+            _ if self.is_current() => return response,
+            Response::Client(answer) => answer,
+            Response::Member(MemberAnswer::Forwarded(answer)) => &mut **answer,
+            _ => return response,
+        };
+        match answer {
+            Answer::Settings(settings) => settings.options = settings.options.at_level(self.level),
+            Answer::Status(status) => status.options = status.options.at_level(self.level),
+            Answer::Approval(ApprovalAnswer::Request(Some(row))) => {
+                let needed = row.status.request.feature();
+                if !self.level.supports(needed) {
+                    let text =
+                        format!("the answer needs feature level {}: upgrade the caller", needed.level());
+                    return Response::Failed(ApiError::new(FailureKind::Unsupported, text));
+                }
+            }
+            _ => {}
+        }
+        response
     }
 
     /// True if the peer can decode everything, so that no message has to be examined.
@@ -43,9 +112,8 @@ impl Codec {
         self.level >= Release::BUILT.newest_level
     }
 
-    /// Refuses a request that the peer could not decode. It would close the connection, with all other requests on it.
     fn check(self, feature: Feature) -> ApiResult<()> {
-        if self.supports(feature) {
+        if self.level.supports(feature) {
             return Ok(());
         }
         let needed = feature.level();

@@ -1,6 +1,11 @@
-//! Variants that were released in two forms. bincode numbers variants by their position, and the enum has no position
-//! for the second form. So the positions after it are shifted on their way to and from the derived code.
+//! Variants that release 0.3.0 sends in two forms. bincode numbers variants by their position, and the enum has no
+//! position for the second form. So the positions after it are shifted on their way to and from the derived code.
 
+use crate::{
+    ClientRequest, JoinAnswer, JoinRequest, KeyAdoptionRequest, KeyCopyRequest, KeyRestoreRequest,
+    ManagementRequest, MemberRequest,
+};
+use keyraft_core::domain::{PartitionId, ServingRole};
 use serde::de::value::U32Deserializer;
 use serde::de::{DeserializeSeed, EnumAccess, VariantAccess};
 use serde::ser::{Error, Impossible};
@@ -19,7 +24,7 @@ macro_rules! twins {
                 match self {
                     $($($value)+ $(if $guard)? => serializer.serialize_newtype_variant("", $number, "", &($($field,)*)),)+
                     #[allow(unreachable_patterns, reason = "the rows may cover a small enum")]
-                    _ => $name::serialize(self, super::twins::Shifted { serializer, gaps: &$gaps }),
+                    _ => $name::serialize(self, Shifted { serializer, gaps: &$gaps }),
                 }
             }
         }
@@ -46,7 +51,7 @@ macro_rules! twins {
                             })+
                             (number, fields) => {
                                 let position = $gaps.iter().rfold(number, |at, gap| at - u32::from(at > *gap));
-                                $name::deserialize(EnumAccessDeserializer::new(super::twins::Variant(position, fields)))
+                                $name::deserialize(EnumAccessDeserializer::new(Variant(position, fields)))
                             }
                         }
                     }
@@ -58,10 +63,73 @@ macro_rules! twins {
     };
     (@first $first:expr $(, $other:expr)?) => { $first };
 }
-pub(super) use twins;
+
+twins! {
+    ClientRequest without [14, 42, 45] {
+        3 (life_seconds) = [Invite { life_seconds, serving_role: ServingRole::Active }];
+        14 (life_seconds) = [Invite { life_seconds, serving_role: ServingRole::Standby }];
+        10 (role, pin) = [SetPin { partition, role, pin, keep_old_seconds: 0 }]
+            if partition.to_string() == PartitionId::DEFAULT_NAME, reads ClientRequest::set_default_pin(role, pin);
+        42 (partition, role, pin, keep_old_seconds) = [SetPin { partition, role, pin, keep_old_seconds }];
+        18 (adoption) = [Adopt(adoption, PartitionId::DEFAULT)];
+        45 (adoption, partition) = [Adopt(adoption, partition)];
+    }
+}
+
+twins! {
+    ManagementRequest without [7] {
+        2 (name, signing_request) = [AddOperator { name, signing_request, is_read_only: false }];
+        7 (name, signing_request) = [AddOperator { name, signing_request, is_read_only: true }];
+    }
+}
+
+twins! {
+    KeyAdoptionRequest without [2] {
+        1 (object) = [Adopt(object, PartitionId::DEFAULT)];
+        2 (object, partition) = [Adopt(object, partition)];
+    }
+}
+
+twins! {
+    KeyCopyRequest without [3] {
+        2 (target, objects) = [Import { target, objects, partition: PartitionId::DEFAULT, protected: false }];
+        3 (target, objects, partition, protected) = [Import { target, objects, partition, protected }];
+    }
+}
+
+twins! {
+    KeyRestoreRequest without [4] {
+        1 (change, partition, generation, objects) = [Create { change, partition, generation, objects, source: None }];
+        4 (change, partition, generation, objects, source) =
+            [Create { change, partition, generation, objects, source: Some(source) }];
+    }
+}
+
+twins! {
+    MemberRequest without [27] {
+        21 (join) = [CommitJoin(join, None)];
+        27 (join, token) = [CommitJoin(join, Some(token))];
+    }
+}
+
+twins! {
+    JoinRequest without [2] {
+        1 (proof) = [Prove { proof, token: None }];
+        2 (proof, token) = [Prove { proof, token: Some(token) }];
+    }
+}
+
+twins! {
+    JoinAnswer without [2, 3] {
+        0 (challenge) = [Challenge { challenge, is_locked: false }];
+        3 (challenge) = [Challenge { challenge, is_locked: true }];
+        1 (delivery) = [Admitted { delivery, notice: None }];
+        2 (delivery, notice) = [Admitted { delivery, notice: Some(notice) }];
+    }
+}
 
 /// A variant whose number was read already, with its position.
-pub(super) struct Variant<A>(pub u32, pub A);
+struct Variant<A>(u32, A);
 
 impl<'de, A: VariantAccess<'de>> EnumAccess<'de> for Variant<A> {
     type Error = A::Error;
@@ -73,9 +141,9 @@ impl<'de, A: VariantAccess<'de>> EnumAccess<'de> for Variant<A> {
 }
 
 /// Writes a variant with the number of its position.
-pub(super) struct Shifted<S> {
-    pub serializer: S,
-    pub gaps: &'static [u32],
+struct Shifted<S> {
+    serializer: S,
+    gaps: &'static [u32],
 }
 
 macro_rules! variants {

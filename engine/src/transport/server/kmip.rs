@@ -16,7 +16,6 @@ use futures::FutureExt;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
 use keyraft_client::{CallError, tcp};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::Feature;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_kmip::{Session, Slot, ttlv};
@@ -204,14 +203,6 @@ impl Server {
         let suspension = || subject.as_ref().and_then(|subject| self.handler.suspension(subject));
         let caller =
             caller.map_err(|failure| log(Event::CertificateRefused, suspension().unwrap_or(failure))).ok()?;
-        let (level, needed) = (self.handler.group_level(), Feature::KeyStates.level());
-        if level < needed {
-            let text = format!(
-                "KMIP needs feature level {needed}, and the group is at level {level}: upgrade all members"
-            );
-            log(Event::ConnectionRefused, ApiError::new(FailureKind::Refused, text));
-            return None;
-        }
         let counted = self.count(&caller, origin, Channel::Slot);
         let slot = counted.map_err(|failure| log(Event::ConnectionRefused, failure)).ok()?;
         let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));

@@ -146,7 +146,7 @@ impl ApplicationConnection {
                 Response::Failed(refusal)
             } else {
                 self.keepalive.begin(id);
-                self.server.handler.observe(self.connection, caller, *codec, &request);
+                self.server.handler.observe(self.connection, caller, &request);
                 let Some(response) = self.answer(request) else { break };
                 codec.write_response(response)
             };

@@ -17,7 +17,7 @@ async fn wrong_hellos_are_refused_with_the_reason() {
         (|hello| hello.epoch = ClusterEpoch(2), "older epoch 2"),
         (|hello| hello.epoch = ClusterEpoch(4), "older epoch 3"),
         (|hello| hello.member = Some(MemberId(5)), "certificate is m2's"),
-        (|hello| hello.release.newest_level.0 = 0, "is too old"),
+        (|hello| hello.release.newest_level.0 = 7, "is too old"),
     ];
     for (change, message) in cases {
         let mut hello = hello(CALLER);

@@ -73,8 +73,8 @@ fn a_login_to_a_partition_waits_for_a_member_and_for_its_grant() {
 }
 
 #[test]
-fn a_group_of_an_older_release_has_one_slot() {
-    let members = [SimulatedMember::new(Behaviour::Fails(&FailureKind::Unsupported))];
+fn a_group_that_refuses_the_list_has_one_slot() {
+    let members = [SimulatedMember::new(Behaviour::Fails(&FailureKind::Refused))];
     let module = module(&members);
     assert_eq!(module.slots(true, true), [0]);
     assert_eq!(module.slot(PartitionId(1).slot_id()).err(), Some(Rv(CKR_SLOT_ID_INVALID)));

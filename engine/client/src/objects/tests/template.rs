@@ -85,7 +85,6 @@ fn post_quantum_key_is_imported_by_its_parameter_set_and_its_seed() {
     assert!(!template.contains_key(&A::VALUE));
 }
 
-/// Members of release 0.1.0 refuse these attributes, even if they are false.
 #[test]
 fn only_ml_kem_keys_have_the_usages_of_encapsulation() {
     let neither = [A::ENCAPSULATE, A::DECAPSULATE].map(|usage| (usage, V::Bool(false)));
