@@ -427,8 +427,6 @@ pub const HOST_FAILBACK_DELAY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 pub const FORMER_MEMBERS_MAX: usize = 2 * MEMBERS_MAX;
 /// Places of one member that a sentence names.
 pub const PLACES_NAMED_MAX: usize = 8;
-/// How long a command waits for the host configurations of a group below feature level 3, which need a quorum.
-pub const PLACES_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Operators with a certificate.
 pub const REMOTE_OPERATORS_MAX: usize = 256;
 

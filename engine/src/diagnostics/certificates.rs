@@ -4,7 +4,6 @@ use super::Diagnostics;
 use crate::context::calls;
 use crate::transport::pki;
 use futures::future::join_all;
-use keyraft_core::domain::Feature;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, CertificateReport, Expiry, ExpiryKind};
 use keyraft_state::{ClientExpiryKind, State};
@@ -55,7 +54,7 @@ impl Diagnostics {
     /// Also those of the other members' ports, the earliest first. It does not wait for members that are out of sync.
     pub async fn certificates(&self) -> Answer {
         let mut others = self.cx.state.read(State::required);
-        others.retain(|member| *member != self.cx.me && self.cx.supports(Feature::KmipAuthority));
+        others.retain(|member| *member != self.cx.me);
         let ask = |member| self.cx.call_member(member, calls::certificates(), limits::HEALTH_REPORT_TIMEOUT);
         let mut all = self.known_certificates();
         for report in join_all(others.into_iter().map(ask)).await.into_iter().flatten() {

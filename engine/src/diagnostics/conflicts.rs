@@ -6,7 +6,7 @@ use crate::context::{calls, internal, ticks, truncated, unexpected_answer};
 use crate::transport::ConnectionId;
 use futures::future::join_all;
 use keyraft_core::domain::{
-    ConflictReport, Feature, HistoryDigest, LogIndex, MemberId, ObjectDifference, ObjectId, Position,
+    ConflictReport, HistoryDigest, LogIndex, MemberId, ObjectDifference, ObjectId, Position,
     unlisted_differences,
 };
 use keyraft_core::{codec, limits};
@@ -71,11 +71,6 @@ impl Diagnostics {
     /// What only this member knows. None unless it is in conflict.
     pub async fn conflict_report(&self) -> ApiResult<Option<ConflictReport>> {
         let Some(primary) = self.cx.consensus.conflict() else { return Ok(None) };
-        if !self.cx.supports(Feature::Histories) {
-            let text =
-                format!("members compare their states from feature level {}", Feature::Histories.level());
-            return Err(ApiError::new(FailureKind::Refused, text));
-        }
         let unreachable = |failure: ApiError| match self.cx.links.refusal_age(primary) {
             // The reason of the refusal advises steps that would destroy this member's keys.
             Some(_) => {

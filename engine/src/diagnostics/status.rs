@@ -26,12 +26,10 @@ impl Diagnostics {
         self.update_known_members();
         let removed = self.removed.last(limits::REMOVED_MEMBERS_MAX, |_| true);
         Answer::Status(Box::new(self.cx.state.read(|state| {
-            // Members at a lower level could not decode the newer types.
-            let kinds = KeyAlgorithm::supported().filter(|kind| state.supports(kind.feature()));
             // Nobody misses a rare curve that no member has.
             let is_held =
                 |kind| state.members().any(|(_, row)| row.info.profile.supports(kind, true).is_ok());
-            let kinds = kinds.filter(|kind| !kind.is_optional_curve() || is_held(*kind));
+            let kinds = KeyAlgorithm::supported().filter(|kind| !kind.is_optional_curve() || is_held(*kind));
             let kinds: Vec<_> = kinds.map(|kind| (kind, may_pass_by_value(state, kind))).collect();
             let members = state
                 .members()

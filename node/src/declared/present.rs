@@ -105,8 +105,7 @@ impl Present {
                 Some(Some(table)) => contents.read_named(&objects, table).await?,
                 None => contents.read_keys(&objects).await?,
             }
-            contents.recorded =
-                recorded_uses(Requests { partition: row.id, ..client }, &present.status).await?;
+            contents.recorded = recorded_uses(Requests { partition: row.id, ..client }).await?;
             contents.protected.extend(objects.protected().await?);
             contents.refuses_unlocked =
                 present.is_locked && objects.locks(&[]).await?.is_some_and(|locks| locks.refuses_unlocked);

@@ -81,7 +81,6 @@ fields! {
         version: String = m.release.to_string(),
         primary: bool = status.primary == Some(m.member),
         mode: String = m.serving_role.to_string(),
-        duty: String = m.serving_role.to_string(), // its name before 0.1.0
         in_sync: bool = m.in_sync,
         awaits_operator: bool = m.awaits_operator,
         reason: Option<String> = leave_reason(m),

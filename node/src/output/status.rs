@@ -230,10 +230,8 @@ fields! {
         operations_per_second: Option<f64> = row.health_report().map(|report| report.rate),
         pending: Option<u64> = row.health_report().map(|report| report.pending),
         reconcile_failures: Option<u64> = row.health_report().map(|report| report.reconcile_failures),
-        troubles: Option<u64> = row.health_report().map(|report| report.reconcile_failures), // its name before 0.1.0
         started: Option<String> = row.health_report().map(|report| format_utc(report.started)),
         last_contact_ms: Option<u64> = row.last_contact_ms,
-        last_heard_ms: Option<u64> = row.last_contact_ms, // its name before 0.1.0
         scrub: Option<ScrubFields> = scrub,
     }
     struct MembersToSpare { changes: Option<usize>, uses: Option<usize> }

@@ -178,7 +178,6 @@ function keys({ gaps, objects }) {
 
 function partitions({ partitions: { error, rows, total } }) {
   if (error) return [h("p.empty", `Not known: ${error}`)];
-  if (!total) return [h("p.empty", "The group has partitions once all members are upgraded.")];
   const usage = ([used, quota]) => {
     if (quota === null) return number(used);
     const text = `${number(used)} of ${number(quota)}`;

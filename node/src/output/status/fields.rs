@@ -30,7 +30,6 @@ fields! {
         answered_by: String = status.answered_by.to_string(),
         group: String = status.group.to_string(),
         epoch: u32 = status.epoch.0,
-        lineage: u32 = status.epoch.0, // its name before 0.1.0
         feature_level: u16 = status.feature_level.0,
         label: String = status.label.clone(),
         primary: Option<String> = status.primary.map(|m| m.to_string()),
@@ -38,7 +37,6 @@ fields! {
         applied: u64 = status.applied.0,
         objects: u64 = status.objects,
         pending_changes: u64 = status.pending,
-        unsettled: u64 = status.pending, // its name before 0.1.0
         user_pin: bool = status.user_pin,
         so_pin: bool = status.so_pin,
         options: Value = list_options(status).json,

@@ -6,7 +6,7 @@ use crate::operations::request;
 use crate::operations::requests::{
     SendLimited, request_if_allowed, request_if_supported, request_within, try_join,
 };
-use keyraft_client::domain::{CeremonyPurpose, Feature, Places, VirtualAddress};
+use keyraft_client::domain::{CeremonyPurpose, Places, VirtualAddress};
 use keyraft_client::limits;
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::{ApiError, Dependencies, GroupStatus, LockStatus, MemberHealth, typed};
@@ -101,20 +101,7 @@ pub async fn lock_status(
     }))
 }
 
-/// The places of the members. Empty if this caller does not have the permission, and below feature level 3 also
-/// without a quorum.
-pub async fn places(client: &impl SendLimited, group: &GroupStatus) -> Result<Places, ApiError> {
-    if group.supports(Feature::Places) {
-        return Ok(request_if_allowed(client, group, typed::places()).await?.unwrap_or_default());
-    }
-    let weights = group.members.iter().map(|row| (row.member, row.weight)).collect();
-    let mut places = Places { weights, ..Places::default() };
-    if group.primary.is_some()
-        && let Some(settings) = request_within(client, limits::PLACES_READ_TIMEOUT, typed::settings()).await
-        && let Some(addresses) = request_within(client, limits::PLACES_READ_TIMEOUT, typed::addresses()).await
-    {
-        places.host_configs = settings.host_configs;
-        places.orders = addresses.into_iter().map(|address| (address.ip, address.order)).collect();
-    }
-    Ok(places)
+/// The places of the members. Empty if this caller does not have the permission.
+pub async fn places(client: &impl SendRequest, group: &GroupStatus) -> Result<Places, ApiError> {
+    Ok(request_if_allowed(client, group, typed::places()).await?.unwrap_or_default())
 }

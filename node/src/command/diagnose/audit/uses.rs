@@ -2,7 +2,7 @@
 
 use crate::command::key::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
-use keyraft_core::domain::{Feature, PartitionChange, RecordedScope};
+use keyraft_core::domain::{PartitionChange, RecordedScope};
 use keyraft_protocol::{AuditAnswer, AuditRequest, RecordedUses};
 
 /// Options of `audit set`.
@@ -50,11 +50,8 @@ pub(crate) async fn set_recording(
 }
 
 /// The settings of the partition of these requests, with all its keys.
-pub(crate) async fn recorded_uses(client: Requests<'_>, group: &GroupStatus) -> Result<RecordedUses> {
-    let mut all = RecordedUses {
-        next: group.supports(Feature::Auditing).then_some(ObjectId(0)),
-        ..RecordedUses::default()
-    };
+pub(crate) async fn recorded_uses(client: Requests<'_>) -> Result<RecordedUses> {
+    let mut all = RecordedUses { next: Some(ObjectId(0)), ..RecordedUses::default() };
     while let Some(first) = all.next {
         let request = typed::audit(AuditRequest::RecordedUses(client.partition, first));
         let AuditAnswer::RecordedUses(page) = client.request(request).await? else {
@@ -68,7 +65,7 @@ pub(crate) async fn recorded_uses(client: Requests<'_>, group: &GroupStatus) -> 
 pub(super) async fn show(client: Requests<'_>, partition: &Name) -> Result<CommandOutput> {
     let (client, group) =
         (client.in_partition(partition).await?, client.request(typed::status_at_read_index()).await?);
-    let (recorded, objects) = (recorded_uses(client, &group).await?, client.objects()?);
+    let (recorded, objects) = (recorded_uses(client).await?, client.objects()?);
     let mut text = match (group.options.audit_uses, recorded.partition, recorded.keys.is_empty()) {
         (_, true, _) => format!("all uses in the partition {partition} are recorded"),
         (true, ..) => {

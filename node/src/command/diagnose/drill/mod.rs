@@ -97,10 +97,7 @@ async fn delete_test_keys(objects: &Objects<'_>, label: &str) -> Result<usize> {
     for row in &rows {
         objects.delete(row.object).await?;
     }
-    let kept = match objects.deleted().await {
-        Err(failure) if failure.kind == FailureKind::Unsupported => Vec::new(),
-        kept => kept?,
-    };
+    let kept = objects.deleted().await?;
     let ids = Vec::from_iter(kept.iter().filter(|row| row.record.label() == label).map(|row| row.object));
     // While a member is away, they stay among the deleted keys, which expire.
     objects
