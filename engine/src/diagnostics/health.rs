@@ -4,13 +4,10 @@
 use super::{Diagnostics, KnownMember};
 use crate::context::{calls, quoted_label};
 use crate::reconciler::ReconcileFailure;
-use crate::telemetry::GaugeValues;
 use keyraft_core::clock::wrong_clocks;
 use keyraft_core::domain::{MemberId, ObjectId, PartialKeys};
 use keyraft_core::limits;
-use keyraft_protocol::{
-    Answer, FailureKind, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
-};
+use keyraft_protocol::{Answer, FailureKind, MemberHealth, MemberHealthReport, Operation, RemovedMember};
 use keyraft_state::{Member, SyncState};
 use std::collections::BTreeMap;
 
@@ -24,34 +21,6 @@ impl Diagnostics {
             .or_else(|| self.audit.audit_refusal())
             .or_else(|| self.cx.check_formed().err())
             .map(|error| error.message)
-    }
-
-    /// The current values for the metrics.
-    pub fn gauge_values(&self) -> GaugeValues {
-        let leadership = self.cx.consensus.current_leadership();
-        // A leader that has lost its quorum learns of no other, but must not count as a primary.
-        let is_primary = leadership.is_me && self.cx.has_primary_contact();
-        let (waiting, calls) = self.token.load();
-        let has_conflict = self.cx.check_own_history().and_then(|()| self.cx.check_no_conflicts()).is_err();
-        self.cx.state.read(|state| {
-            let all = state.object_count();
-            let active = state.active_count();
-            GaugeValues {
-                members: state.members().count() as u64,
-                in_sync: state.in_sync().len() as u64,
-                is_primary,
-                serves: self.serving.check_may_use_keys().is_ok(),
-                token_healthy: self.progress.token() == TokenHealth::Healthy,
-                audit_healthy: self.audit.audit_finding().is_none(),
-                has_conflict,
-                term: leadership.term,
-                applied: state.applied().0,
-                objects: active as u64,
-                pending_objects: (all - active) as u64,
-                token_queue: waiting as u64,
-                token_calls: calls,
-            }
-        })
     }
 
     /// This member's status.
@@ -182,6 +151,11 @@ impl Diagnostics {
             }
             None => "from the group".into(),
         })
+    }
+
+    /// The recent activity of all members.
+    pub async fn activity(&self) -> Answer {
+        Answer::Activity(self.cx.ask_all(calls::activity, || self.operation_log.own_activity()).await)
     }
 
     /// The latest operations of clients at all members, in the order of time.

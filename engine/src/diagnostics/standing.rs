@@ -1,6 +1,7 @@
 //! Whether a primary confirms this member now.
 
 use super::Diagnostics;
+use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Standing};
@@ -10,14 +11,18 @@ impl Diagnostics {
     /// Asks the primary. This member's own state says only what was true when it last heard of one.
     pub async fn standing(&self) -> Standing {
         let confirmed = self.confirm().await;
-        let conflicts = match self.cx.consensus.conflict() {
-            Some(_) => vec![self.cx.me],
-            None => self.cx.members_in_conflict(),
-        };
+        let conflicts = self.conflicts();
         let in_sync = self.cx.state.read(State::in_sync).into_iter().collect();
         let mut diverged = self.cx.other_members();
         diverged.retain(|member| self.cx.consensus.has_diverged(*member));
         Standing { unconfirmed: confirmed.err().map(|failure| failure.message), in_sync, conflicts, diverged }
+    }
+
+    pub(super) fn conflicts(&self) -> Vec<MemberId> {
+        match self.cx.consensus.conflict() {
+            Some(_) => vec![self.cx.me],
+            None => self.cx.members_in_conflict(),
+        }
     }
 
     async fn confirm(&self) -> ApiResult<()> {

@@ -1,23 +1,45 @@
-//! The members of the group, and which of them have which object.
+//! What a member says about its group and itself, for `keyraft status` and for the metrics.
+//!
+//! A member only reports facts, from its own state and without a quorum. `engine/keyraft/src/operations/status` judges
+//! them, and explains why the caller does that.
 
 use super::Diagnostics;
-use crate::context::calls;
-use crate::keyring::{may_pass_by_value, smk_status};
-use keyraft_core::domain::{KeyAlgorithm, LeaveReason, MemberId, ObjectId, Role, UnsupportedReason};
+use crate::access::partition_rows;
+use crate::backup::backup_status;
+use crate::keyring::{lock_status, may_pass_by_value, smk_status};
+use crate::telemetry::OwnStatus;
+use keyraft_core::domain::{KeyAlgorithm, LeaveReason, Role};
 use keyraft_core::limits;
 use keyraft_protocol::compat::SEALED_PIN_MARK;
-use keyraft_protocol::{
-    Answer, ApiResult, CoverageCell, CoverageRow, CoverageState, GroupStatus, MemberStatus,
-};
-use keyraft_state::{Phase, SyncState};
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// The objects that a member could not import or delete. None if it did not answer.
-pub(super) type MemberFailures = Option<BTreeMap<ObjectId, (String, u32)>>;
+use keyraft_protocol::{Answer, GroupStatus, MemberStatus};
+use keyraft_state::{State, SyncState};
 
 impl Diagnostics {
     pub fn status(&self) -> Answer {
+        Answer::Status(Box::new(self.group_status()))
+    }
+
+    /// The answers that this member gives to `status` for itself.
+    pub fn own_status(&self) -> OwnStatus {
+        let (state, now) = (self.cx.state.read(State::clone), self.cx.clock.unix());
+        let (token_queue, token_calls) = self.token.load();
+        OwnStatus {
+            group: self.group_status(),
+            health: self.health_report(),
+            conflicts: self.conflicts(),
+            scrub: self.scrubber.status(),
+            backup: backup_status(&state).as_of(now),
+            lock: lock_status(&state, now).unwrap_or_default(),
+            expiries: self.known_certificates().expiries,
+            partitions: partition_rows(self.cx.group, &state),
+            leads_a_quorum: self.cx.consensus.current_leadership().is_me && self.cx.has_primary_contact(),
+            evicted_keys: state.evicted_keys(),
+            token_queue: token_queue as u64,
+            token_calls,
+        }
+    }
+
+    fn group_status(&self) -> GroupStatus {
         let leadership = self.cx.consensus.current_leadership();
         let is_refused = self.processes.check_not_copy().and_then(|()| self.cx.check_own_history()).is_err();
         let voters = self.cx.consensus.voters();
@@ -25,7 +47,7 @@ impl Diagnostics {
         let leader_changes = self.primary.leader_changes();
         self.update_known_members();
         let removed = self.removed.last(limits::REMOVED_MEMBERS_MAX, |_| true);
-        Answer::Status(Box::new(self.cx.state.read(|state| {
+        self.cx.state.read(|state| {
             // Nobody misses a rare curve that no member has.
             let is_held =
                 |kind| state.members().any(|(_, row)| row.info.profile.supports(kind, true).is_ok());
@@ -105,105 +127,6 @@ impl Diagnostics {
                 other_epochs: self.other_epochs(),
                 is_from_removed_member: state.has_removed(self.cx.me),
             }
-        })))
-    }
-
-    pub async fn coverage(&self, after: Option<ObjectId>) -> ApiResult<Answer> {
-        self.quorum.wait_read_index_with_retry().await?;
-        let members = self.cx.members();
-        let requests = members.iter().map(|member| self.reconcile_failures_of(*member, limits::ATTEMPT));
-        let reconcile_failures = futures::future::join_all(requests).await;
-        let reached = self.reached_by().await;
-        let entries = self.index.page(after, limits::ROWS_MAX + 1);
-        let mut more = entries.len() > limits::ROWS_MAX;
-        let mut rows: Vec<CoverageRow> = self.cx.state.read(|state| {
-            let row = |(object, entry): (ObjectId, std::sync::Arc<crate::virtual_slot::Entry>)| {
-                let replicated = state.object(object).filter(|o| !matches!(o.phase, Phase::Deleting(_)))?;
-                let cells = members.iter().zip(&reconcile_failures).map(|(member, reconcile_failures)| {
-                    CoverageCell {
-                        member: *member,
-                        state: coverage_state(
-                            replicated,
-                            state.member(*member).and_then(|row| entry.unsupported_by(&row.info.profile)),
-                            object,
-                            *member,
-                            reconcile_failures,
-                            reached.get(member).copied(),
-                        ),
-                    }
-                });
-                Some(CoverageRow {
-                    object,
-                    class: entry.class,
-                    label: entry.label.to_string(),
-                    members: cells.collect(),
-                })
-            };
-            entries.into_iter().take(limits::ROWS_MAX).filter_map(row).collect()
-        });
-        if !more {
-            rows.extend(Box::pin(self.own_keys()).await.coverage(&members, after));
-            more = rows.len() > limits::ROWS_MAX;
-            rows.truncate(limits::ROWS_MAX);
-        }
-        Ok(Answer::Coverage { rows, more })
-    }
-
-    pub(super) async fn reconcile_failures_of(&self, member: MemberId, limit: Duration) -> MemberFailures {
-        if member == self.cx.me {
-            return Some(self.own_reconcile_failures());
-        }
-        let rows = self.cx.call_member(member, calls::failures(), limit).await.ok()?;
-        Some(rows.into_iter().map(|(id, reason, tries)| (id, (reason, tries))).collect())
-    }
-
-    /// The objects that this member cannot import, and those that were deleted on this member only.
-    pub fn own_reconcile_failures(&self) -> BTreeMap<ObjectId, (String, u32)> {
-        let failed = self.progress.all_failures().into_iter().map(|(id, t)| (id, (t.reason, t.tries)));
-        let why = "deleted on this member's own slot; 'keyraft synchronize' ends that";
-        let deleted = self.local_changes.list();
-        deleted.deleted().map(|id| (id, (why.to_string(), 0))).chain(failed).collect()
-    }
-
-    /// The log index that each member's reconciler has reached, as far as this member knows: its own, and at
-    /// the primary those that others reported. In-sync members count as having reached all finalized objects.
-    async fn reached_by(&self) -> BTreeMap<MemberId, u64> {
-        let mut reached: BTreeMap<MemberId, u64> = self
-            .primary
-            .last_reports()
-            .into_iter()
-            .map(|(member, (_, reached))| (member, reached.0))
-            .collect();
-        reached.insert(self.cx.me, self.progress.reached().0);
-        for member in self.cx.state.read(|state| state.in_sync()) {
-            if member != self.cx.me {
-                reached.insert(member, u64::MAX);
-            }
-        }
-        reached
-    }
-}
-
-pub(super) fn coverage_state(
-    entry: &keyraft_state::Object,
-    unsupported: Option<UnsupportedReason>,
-    object: ObjectId,
-    member: MemberId,
-    reconcile_failures: &MemberFailures,
-    reached: Option<u64>,
-) -> CoverageState {
-    if let Some(refusal) = entry.excluded.get(&member) {
-        return CoverageState::Excluded { why: refusal.reason.clone() };
-    }
-    if let Some(reason) = unsupported {
-        return CoverageState::Excluded { why: reason.for_existing_key() };
-    }
-    let Some(reconcile_failures) = reconcile_failures else { return CoverageState::Unknown };
-    if let Some((why, tries)) = reconcile_failures.get(&object) {
-        return CoverageState::Failed { why: why.clone(), tries: *tries };
-    }
-    match reached {
-        Some(reached) if reached >= entry.index.0 => CoverageState::Present,
-        _ => CoverageState::Pending,
+        })
     }
 }

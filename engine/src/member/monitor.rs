@@ -1,13 +1,9 @@
 //! Status of a running member for monitoring. It does not keep the member alive, and reports when the member
 //! has stopped.
 
-use crate::access::partition_rows;
-use crate::backup::backup_status;
-use crate::keyring::lock_status;
 use crate::requests::Dispatcher;
-use crate::telemetry::{group_metrics, scrub_metrics};
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::{Feature, MemberId};
+use crate::telemetry::status_metrics;
+use keyraft_core::domain::MemberId;
 use keyraft_protocol::FailureKind;
 use std::sync::{Arc, Weak};
 
@@ -72,23 +68,7 @@ impl Monitor {
     /// The metrics in Prometheus' text format. None once the member has stopped.
     pub fn metrics(&self) -> Option<Result<String, std::fmt::Error>> {
         let member = self.0.upgrade()?;
-        let own = member.operation_log.metrics().text(&member.diagnostics.gauge_values());
-        let own = own.and_then(|own| Ok(own + &scrub_metrics(&member.scrubber.status())?));
-        let state = member.cx.state.read(Clone::clone);
-        // Lower levels record no backups, which must not look as if there were none.
-        if !state.supports(Feature::BackupRecords) {
-            return Some(own);
-        }
-        let expiries = member.diagnostics.known_certificates().expiries;
-        let lock = lock_status(&state, Clock.unix()).unwrap_or_default();
-        let group = group_metrics(
-            &state,
-            backup_status(&state).as_of(Clock.unix()),
-            (member.diagnostics.suspended_clients(&state).len(), member.diagnostics.other_epochs().len()),
-            &lock,
-            &partition_rows(member.cx.group, &state),
-            &expiries,
-        );
-        Some(own.and_then(|own| Ok(own + &group?)))
+        let counters = member.operation_log.metrics().text();
+        Some(counters.and_then(|text| Ok(text + &status_metrics(&member.diagnostics.own_status())?)))
     }
 }

@@ -1,4 +1,4 @@
-//! A member's metrics for Prometheus. All counters are created at the start and are atomic, so counting an
+//! The metrics of a member's operations, for Prometheus. All counters are created at the start and are atomic, so counting an
 //! operation takes no lock and no lookup. Labels have only the values that are listed in this file.
 
 use super::latency::Latency;
@@ -85,63 +85,6 @@ labels! {
 type Label = [(&'static str, &'static str); 1];
 type TwoLabels = [(&'static str, &'static str); 2];
 
-/// The values that are read when the metrics are requested.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GaugeValues {
-    /// Members in the member list.
-    pub members: u64,
-    /// Members in the in-sync set.
-    pub in_sync: u64,
-    /// True if this member is the primary, and has contact with a quorum.
-    pub is_primary: bool,
-    /// True if this member uses keys for applications.
-    pub serves: bool,
-    /// True if its token works.
-    pub token_healthy: bool,
-    /// True if its audit log can be written.
-    pub audit_healthy: bool,
-    /// True if the history of this member or of another one conflicts with the group's.
-    pub has_conflict: bool,
-    /// Raft's term.
-    pub term: u64,
-    /// The last applied entry.
-    pub applied: u64,
-    /// Finalized objects.
-    pub objects: u64,
-    /// Objects that wait to be finalized.
-    pub pending_objects: u64,
-    /// Tasks that wait for the token's threads.
-    pub token_queue: u64,
-    /// PKCS#11 calls since the start.
-    pub token_calls: u64,
-}
-
-const GAUGES: usize = 12;
-
-impl GaugeValues {
-    /// The name, help text and value of each gauge.
-    fn gauges(&self) -> [(&'static str, &'static str, u64); GAUGES] {
-        [
-            ("members", "Members of the group", self.members),
-            ("members_in_sync", "Members that are in sync", self.in_sync),
-            ("is_primary", "1 if this member is the primary and has a quorum", self.is_primary.into()),
-            ("serving", "1 if this member may use keys", self.serves.into()),
-            ("token_healthy", "1 if this member's token works", self.token_healthy.into()),
-            ("audit_healthy", "1 if this member can write its audit log", self.audit_healthy.into()),
-            (
-                "history_conflict",
-                "1 if a member's history conflicts with the group's",
-                self.has_conflict.into(),
-            ),
-            ("term", "Raft's term", self.term),
-            ("applied_index", "The last log entry that this member has applied", self.applied),
-            ("objects", "Objects of the group that are completely created", self.objects),
-            ("objects_unsettled", "Objects that are being created or deleted", self.pending_objects),
-            ("token_queue", "Jobs that wait for the token's threads", self.token_queue),
-        ]
-    }
-}
-
 /// The metrics of one member.
 pub struct Metrics {
     registry: Registry,
@@ -152,8 +95,6 @@ pub struct Metrics {
     logins_failed: Counter,
     failovers: Counter,
     imports: [Counter; 2],
-    gauges: [Gauge; GAUGES],
-    token_calls: Counter,
 }
 
 impl Default for Metrics {
@@ -182,8 +123,6 @@ impl Default for Metrics {
             logins_failed: Counter::default(),
             failovers: Counter::default(),
             imports: [result("ok"), result("failed")],
-            gauges: Default::default(),
-            token_calls: Counter::default(),
             registry: Registry::default(),
         };
         registry.register("operations", "Operations of clients that this member answered", operations);
@@ -204,7 +143,6 @@ impl Metrics {
             ("tries", "Operations that were retries of the same call", &self.tries),
             ("logins_failed", "Logins that were refused here", &self.logins_failed),
             ("failovers", "Changes of the primary that this member has seen", &self.failovers),
-            ("token_calls", "Jobs that the token was given", &self.token_calls),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
@@ -214,9 +152,6 @@ impl Metrics {
             "Operations in progress at this member",
             self.pending.clone(),
         );
-        for ((name, help, _), gauge) in GaugeValues::default().gauges().into_iter().zip(&self.gauges) {
-            registry.register(name, help, gauge.clone());
-        }
     }
 
     /// An operation starts. It counts as pending until the guard is dropped.
@@ -261,11 +196,7 @@ impl Metrics {
 
     /// All metrics in Prometheus' text format. Writing to a String cannot fail, but if it did, the text would
     /// be incomplete.
-    pub fn text(&self, values: &GaugeValues) -> Result<String, std::fmt::Error> {
-        for ((_, _, value), gauge) in values.gauges().into_iter().zip(&self.gauges) {
-            gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
-        }
-        self.token_calls.inc_by(values.token_calls.saturating_sub(self.token_calls.get()));
+    pub fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_text::encode(&mut text, &self.registry)?;
         Ok(text)
@@ -295,9 +226,7 @@ mod tests {
         metrics.imported(false);
         drop(pending);
         assert_eq!((metrics.operations(), metrics.pending()), (2, 0));
-        let values = GaugeValues { in_sync: 3, is_primary: true, token_calls: 7, ..GaugeValues::default() };
-        metrics.text(&values).expect("encodes");
-        let text = metrics.text(&values).expect("encodes");
+        let text = metrics.text().expect("encodes");
         for line in [
             "keyraft_operations_total{kind=\"sign\",result=\"ok\"} 1",
             "keyraft_operations_total{kind=\"wrap\",result=\"elsewhere\"} 0",
@@ -308,9 +237,6 @@ mod tests {
             "keyraft_operation_seconds_sum{kind=\"sign\"} 0.0003",
             "keyraft_logins_failed_total 1",
             "keyraft_imports_total{result=\"failed\"} 1",
-            "keyraft_members_in_sync 3",
-            "keyraft_is_primary 1",
-            "keyraft_token_calls_total 7",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
         }
