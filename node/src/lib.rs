@@ -6,8 +6,8 @@
 #[macro_use]
 mod stderr; // `eprint!` and `eprintln!` that escape control characters
 
-#[macro_use]
-mod fields; // `fields!`, which declares the JSON of a result
+#[macro_use(fields)]
+extern crate keyraft_core;
 
 pub mod addresses; // virtual addresses on Linux
 mod ceremony_file; // reads and writes requests and answers
@@ -45,6 +45,7 @@ pub mod settings_plan; // what `settings push` changes (pure)
 pub mod setup; // `keyraft setup`
 mod signals; // deletes temporary directories before a signal ends a command
 mod socket_client; // sends requests to the member on this machine
+pub mod status; // the views of the status: text and dashboard
 pub mod supervisor; // restarts a crashed member
 mod text_file; // creates and replaces files atomically
 mod token_check; // `keyraft token check`

@@ -1,47 +1,37 @@
 //! A result as text and as JSON, and the parts of results that several commands show. Pure.
 
-mod addresses; // virtual addresses
 pub(crate) mod approval; // approval rules and requests
-mod backup; // the last backup
-mod dependencies; // what depends on some of the members
+mod dependencies; // what depends on some of the members, and vacant places
 mod key_lists; // objects
 mod lock; // ceremonies and locked groups
 mod member_state; // roles and recovery of members
 mod options; // the options of the group
 mod smk; // the generations of the SMK
-mod status; // the layout of `status`
 mod table; // the layout of tables
-mod vacancies; // the places of former members
 
-pub(crate) use addresses::{AddressFields, address_cells};
-pub use backup::backup_status;
 pub(crate) use key_lists::{FingerprintFields, KeyFields};
 pub use key_lists::{
     deleted_objects, deleted_row, describe_fingerprint, describe_lock, describe_object, describe_objects,
     objects_with_locks, objects_with_protection,
 };
-pub use keyraft::operations::status::addresses::AddressRow;
-pub use keyraft::operations::status::dependencies::DependencyView;
-pub use keyraft::operations::status::lock::ROTATE_COMMAND;
-pub use keyraft::operations::status::member_state::{domain_warnings, leave_reason, with_refused_keys};
-pub use keyraft::operations::status::risks::Risks;
+pub use keyraft::operations::status::{
+    DependencyView, REQUEST_COMMAND, ROTATE_COMMAND, RunningCeremony, domain_warnings, with_refused_keys,
+};
 pub(crate) use keyraft_core::escape::line as printable;
-pub(crate) use lock::ceremony_line;
-pub use lock::{CEREMONY_IS_NEXT, LockView, REQUEST_COMMAND, ceremony_request, receiver_name};
-pub(crate) use lock::{ReceiverFields, RunningCeremony};
-pub(crate) use member_state::RecoveryFields;
+pub use lock::{CEREMONY_IS_NEXT, LockView, ceremony_request, receiver_name};
+pub(crate) use lock::{ReceiverFields, ceremony_line, lock_text};
 pub use member_state::members;
 pub use options::list_options;
 pub(crate) use options::{option_json, option_text};
 pub use smk::smk;
-pub use status::{can_stop, status_exit, status_with_risks};
+pub(crate) use smk::smk_summary;
 pub(crate) use table::{name_value_table, table};
 
 use serde::Serialize;
 use serde_json::Value;
 
 #[cfg(test)]
-pub(crate) use {status::tests::report as sample_report, tests::group as sample_group};
+pub(crate) use tests::group as sample_group;
 
 /// A result in both formats. The default prints nothing, for a command that has written its result by itself.
 #[derive(Clone, Debug, Default, PartialEq)]

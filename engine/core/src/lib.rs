@@ -14,6 +14,7 @@ pub mod domain; // objects, attributes, members, options
 pub mod duration; // durations as text
 pub mod escape; // control characters in outputs
 pub mod events; // events in the log
+mod fields; // `fields!`, which declares the JSON of a result
 pub mod free_space; // spares most checks of a disk with ample space
 pub mod group_size; // the size of the group, for the advice after damage
 pub mod hash; // SHA-2

@@ -88,7 +88,7 @@ fn only_in(status: &Status, other: &Status) -> impl Iterator<Item = Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operations::status::finding::Cause;
+    use crate::operations::status::Cause;
     use crate::{MemberHealth, MemberRole};
 
     fn member(id: &str) -> MemberStatus {

@@ -1,14 +1,11 @@
 //! The status of a group, as a program gets it.
 
 use crate::Verdict;
-use crate::operations::status::assessment::assess;
-use crate::operations::status::finding::{Cause, Finding};
 use crate::operations::status::gather::Answers;
-use crate::operations::status::member_row::MemberRow;
-use crate::operations::status::member_state::leave_reason;
+use crate::operations::status::{Cause, Finding, MemberRow, StatusReport};
 use keyraft_client::clock::UnixMillis;
 use keyraft_client::domain::{MemberId, ServingRole};
-use keyraft_client::protocol::{GroupStatus, TokenHealth};
+use keyraft_client::protocol::GroupStatus;
 
 /// The state of a group, as one member has reported it. Its texts are for people, and may change with any release.
 #[derive(Clone, Debug)]
@@ -38,22 +35,29 @@ pub struct Status {
     pub(crate) position: Option<(u32, u64)>,
 }
 
-impl Status {
-    pub(crate) fn new(Answers { group, reports, addresses, risks }: &Answers, now: UnixMillis) -> Self {
-        let assessment = assess(group, reports.as_deref(), addresses, risks, now);
-        Self {
-            verdict: assessment.verdict,
-            summary: assessment.summary,
-            problems: assessment.problems.into_iter().map(|finding| Problem::new(group, finding)).collect(),
-            warnings: assessment.notes,
-            can_change: assessment.can_change,
-            id: group.group.to_string(),
-            label: group.label.clone(),
+impl StatusReport {
+    /// What the library shows of it.
+    pub fn to_status(&self) -> Status {
+        let (facts, group) = (&self.facts, &self.facts.status);
+        Status {
+            verdict: self.verdict,
+            summary: self.summary.clone(),
+            problems: self.findings.iter().map(|finding| Problem::new(group, finding.clone())).collect(),
+            warnings: self.notes.clone(),
+            can_change: self.can_change,
+            id: facts.group.clone(),
+            label: facts.label.clone(),
             primary: group.primary.map(|primary| member_name(group, primary)),
             answered_by: member_name(group, group.answered_by),
-            members: assessment.rows.iter().map(|row| MemberStatus::new(group, row)).collect(),
-            position: assessment.describes_group.then_some((group.epoch.0, group.applied.0)),
+            members: facts.members.iter().map(MemberStatus::new).collect(),
+            position: self.describes_group.then_some((facts.epoch, facts.applied)),
         }
+    }
+}
+
+impl Status {
+    pub(crate) fn new(answers: &Answers, now: UnixMillis) -> Self {
+        StatusReport::new(answers, now).to_status()
     }
 
     /// True only for [`Verdict::Ok`], like the field `well` of `keyraft status --json`.
@@ -121,27 +125,27 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    fn new(group: &GroupStatus, row: &MemberRow) -> Self {
-        let member = row.member;
+    fn new(row: &MemberRow) -> Self {
+        let listed = &row.listed;
         Self {
-            id: member.member.to_string(),
-            name: member.name.clone(),
-            address: member.address.clone(),
-            role: match (group.primary == Some(member.member), member.voter) {
+            id: listed.member.clone(),
+            name: listed.name.clone(),
+            address: listed.address.clone(),
+            role: match (listed.primary, listed.voter) {
                 (true, _) => MemberRole::Primary,
                 (false, true) => MemberRole::Voter,
                 (false, false) => MemberRole::Learner,
             },
-            is_standby: member.serving_role == ServingRole::Standby,
-            is_in_sync: member.in_sync,
-            reason: leave_reason(member).filter(|_| !member.in_sync),
-            health: match row.health_report() {
+            is_standby: row.member.serving_role == ServingRole::Standby,
+            is_in_sync: listed.in_sync,
+            reason: listed.reason.clone().filter(|_| !listed.in_sync),
+            health: match row.token_works {
                 None => MemberHealth::NoAnswer,
-                Some(report) if report.token != TokenHealth::Healthy => MemberHealth::TokenFailed,
-                Some(report) if report.refuses.is_some() => MemberHealth::Refusing,
-                Some(_) => MemberHealth::Healthy,
+                Some(false) => MemberHealth::TokenFailed,
+                Some(true) if row.refuses.is_some() => MemberHealth::Refusing,
+                Some(true) => MemberHealth::Healthy,
             },
-            version: member.release.to_string(),
+            version: listed.version.clone(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
-use crate::output::AddressRow;
+use keyraft::operations::status::AddressRow;
 use keyraft_core::domain::{AddressChange, Place, VirtualAddress, WithoutQuorum};
 use std::net::IpAddr;
 
@@ -134,8 +134,8 @@ async fn add(client: Requests<'_>, address: VirtualAddress) -> Result<CommandOut
 }
 
 /// A table of addresses, followed by their problems.
-fn address_table(rows: &[AddressRow<'_>]) -> CommandOutput {
-    let json = Addresses { addresses: rows.iter().map(output::AddressFields::new).collect() };
+fn address_table(rows: &[AddressRow]) -> CommandOutput {
+    let json = Addresses { addresses: rows };
     if rows.is_empty() {
         return CommandOutput::new(
             "the group has no virtual addresses: see 'keyraft address add --help'",
@@ -143,11 +143,27 @@ fn address_table(rows: &[AddressRow<'_>]) -> CommandOutput {
         );
     }
     let header = ["ADDRESS", "INTERFACE", "HOLDER", "BACKUPS", "ORDER", "PREEMPT", "NO QUORUM"];
-    let mut text = table(&header, rows.iter().map(output::address_cells));
+    let mut text = table(&header, rows.iter().map(address_cells));
     text.extend(rows.iter().map(AddressRow::problem_lines));
     CommandOutput::new(text, json)
 }
 
-fields! {
-    struct Addresses { addresses: Vec<output::AddressFields> }
+fn address_cells(row: &AddressRow) -> Vec<String> {
+    let list = |members: &[MemberId], empty: &str| {
+        if members.is_empty() { empty.into() } else { output::names(members).join(",") }
+    };
+    vec![
+        row.address.to_string(),
+        row.address.interface.clone(),
+        list(&row.holders, "none"),
+        list(&row.backups, "none"),
+        list(&row.address.order, "all"),
+        if row.address.preempt { "yes" } else { "no" }.into(),
+        row.without_quorum().into(),
+    ]
+}
+
+#[derive(serde::Serialize)]
+struct Addresses<'a> {
+    addresses: &'a [AddressRow],
 }

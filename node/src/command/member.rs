@@ -6,7 +6,7 @@ mod remove; // removes a member, and asks about its machine
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
 use keyraft::operations::members;
-use keyraft::operations::status::gather::risks;
+use keyraft::operations::status::{self, gather::gather};
 use keyraft_core::domain::{ManagementChange, Place, ServingRole};
 
 /// Manage members: list, roles, recovery, removal
@@ -150,13 +150,10 @@ async fn can_stop(client: Requests<'_>, member: &MemberName, json: bool) -> Resu
         let remedy = "'keyraft member list' shows the names and ids of the members";
         return Err(CommandError::new(Exit::NotFound, format!("there is no member {member}"), remedy));
     }
-    let reports = client.request(typed::health_reports());
-    let (reports, risks) = tokio::try_join!(reports, risks(&client, &group))?;
-    let view = output::can_stop(member, &group, &reports, &client.request(typed::addresses()).await?, &risks);
+    let result = status::can_stop(member, &gather(&client, group).await?.with_reports()?);
     let problem =
         CommandError::new(Exit::CheckFailed, format!("{member} cannot stop now"), "see 'keyraft status'");
-    let problem = (view.json["can_stop"] != true).then_some(problem);
-    with_problem(view, problem, json)
+    with_problem(crate::status::show_can_stop(&result), (!result.can_stop).then_some(problem), json)
 }
 
 /// `member forget`.

@@ -2,12 +2,11 @@
 //! like `status`, so the page can still say what has happened when that member is down.
 
 mod access; // the one-time link and the session (pure)
-mod advice; // what to do about problems (pure)
 mod explanation; // the page that explains an event (pure)
 pub mod sentence; // log lines as sentences (pure)
 mod server; // HTTP
-mod snapshot; // asks the member
-mod view; // what the page shows (pure)
+pub(crate) mod snapshot; // asks the member
+pub(crate) mod view; // what the page shows (pure)
 
 use crate::command::prelude::*;
 use crate::member_client::MemberClient;

@@ -1,21 +1,17 @@
 //! Asks a member for everything that the page shows.
 
 use crate::exit::{CommandError, Exit, Result};
-use crate::member_client::{self, MemberClient, Requests, request};
-use crate::output::{Risks, with_refused_keys};
-use keyraft::operations::status::gather::risks;
-use keyraft_core::clock::{Clock, UnixMillis};
-use keyraft_core::domain::{MemberId, VirtualAddress};
+use crate::member_client::{MemberClient, Requests};
+use keyraft::operations::status::StatusReport;
+use keyraft::operations::status::gather::gather_partly;
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::{CoverageGaps, GroupStatus, MemberActivity, MemberHealth, PartitionRow, typed};
+use keyraft_protocol::{CoverageGaps, MemberActivity, PartitionRow, typed};
 
-/// The answers of a member at one time. A part that failed has its reason, and the page shows the others.
-pub(super) struct Snapshot {
-    pub now: UnixMillis,
-    pub status: GroupStatus,
-    pub reports: Vec<MemberHealth>,
-    pub addresses: Result<Vec<VirtualAddress>, String>,
-    pub risks: Result<Risks, String>,
+/// The status, and the lists that only the page has. A list that failed has its reason, and the page shows the others.
+pub(crate) struct Snapshot {
+    pub report: StatusReport,
     pub activity: Result<Vec<(MemberId, Option<MemberActivity>)>, String>,
     pub partitions: Result<Vec<PartitionRow>, String>,
     pub gaps: Result<CoverageGaps, String>,
@@ -32,33 +28,18 @@ impl Snapshot {
     }
 
     async fn ask(client: &MemberClient) -> Result<Self> {
-        let limit = limits::DASHBOARD_REQUEST_TIMEOUT;
+        let client = Requests::new(client, limits::DASHBOARD_REQUEST_TIMEOUT);
+        let answers = async { Ok::<_, CommandError>(gather_partly(&client, client.status().await?).await?) };
         // At the same time, because each waits for silent members.
-        let status_and_risks = async {
-            let status = member_client::status(client, limit).await?;
-            let client = Requests::new(client, limit);
-            let (risks, partitions) = tokio::join!(
-                risks(&client, &status),
-                client.request_if_allowed(&status, typed::partitions())
-            );
-            let partitions = partitions.map(Option::unwrap_or_default).map_err(|error| error.message);
-            Ok::<_, CommandError>((status, partitions, risks.map_err(|error| error.message)))
-        };
-        let (status, reports, addresses, activity, gaps) = tokio::join!(
-            status_and_risks,
-            request(client, limit, typed::health_reports()),
-            request(client, limit, typed::addresses()),
-            request(client, limit, typed::activity()),
-            request(client, limit, typed::coverage_gaps()),
+        let (answers, partitions, activity, gaps) = tokio::join!(
+            answers,
+            client.request(typed::partitions()),
+            client.request(typed::activity()),
+            client.request(typed::coverage_gaps()),
         );
-        let ((status, partitions, risks), reports) = (status?, reports?);
         Ok(Self {
-            now: Clock.unix(),
-            status: with_refused_keys(status, &reports),
-            risks,
-            partitions,
-            reports,
-            addresses: addresses.map_err(|failure| failure.message),
+            report: StatusReport::new(&answers?.with_reports()?, Clock.unix()),
+            partitions: partitions.map_err(|failure| failure.message),
             activity: activity.map_err(|failure| failure.message),
             gaps: gaps.map_err(|failure| failure.message),
         })
@@ -67,10 +48,5 @@ impl Snapshot {
     /// The activity of the members that have answered.
     pub fn activities(&self) -> impl Iterator<Item = (MemberId, &MemberActivity)> {
         self.activity.iter().flatten().filter_map(|(member, activity)| Some((*member, activity.as_ref()?)))
-    }
-
-    /// A member's report. None if it did not answer.
-    pub fn report(&self, member: MemberId) -> Option<&keyraft_protocol::MemberHealthReport> {
-        self.reports.iter().find(|health| health.member == member)?.report.as_ref()
     }
 }

@@ -1,65 +1,47 @@
-//! The data of the page, as JSON. The health and the redundancy are those of `status`, so that the two never
-//! disagree. Pure.
+//! The data of the page, as JSON. The health, the redundancy and the advice are those of the status report. Pure.
 
-use super::advice;
 use super::sentence::sentence;
 use super::snapshot::Snapshot;
 use crate::output;
+use keyraft::Verdict;
+use keyraft::operations::status::MemberRow;
 use keyraft_core::domain::{MemberId, Resource, ServingRole, pkcs11_names};
 use keyraft_core::limits;
 use keyraft_core::names::quoted;
 use keyraft_protocol::{
-    Callers, ClientActivity, CoverageCell, CoverageGaps, CoverageRow, CoverageState, EventLevel, LoggedEvent,
-    MemberStatus, Operation, PartitionRow, Percentiles, TokenHealth,
+    ClientActivity, CoverageCell, CoverageGaps, CoverageRow, CoverageState, EventLevel, LoggedEvent,
+    Operation, PartitionRow, Percentiles,
 };
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn view(snapshot: &Snapshot) -> Value {
-    let Snapshot { now, status, reports, addresses, risks, .. } = snapshot;
-    let known_addresses = addresses.as_deref().unwrap_or_default();
-    let unconfirmed = |why| output::Risks {
-        standing: Some(keyraft_protocol::Standing { unconfirmed: Some(why), ..Default::default() }),
-        ..Default::default()
-    };
-    let (callers, known_risks) = (Callers::default(), risks.clone().unwrap_or_else(unconfirmed));
-    let verdict =
-        output::status_with_risks(status, Some(reports), known_addresses, &callers, &known_risks, *now).json;
-    let can_change = verdict["can_change"] == true;
-    let is_redundant = verdict["voters_to_spare"] != 0 && verdict["members_serving"].as_u64() > Some(1);
-    let has_findings = verdict["findings"].as_array().is_some_and(|findings| !findings.is_empty());
-    let mut notes = verdict["notes"].as_array().cloned().unwrap_or_default();
-    notes.extend(
-        addresses.as_ref().err().map(|why| format!("the virtual addresses are not known: {why}").into()),
-    );
-    notes.extend(
-        risks.as_ref().err().map(|why| format!("what depends on one member is not known: {why}").into()),
-    );
-    let lock = known_risks.lock.as_ref().map(output::LockView::new).unwrap_or_default();
-    notes.extend(lock.text.trim_start().lines().map(Value::from));
-    let mut steps = advice::steps(snapshot, has_findings, can_change, is_redundant);
-    if verdict["single_member_host_configs"].get(0).is_some() {
-        steps.push(advice::add_server_step());
-    }
-    let shares = load_shares(snapshot);
-    let roles = verdict["members"].as_array().into_iter().flatten().map(|member| &member["role"]);
-    let members = status.members.iter().zip(roles);
+pub(crate) fn view(snapshot: &Snapshot) -> Value {
+    let (report, facts, shares) = (&snapshot.report, &snapshot.report.facts, load_shares(snapshot));
+    let lock = facts.lock.as_ref().map(output::lock_text).unwrap_or_default();
+    let notes = report.notes.iter().map(String::as_str).chain(lock.trim_start().lines());
     let silent = snapshot.activity.iter().flatten().filter(|(_, activity)| activity.is_none());
     let mut view = json!({
-        "now": now.0,
-        "label": status.label,
-        "answered_by": status.answered_by.to_string(),
-        "summary": verdict["summary"],
-        "findings": verdict["findings"],
-        "notes": notes,
-        "steps": steps,
-        "tolerance": verdict["members_to_spare"],
-        "service": verdict["service"]["sentence"],
-        "members": members.map(|(row, role)| member(snapshot, row, role, &shares)).collect::<Value>(),
-        "objects": status.objects,
+        "now": facts.now.0,
+        "label": facts.label,
+        "answered_by": facts.answered_by,
+        "verdict": match report.verdict {
+            Verdict::Ok => "ok",
+            Verdict::NoRedundancy => "no-redundancy",
+            Verdict::Degraded => "degraded",
+            _ => "down",
+        },
+        "can_change": report.can_change,
+        "summary": report.summary,
+        "findings": report.findings,
+        "notes": notes.collect::<Value>(),
+        "steps": report.steps,
+        "tolerance": report.members_to_spare,
+        "service": facts.service.sentence,
+        "members": facts.members.iter().map(|row| member(snapshot, row, &shares)).collect::<Value>(),
+        "objects": facts.objects,
         "gaps": snapshot.gaps.as_ref().map_or_else(|why| json!({"error": why}), gaps),
-        "backup": known_risks.backup.map(|backup| output::backup_status(backup, status.has_newer_values, *now).text),
+        "backup": facts.backup.as_ref().map(|backup| &backup.sentence),
         "partitions": snapshot.partitions.as_deref().map_or_else(|why| json!({"error": why}), partitions),
         "activity_error": snapshot.activity.as_ref().err(),
         "silent": silent.map(|(member, _)| member.to_string()).collect::<Value>(),
@@ -109,12 +91,10 @@ fn partitions(all: &[PartitionRow]) -> Value {
 /// receives, and it may relay some of that to others.
 fn load_shares(snapshot: &Snapshot) -> BTreeMap<MemberId, f64> {
     let mut rates = BTreeMap::new();
-    for health in &snapshot.reports {
-        let Some(rate) = health.report.as_ref().map(|report| report.rate).filter(|rate| *rate > 0.0) else {
-            continue;
-        };
-        let own = [(health.member, 1)];
-        let activity = snapshot.activities().find(|(member, _)| *member == health.member);
+    for row in &snapshot.report.facts.members {
+        let Some(rate) = row.operations_per_second.filter(|rate| *rate > 0.0) else { continue };
+        let own = [(row.member.member, 1)];
+        let activity = snapshot.activities().find(|(member, _)| *member == row.member.member);
         let counts =
             activity.map(|(_, activity)| &activity.executed_by[..]).filter(|counts| !counts.is_empty());
         let counts = counts.unwrap_or(&own);
@@ -127,26 +107,26 @@ fn load_shares(snapshot: &Snapshot) -> BTreeMap<MemberId, f64> {
     rates.into_iter().map(|(member, rate)| (member, rate / all)).collect()
 }
 
-fn member(snapshot: &Snapshot, row: &MemberStatus, role: &Value, shares: &BTreeMap<MemberId, f64>) -> Value {
-    let report = snapshot.report(row.member);
-    let activity = snapshot.activities().find(|(member, _)| *member == row.member).map(|(_, found)| found);
+fn member(snapshot: &Snapshot, row: &MemberRow, shares: &BTreeMap<MemberId, f64>) -> Value {
+    let (id, listed) = (row.member.member, &row.listed);
+    let activity = snapshot.activities().find(|(member, _)| *member == id).map(|(_, found)| found);
     let latency = |of: Percentiles| [of.median_micros, of.p99_micros];
     json!({
-        "member": row.member.to_string(),
-        "name": row.name,
-        "address": row.address,
-        "role": role,
-        "standby": row.serving_role == ServingRole::Standby,
-        "answers": report.is_some(),
-        "in_sync": row.in_sync,
-        "reason": output::leave_reason(row),
-        "token": row.token,
-        "token_works": report.map(|report| report.token == TokenHealth::Healthy),
-        "rate": report.map(|report| report.rate),
-        "share": (!shares.is_empty()).then(|| shares.get(&row.member).copied().unwrap_or(0.0)),
+        "member": listed.member,
+        "name": listed.name,
+        "address": listed.address,
+        "role": row.role,
+        "standby": row.member.serving_role == ServingRole::Standby,
+        "answers": row.answers,
+        "in_sync": listed.in_sync,
+        "reason": listed.reason,
+        "token": listed.token,
+        "token_works": row.token_works,
+        "rate": row.operations_per_second,
+        "share": (!shares.is_empty()).then(|| shares.get(&id).copied().unwrap_or(0.0)),
         "uses": activity.and_then(|activity| activity.uses).map(latency),
         "changes": activity.and_then(|activity| activity.changes).map(latency),
-        "version": row.release.to_string(),
+        "version": listed.version,
     })
 }
 

@@ -2,17 +2,14 @@
 
 use super::{CommandOutput, names, printable, to_json};
 use crate::time_format::format_utc;
-use keyraft::operations::status::lock::{due, notes};
+use keyraft::operations::status::LockFields;
 use keyraft_core::domain::{CeremonyPurpose, Fingerprint, LockedSmk, Receiver};
-use keyraft_protocol::{CeremonyRequest, CeremonyStatus, KeyCounts, LockStatus};
+use keyraft_protocol::{CeremonyRequest, CeremonyStatus, LockStatus};
 use serde_json::Value;
 
 /// What a member of a locked group needs after `join`, `recover` or `setup`.
 pub const CEREMONY_IS_NEXT: &str =
     "The group is locked, so this member gets its keys only by a ceremony. While it runs, begin one";
-
-/// The command for that.
-pub const REQUEST_COMMAND: &str = "keyraft ceremony request --out REQUEST";
 
 /// A request, and the SMK that its answer brings. Its texts are not trusted, and all fingerprints are computed here.
 pub fn ceremony_request(request: &CeremonyRequest, new: Option<&LockedSmk>) -> CommandOutput {
@@ -69,33 +66,37 @@ pub(crate) fn ceremony_line(
     )
 }
 
-/// The part of `status` about a locked group. The default is that of an ordinary group.
-#[derive(Default)]
+/// The state of a locked group, for the commands that change it.
 pub struct LockView {
     /// The ceremonies that are due.
     pub problems: Vec<String>,
     /// Why the promise does not hold, and for how many keys.
     pub notes: Vec<String>,
-    /// Lines, each after a line break.
     pub text: String,
     /// The field `lock`.
     pub json: Value,
 }
 
 impl LockView {
-    /// Describes a locked group.
     pub fn new(lock: &LockStatus) -> Self {
-        let (KeyCounts { locked, was_unlocked, unlocked }, smk) =
-            (lock.keys, lock.smk.map(|smk| smk.to_string()));
-        let mut text = format!(
-            "\nlocked SMK {}, the promise {}\n\
-             keys: {locked} locked, {was_unlocked} locked but once unlocked, {unlocked} unlocked",
-            smk.as_deref().unwrap_or("not yet delivered"),
-            if lock.holds() { "holds, except for the files of a software token" } else { "does not hold" }
-        );
-        text.extend(lock.ceremony.iter().map(|ceremony| format!("\n{}", ceremony_line(ceremony))));
-        Self { problems: due(lock), notes: notes(lock), text, json: to_json(LockFields::new(lock)) }
+        let lock = LockFields::new(lock);
+        let problems = lock.due.iter().map(|step| printable(step)).collect();
+        Self { problems, notes: lock.notes(), text: lock_text(&lock), json: to_json(lock) }
     }
+}
+
+/// Lines, each after a line break.
+pub(crate) fn lock_text(lock: &LockFields) -> String {
+    let mut text = format!(
+        "\nlocked SMK {}, the promise {}\nkeys: {} locked, {} locked but once unlocked, {} unlocked",
+        lock.smk.as_deref().unwrap_or("not yet delivered"),
+        if lock.holds { "holds, except for the files of a software token" } else { "does not hold" },
+        lock.keys.locked,
+        lock.keys.was_unlocked,
+        lock.keys.unlocked
+    );
+    text.extend(lock.status.ceremony.iter().map(|ceremony| format!("\n{}", ceremony_line(ceremony))));
+    text
 }
 
 fields! {
@@ -116,30 +117,5 @@ fields! {
         member: String = row.member.to_string(),
         name: String = row.name.clone(),
         fingerprint: String = row.fingerprint().to_string(),
-    }
-    pub(crate) struct RunningCeremony(it: &CeremonyStatus) {
-        id: String = it.id.to_string(),
-        purpose: String = it.purpose.to_string(),
-        expires: String = format_utc(it.expires),
-        receivers: Vec<String> = names(&it.receivers),
-        applied: bool = it.is_applied,
-    }
-    struct LockFields(lock: &LockStatus) {
-        smk: Option<String> = lock.smk.map(|smk| smk.to_string()),
-        holds: bool = lock.holds(),
-        reasons: Vec<String> = lock.reasons.clone(),
-        due: Vec<String> = lock.due.clone(),
-        rotation_due: bool = lock.rotation_due,
-        locking: bool = lock.is_locking,
-        rewrapping: bool = lock.is_rewrapping,
-        ceremony: Option<RunningCeremony> = lock.ceremony.as_ref().map(RunningCeremony::new),
-        waiting: Vec<String> = names(&lock.waiting),
-        accepted_names: Vec<String> = lock.accepted_names.clone(),
-        keys: LockedKeys = LockedKeys::new(lock.keys),
-    }
-    struct LockedKeys(keys: KeyCounts) {
-        locked: u64 = keys.locked,
-        was_unlocked: u64 = keys.was_unlocked,
-        unlocked: u64 = keys.unlocked,
     }
 }

@@ -1,10 +1,10 @@
 //! The roles and the recovery of members.
 
 use super::{CommandOutput, printable, table};
-use keyraft::operations::status::member_state::{leave_reason, role, sync_state};
+use keyraft::operations::status::{ListedMember, role, sync_state};
 use keyraft_core::domain::{AutoRecovery, KeyAlgorithm};
 use keyraft_core::names::quoted;
-use keyraft_protocol::{GroupStatus, MemberStatus};
+use keyraft_protocol::GroupStatus;
 
 /// The recovery mode in one line.
 pub fn recovery_text(recovery: &AutoRecovery) -> String {
@@ -43,7 +43,7 @@ pub fn members(status: &GroupStatus) -> CommandOutput {
             key_type_names(&cannot),
         ]
     });
-    let json = status.members.iter().map(|m| MemberFields::new(status, m));
+    let json = status.members.iter().map(|m| ListedMember::new(status, m));
     let roles = table(&["MEMBER", "NAME", "ADDRESS", "ROLE", "MODE", "SYNC"], roles);
     let tokens = table(&["MEMBER", "PRIORITY", "WEIGHT", "LOG INDEX", "TOKEN", "UNSUPPORTED KEYS"], tokens);
     CommandOutput::new(format!("{roles}\n\n{tokens}"), Vec::from_iter(json))
@@ -63,33 +63,6 @@ fn key_type_names(kinds: &[KeyAlgorithm]) -> String {
     let mut names: Vec<String> = kinds.iter().map(name).collect();
     names.dedup();
     names.join(" ")
-}
-
-fields! {
-    pub(crate) struct RecoveryFields(recovery: &AutoRecovery) {
-        mode: &'static str = if recovery.retries == 0 { "manual" } else { "auto" },
-        retries: i32 = recovery.retries,
-        interval: u32 = recovery.interval_seconds,
-    }
-    struct MemberFields(status: &GroupStatus, m: &MemberStatus) {
-        member: String = m.member.to_string(),
-        name: String = m.name.clone(),
-        address: String = m.address.clone(),
-        voter: bool = m.voter,
-        priority: u8 = m.priority,
-        weight: u32 = m.weight,
-        version: String = m.release.to_string(),
-        primary: bool = status.primary == Some(m.member),
-        mode: String = m.serving_role.to_string(),
-        in_sync: bool = m.in_sync,
-        awaits_operator: bool = m.awaits_operator,
-        reason: Option<String> = leave_reason(m),
-        reached: Option<u64> = m.reached.map(|i| i.0),
-        token: String = m.token.clone(),
-        cannot: Vec<Unsupported> =
-            m.cannot.iter().map(|(kind, why)| Unsupported { kind: kind.to_string(), why: why.to_string() }).collect(),
-    }
-    struct Unsupported { kind: String, why: String }
 }
 
 #[cfg(test)]

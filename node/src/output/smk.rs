@@ -2,6 +2,7 @@
 
 use super::{CommandOutput, table};
 use crate::time_format::format_utc;
+use keyraft::operations::status::SmkFields;
 use keyraft_core::domain::Replication;
 use keyraft_protocol::{GenerationStatus, SmkStatus};
 
@@ -11,14 +12,14 @@ pub fn smk(status: &SmkStatus) -> CommandOutput {
         vec![row.generation.to_string(), row.objects.to_string(), members(row).join(" "), state(status, row)]
     });
     let text =
-        format!("{}\n\n{}", summary(status), table(&["GENERATION", "OBJECTS", "MEMBERS", "STATE"], rows));
+        format!("{}\n\n{}", smk_summary(status), table(&["GENERATION", "OBJECTS", "MEMBERS", "STATE"], rows));
 
     let json = SmkFields::new(status);
     CommandOutput::new(text, json)
 }
 
 /// The current generation, and the dates of the last and the next rotation.
-pub(super) fn summary(status: &SmkStatus) -> String {
+pub(crate) fn smk_summary(status: &SmkStatus) -> String {
     let progress = if status.is_rotating() { " (rotation in progress)" } else { "" };
     let last = status.last.map_or("never".into(), |(at, reason)| format!("{} ({reason})", format_utc(at)));
     let next = status.next.map_or("not scheduled".into(), format_utc);
@@ -42,22 +43,5 @@ fn state(status: &SmkStatus, row: &GenerationStatus) -> String {
         false => {
             format!("waits for {} to import {}, or to be removed", members(row).join(", "), status.current)
         }
-    }
-}
-
-fields! {
-    struct SmkFields(status: &SmkStatus) {
-        replication: String = status.replication.to_string(),
-        generation: u32 = status.current.0,
-        rotating: bool = status.is_rotating(),
-        generations: Vec<GenerationFields> = status.generations.iter().map(GenerationFields::new).collect(),
-        last_rotation: Option<String> = status.last.map(|(at, _)| format_utc(at)),
-        reason: Option<String> = status.last.map(|(_, reason)| reason.to_string()),
-        next_rotation: Option<String> = status.next.map(format_utc),
-    }
-    struct GenerationFields(row: &GenerationStatus) {
-        generation: u32 = row.generation.0,
-        objects: u64 = row.objects,
-        members: Vec<String> = members(row),
     }
 }

@@ -2,8 +2,8 @@
 
 use super::Admin;
 use crate::operations::requests::SendLimited;
+use crate::operations::status::Vacancy;
 use crate::operations::status::gather::gather;
-use crate::operations::status::vacancies::Vacancy;
 use crate::operations::{members, request};
 use crate::requests::Call;
 use crate::status::member_name;

@@ -1,13 +1,9 @@
 //! Invites and removes members, and changes their roles.
 
 use super::requests::{SendLimited, request_if_allowed};
-use super::status::dependencies::DependencyView;
-use super::status::gather;
-use super::status::lock::ROTATE_COMMAND;
-use super::status::member_row::member_rows;
-use super::status::member_state::domain_warnings;
-use super::status::places::SingleMember;
-use super::status::redundancy::Quorum;
+use super::status::{
+    DependencyView, Quorum, ROTATE_COMMAND, SingleMember, domain_warnings, gather, member_rows,
+};
 use super::{clients, finality, request};
 use keyraft_client::clock::UnixMillis;
 use keyraft_client::domain::{Feature, LogIndex, MemberId, Name, Place, Places, ServingRole};

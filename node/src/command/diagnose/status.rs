@@ -3,8 +3,10 @@
 use crate::command::key::fingerprint::add_to_list;
 use crate::command::key::list::list_keys;
 use crate::command::prelude::*;
-use keyraft::operations::requests::request_if_allowed;
-use keyraft::operations::status::gather::{Answers, gather};
+use crate::status::show;
+use keyraft::Verdict;
+use keyraft::operations::status::StatusReport;
+use keyraft::operations::status::gather::gather;
 use keyraft_core::escape;
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -37,7 +39,8 @@ impl Action for Status {
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let mut view = status_view(client).await?;
+        let report = report(client).await?;
+        let mut view = show(&report);
         if self.keys {
             for row in client.request(typed::partitions()).await? {
                 let objects = client.in_partition(&row.name).await?.objects()?;
@@ -49,10 +52,9 @@ impl Action for Status {
                 view.json["keys_by_partition"][row.name.to_string()] = keys.json;
             }
         }
-        let conflicts = view.json["conflicts"].as_array();
-        let is_in_conflict = conflicts.is_some_and(|all| all.contains(&view.json["answered_by"]));
+        let is_in_conflict = report.facts.conflicts.contains(&report.facts.answered_by);
         let ask_another = "this member serves nothing: ask another one about the group";
-        let problem = match output::status_exit(&view) {
+        let problem = match status_exit(report.verdict) {
             Exit::Done => None,
             // The others may be well.
             Exit::Down if is_in_conflict => Some(CommandError::new(Exit::Down, ask_another, "")),
@@ -100,30 +102,23 @@ async fn watch(global: &Global, interval: Duration) -> Result<()> {
 
 /// The output of `status`.
 pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
-    let group = client.status().await?;
-    // At the same time, because each waits for silent members.
-    let (Answers { group, reports, addresses, risks }, callers) = tokio::try_join!(
-        gather(&client, group.clone()),
-        request_if_allowed(&client, &group, typed::callers())
-    )?;
-    let callers = callers.unwrap_or_default();
-    let mut view =
-        output::status_with_risks(&group, reports.as_deref(), &addresses, &callers, &risks, Clock.unix());
-    if let Some(backup) =
-        risks.backup.map(|backup| output::backup_status(backup, group.has_newer_values, Clock.unix()))
-    {
-        view.text = format!("{}\n{}", view.text, backup.text);
-        view = view.with(LastBackup { backup: backup.json });
+    Ok(show(&report(client).await?))
+}
+
+async fn report(client: Requests<'_>) -> Result<StatusReport> {
+    let answers = gather(&client, client.status().await?).await?;
+    Ok(StatusReport::new(&answers, Clock.unix()))
+}
+
+pub(crate) fn status_exit(verdict: Verdict) -> Exit {
+    match verdict {
+        Verdict::Ok | Verdict::NoRedundancy => Exit::Done,
+        Verdict::Degraded => Exit::Degraded,
+        _ => Exit::Down,
     }
-    Ok(view.with(Suspended {
-        suspended_clients: output::names(group.suspended_clients.iter()),
-        suspended_operators: group.suspended_operators.clone(),
-    }))
 }
 
 fields! {
-    struct Suspended { suspended_clients: Vec<String>, suspended_operators: Vec<Name> }
-    struct LastBackup { backup: serde_json::Value }
     struct Watched { time: String }
 }
 

@@ -86,12 +86,11 @@ function table(titles, rows) {
 
 // The sections, in the order of the page.
 
-// `summary` is the first line of `keyraft status`.
-function headline({ summary, tolerance }) {
-  if (summary.startsWith("OK:")) return ["good", "All is well"];
-  if (summary.startsWith("OK")) return ["warning", "Working, without redundancy"];
-  if (summary.startsWith("DOWN")) return ["bad", "Down: keys cannot be used"];
-  if (tolerance.changes === null) return ["bad", "No quorum: keys cannot be changed"];
+function headline({ verdict, can_change: canChange }) {
+  if (verdict === "ok") return ["good", "All is well"];
+  if (verdict === "no-redundancy") return ["warning", "Working, without redundancy"];
+  if (verdict === "down") return ["bad", "Down: keys cannot be used"];
+  if (!canChange) return ["bad", "No quorum: keys cannot be changed"];
   return ["warning", "Degraded"];
 }
 
@@ -142,7 +141,7 @@ function members(state) {
   const latency = (pair) => (pair ? [`${milliseconds(pair[0])} ms`, detail(`p99 ${milliseconds(pair[1])} ms`)] : none());
   const token = ({ token_works: works }) => (works === null ? none() : works ? badge("good", "works") : badge("bad", "failed"));
   // Without a quorum, a member may still name the last primary.
-  const primary = () => (state.tolerance.changes === null ? "last primary" : h("strong", "primary"));
+  const primary = () => (state.can_change ? h("strong", "primary") : "last primary");
   const role = ({ role }) => (role === "primary" ? primary() : role);
   const row = (member) => [
     member.member,

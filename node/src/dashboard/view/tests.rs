@@ -1,27 +1,33 @@
 use super::*;
-use crate::output::{Risks, sample_group, sample_report};
+use crate::status::tests::{assess, group_of, health, report};
+use keyraft::operations::status::gather::Details;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{HostConfig, Places, Principal, Server};
-use keyraft_protocol::{Dependence, DependentApplication, MemberActivity, MemberHealth};
+use keyraft_protocol::{
+    ApiError, Dependence, DependentApplication, FailureKind, GroupStatus, MemberActivity, MemberHealth,
+    TokenHealth,
+};
 
-/// A healthy group.
-fn snapshot(size: u64) -> Snapshot {
-    let mut status = sample_group();
-    let first = status.members[0].clone();
-    status.members = (1..=size).map(|id| MemberStatus { member: MemberId(id), ..first.clone() }).collect();
-    status.primary = Some(MemberId(1));
-    let report = Some(sample_report(TokenHealth::Healthy, &[]));
-    let health = |id| MemberHealth { member: MemberId(id), report: report.clone(), since: UnixMillis(0) };
+/// A group that was healthy before the change.
+fn changed(size: u64, details: Details, change: impl Fn(&mut GroupStatus, &mut [MemberHealth])) -> Snapshot {
+    let mut group = GroupStatus { primary: Some(MemberId(1)), ..group_of(size) };
+    let mut reports =
+        Vec::from_iter((1..=size).map(|id| health(id, Some(report(TokenHealth::Healthy, &[])))));
+    change(&mut group, &mut reports);
     Snapshot {
-        now: UnixMillis(9_000),
-        status,
-        reports: (1..=size).map(health).collect(),
-        addresses: Ok(Vec::new()),
-        risks: Ok(Risks::default()),
+        report: assess(&group, Some(&reports), details),
         activity: Ok(Vec::new()),
         partitions: Ok(Vec::new()),
         gaps: Ok(CoverageGaps::default()),
     }
+}
+
+fn snapshot(size: u64) -> Snapshot {
+    changed(size, Details::default(), |_, _| ())
+}
+
+fn shown(details: Details) -> Value {
+    view(&changed(3, details, |_, _| ()))
 }
 
 #[test]
@@ -35,9 +41,10 @@ fn tolerance_depends_on_the_quorum_and_on_fencing() {
         (5, 3, Serve, None, Some(1)),
         (5, 3, Fence, None, None),
     ] {
-        let mut snapshot = snapshot(size);
-        snapshot.status.options.isolated_service = mode;
-        snapshot.reports.iter_mut().rev().take(lost).for_each(|health| health.report = None);
+        let snapshot = changed(size, Details::default(), |group, reports| {
+            group.options.isolated_service = mode;
+            reports.iter_mut().rev().take(lost).for_each(|health| health.report = None);
+        });
         assert_eq!(
             view(&snapshot)["tolerance"],
             json!({"changes": changes, "uses": uses}),
@@ -58,19 +65,21 @@ fn each_problem_has_a_step() {
     };
     assert!(commands(&snapshot(3)).is_empty());
     assert_eq!(commands(&snapshot(2)), ["keyraft invite"]);
-    let mut group = snapshot(5);
-    group.reports[1].report = None;
-    group.reports[2].report = Some(sample_report(TokenHealth::Failed("gone".into()), &[]));
-    (group.status.members[3].in_sync, group.status.members[3].awaits_operator) = (false, true);
+    let group = changed(5, Details::default(), |group, reports| {
+        reports[1].report = None;
+        reports[2].report = Some(report(TokenHealth::Failed("gone".into()), &[]));
+        (group.members[3].in_sync, group.members[3].awaits_operator) = (false, true);
+    });
     assert_eq!(commands(&group), ["systemctl start keyraft", "keyraft check", "keyraft member readmit m4"]);
 }
 
 #[test]
 fn relayed_load_counts_for_the_member_that_executes_it() {
-    let mut snapshot = snapshot(3);
-    for (health, rate) in snapshot.reports.iter_mut().zip([80.0, 20.0, 0.0]) {
-        health.report.as_mut().expect("answers").rate = rate;
-    }
+    let mut snapshot = changed(3, Details::default(), |_, reports| {
+        for (health, rate) in reports.iter_mut().zip([80.0, 20.0, 0.0]) {
+            health.report.as_mut().expect("answers").rate = rate;
+        }
+    });
     let executed_by = vec![(MemberId(1), 1), (MemberId(3), 3)];
     snapshot.activity =
         Ok(vec![(MemberId(1), Some(MemberActivity { executed_by, ..MemberActivity::default() }))]);
@@ -116,19 +125,19 @@ fn host_configuration_with_one_member_is_named_with_its_own_remedy() {
     let config = HostConfig { servers: vec![Server::Member(MemberId(2))], ..HostConfig::default() };
     let host_configs = [("site".parse().expect("a name"), config)].into();
     let places = Places { host_configs, ..Places::default() };
-    let view = view(&Snapshot { risks: Ok(Risks { places, ..Risks::default() }), ..snapshot(3) });
+    let view = shown(Details { places, ..Details::default() });
     assert!(view["summary"].to_string().contains("OK, no redundancy"), "{view}");
     assert!(view["notes"].to_string().contains("'site' depends on one member"), "{view}");
-    assert_eq!(view["steps"], json!([advice::add_server_step()]));
+    let text = "Add a second member to the host configurations that are named above.";
+    assert_eq!(view["steps"], json!([{"text": text, "command": "keyraft host-config list", "event": null}]));
 }
 
 #[test]
 fn dependent_application_and_copy_change_the_first_line() {
-    let shown = |risks| view(&Snapshot { risks: Ok(risks), ..snapshot(3) });
     let dependent = |why| {
         let application =
             DependentApplication { client: Principal("client:web".into()), member: MemberId(2), why };
-        shown(Risks { dependents: vec![application], ..Risks::default() })
+        shown(Details { dependents: vec![application], ..Details::default() })
     };
     let fixed = dependent(Dependence::FixedList);
     assert_eq!(
@@ -136,12 +145,12 @@ fn dependent_application_and_copy_change_the_first_line() {
         "OK, no redundancy: 3 of 3 members in sync; if m2 fails, the application web cannot use keys"
     );
     let older = dependent(Dependence::OlderRelease);
-    assert_eq!(older["summary"], shown(Risks::default())["summary"]);
+    assert_eq!(older["summary"], shown(Details::default())["summary"]);
     for view in [fixed, older] {
         assert!(view["notes"].to_string().contains("the application web fails if m2 does"), "{view}");
     }
     for (is_copy, first_word) in [(false, "\"DEGRADED"), (true, "\"DOWN")] {
-        let view = shown(Risks { is_copy, copies: vec!["m3 has a copy".into()], ..Risks::default() });
+        let view = shown(Details { is_copy, copies: vec!["m3 has a copy".into()], ..Details::default() });
         assert!(view["summary"].to_string().starts_with(first_word), "{view}");
         assert_eq!(view["findings"], json!(["m3 has a copy"]));
     }
@@ -149,13 +158,14 @@ fn dependent_application_and_copy_change_the_first_line() {
 
 #[test]
 fn a_part_that_failed_is_not_shown_as_empty() {
-    let snapshot = Snapshot {
-        gaps: Err("a".into()),
-        activity: Err("b".into()),
-        addresses: Err("c".into()),
-        ..snapshot(3)
-    };
+    let without_details = changed(3, Details::missing(ApiError::new(FailureKind::Deadline, "c")), |_, _| ());
+    let snapshot = Snapshot { gaps: Err("a".into()), activity: Err("b".into()), ..without_details };
     let view = view(&snapshot);
     assert_eq!((&view["gaps"], &view["activity_error"]), (&json!({"error": "a"}), &json!("b")));
-    assert!(view["notes"].to_string().contains("the virtual addresses are not known: c"));
+    assert!(
+        view["notes"]
+            .to_string()
+            .contains("the virtual addresses, and what depends on one member, are not known: c")
+    );
+    assert_eq!(view["verdict"], "degraded");
 }

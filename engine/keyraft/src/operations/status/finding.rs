@@ -1,13 +1,18 @@
-//! A problem of a group, with its cause.
+//! A problem of a group with its cause, and how sentences name members.
 
 use keyraft_client::domain::MemberId;
+use keyraft_client::escape::line as printable;
 use keyraft_client::events::Event;
+use serde::Serialize;
 
-/// Something that keeps the verdict from being OK.
-#[derive(Clone, Debug)]
+/// Something that keeps the verdict from being OK. The JSON has only its text.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
 pub struct Finding {
+    #[serde(skip)]
     pub cause: Cause,
     /// The member that has the problem, if it is known to be one.
+    #[serde(skip)]
     pub member: Option<MemberId>,
     /// What is wrong, and what helps. It may contain ages and counts.
     pub text: String,
@@ -24,6 +29,7 @@ pub enum Cause {
     FormerMember(String),
     NoPrimary,
     Unconfirmed,
+    AwaitsUpgrade,
     TokenFailed,
     LeftInSync,
     NotYetInSync,
@@ -69,4 +75,18 @@ impl Cause {
             _ => return None,
         })
     }
+}
+
+/// `m1 ('a')`
+pub(super) fn named(member: MemberId, name: &str) -> String {
+    format!("{member} ('{}')", printable(name))
+}
+
+pub(super) fn names<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String> {
+    all.into_iter().map(|one| one.to_string()).collect()
+}
+
+/// `m1, m3`
+pub(super) fn list(members: &[MemberId]) -> String {
+    names(members).join(", ")
 }

@@ -1,107 +1,180 @@
-//! Asks a member for everything that the verdict needs. None of it needs a quorum.
+//! Asks a member for everything that the report needs. None of it needs a quorum.
 
-use super::member_state::with_refused_keys;
-use super::risks::Risks;
+use super::members::with_refused_keys;
 use crate::operations::request;
-use crate::operations::requests::{
-    SendLimited, request_if_allowed, request_if_supported, request_within, try_join,
-};
-use keyraft_client::domain::{CeremonyPurpose, Places, VirtualAddress};
+use crate::operations::requests::{SendLimited, request_within, try_join};
+use keyraft_client::domain::{ApprovalRules, CeremonyPurpose, Feature, MemberId, Places, VirtualAddress};
 use keyraft_client::limits;
 use keyraft_client::objects::SendRequest;
-use keyraft_client::protocol::{ApiError, Dependencies, GroupStatus, LockStatus, MemberHealth, typed};
+use keyraft_client::protocol::typed::{self, TypedRequest};
+use keyraft_client::protocol::{
+    ApiError, BackupStatus, Callers, CertificateReport, Dependencies, DependentApplication, FailedLookup,
+    FailureKind, GroupStatus, LockStatus, MemberHealth, ScrubStatus, Standing,
+};
 
 /// What a member has answered.
 pub struct Answers {
     pub group: GroupStatus,
     /// None if the caller is no operator.
     pub reports: Option<Vec<MemberHealth>>,
+    /// Why there are no reports.
+    pub refusal: Option<ApiError>,
+    pub details: Details,
+}
+
+impl Answers {
+    /// A judgement without the members' reports could be good although all their tokens have failed.
+    pub fn with_reports(self) -> Result<Self, ApiError> {
+        self.refusal.clone().map_or(Ok(self), Err)
+    }
+}
+
+/// The answers besides the members and their health. Those that the caller has no permission for are empty.
+#[derive(Clone, Default)]
+pub struct Details {
+    /// One line for each copy of a member that is running.
+    pub copies: Vec<String>,
+    /// True if the process that has answered is such a copy.
+    pub is_copy: bool,
+    /// What a primary has just confirmed. None at a copy.
+    pub standing: Option<Standing>,
+    pub dependents: Vec<DependentApplication>,
+    pub places: Places,
+    pub dependencies: Dependencies,
+    pub callers: Callers,
     pub addresses: Vec<VirtualAddress>,
-    pub risks: Risks,
+    pub backup: Option<BackupStatus>,
+    pub approval_rules: ApprovalRules,
+    pub certificates: Option<CertificateReport>,
+    /// None for an ordinary group.
+    pub lock: Option<LockStatus>,
+    pub failed_lookups: Vec<FailedLookup>,
+    pub scrubs: Vec<(MemberId, Option<ScrubStatus>)>,
+    /// Why all of the above is missing.
+    pub failure: Option<ApiError>,
+}
+
+impl Details {
+    /// What is not known cannot be OK, so it counts as unconfirmed.
+    pub fn missing(failure: ApiError) -> Self {
+        let standing = Standing { unconfirmed: Some(failure.message.clone()), ..Standing::default() };
+        Self { standing: Some(standing), failure: Some(failure), ..Self::default() }
+    }
 }
 
 /// Completes the status that the member has just sent.
 pub async fn gather(client: &impl SendLimited, group: GroupStatus) -> Result<Answers, ApiError> {
-    // At the same time, because each waits for silent members.
-    let (reports, risks) =
-        try_join(request_if_allowed(client, &group, typed::health_reports()), risks(client, &group)).await?;
-    let group = with_refused_keys(group, reports.as_deref().unwrap_or_default());
-    let addresses = if reports.is_some() { request(client, typed::addresses()).await? } else { Vec::new() };
-    Ok(Answers { group, reports, addresses, risks })
+    let answers = gather_partly(client, group).await?;
+    answers.details.failure.clone().map_or(Ok(answers), Err)
 }
 
-/// Without what this caller has no permission for, or what a release is too old for.
-pub async fn risks(client: &impl SendLimited, group: &GroupStatus) -> Result<Risks, ApiError> {
-    let copies = async {
-        let (is_copy, copies) =
-            request_if_allowed(client, group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
+/// The same for a view that would rather show the members without the details than nothing.
+pub async fn gather_partly(client: &impl SendLimited, group: GroupStatus) -> Result<Answers, ApiError> {
+    let reports = async {
+        match request(client, typed::health_reports()).await {
+            Err(refusal) if refusal.kind == FailureKind::Forbidden => Ok((None, Some(refusal))),
+            reports => reports.map(|reports| (Some(reports), None)),
+        }
+    };
+    let details = async { Ok(details(client, &group).await.unwrap_or_else(Details::missing)) };
+    // At the same time, because each waits for silent members.
+    let ((reports, refusal), details) = try_join(reports, details).await?;
+    let group = with_refused_keys(group, reports.as_deref().unwrap_or_default());
+    Ok(Answers { group, reports, refusal, details })
+}
+
+async fn details(client: &impl SendLimited, group: &GroupStatus) -> Result<Details, ApiError> {
+    // They only explain other findings, so any error leaves them out.
+    let failed_lookups = async {
+        Ok(request_within(client, limits::ATTEMPT, typed::failed_lookups()).await.unwrap_or_default())
+    };
+    // The member has not reached its group yet, or the group waits for its upgrade. The state says nothing yet.
+    if !group.supports(Feature::Base) {
+        let (standing, failed_lookups) =
+            try_join(if_allowed(client, typed::standing()), failed_lookups).await?;
+        return Ok(Details { standing, failed_lookups, ..Details::default() });
+    }
+    // An error of this future ends the others, and contains the result.
+    let own_state = async {
+        let (is_copy, copies) = if_allowed(client, typed::copies()).await.map_err(Err)?.unwrap_or_default();
         // A copy refuses the other requests, which would be repeated until their deadline.
         if is_copy {
-            return Err(Ok(Risks { is_copy, copies, ..Risks::default() }));
+            return Err(Ok(Details { is_copy, copies, ..Details::default() }));
         }
-        // An upgrade is when this is needed most, so the group's level does not matter.
-        let standing = request_if_supported(client, typed::standing()).await.map_err(Err)?;
+        let standing = if_allowed(client, typed::standing()).await.map_err(Err)?;
         // All other findings of such a member are about a history that is not the group's.
         if standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&group.answered_by)) {
-            return Err(Ok(Risks { standing, copies, ..Risks::default() }));
+            return Err(Ok(Details { standing, copies, ..Details::default() }));
         }
         Ok((copies, standing))
     };
-    // Their errors wait for the answer about copies, which may explain them.
-    let dependents = async { Ok(request_if_allowed(client, group, typed::dependent_applications()).await) };
-    // One after the other, because a command has five connections.
-    let in_turn = async { Ok((places(client, group).await, dependencies(client, group).await)) };
-    let ((copies, standing), (dependents, (places, dependencies))) =
-        match try_join(copies, try_join(dependents, in_turn)).await {
+    // Their errors wait for the answer about copies, which may explain them. Some take turns, because a command has five
+    // connections.
+    let dependents = async { Ok(if_allowed(client, typed::dependent_applications()).await) };
+    let keys = async { Ok((places(client, group).await, dependencies(client, group).await)) };
+    let service = async {
+        Ok((if_allowed(client, typed::callers()).await, if_allowed(client, typed::addresses()).await))
+    };
+    let (((copies, standing), dependents), ((places, dependencies), (callers, addresses))) =
+        match try_join(try_join(own_state, dependents), try_join(keys, service)).await {
             Ok(all) => all,
             Err(result) => return result,
         };
-    // Every application depends on the only member.
-    let dependents = dependents?.filter(|_| group.members.len() > 1).unwrap_or_default();
-    let backup = request_if_allowed(client, group, typed::backup_status()).await?;
-    let certificates = request_if_allowed(client, group, typed::certificates());
-    // They only explain other findings, so any error leaves them out. The group's feature level does not matter, because
-    // a new member that reaches nobody does not know it.
-    let failed_lookups = async { Ok(request_within(client, limits::ATTEMPT, typed::failed_lookups()).await) };
-    // During an upgrade, the member answers for itself if its own release can.
-    let scrubs = request_if_supported(client, typed::scrub_status());
-    let ((certificates, lock), (failed_lookups, scrubs)) =
-        try_join(try_join(certificates, lock_status(client, group)), try_join(failed_lookups, scrubs))
-            .await?;
-    Ok(Risks {
-        scrubs: scrubs.unwrap_or_default(),
-        places: places?,
-        backup,
-        approval_rules: request_if_allowed(client, group, typed::approval_rules()).await?.unwrap_or_default(),
-        lock,
-        failed_lookups: failed_lookups.unwrap_or_default(),
-        certificates,
-        dependencies: dependencies?,
-        dependents,
+    let first = Details {
         copies,
-        is_copy: false,
         standing,
-    })
+        // Every application depends on the only member.
+        dependents: dependents?.filter(|_| group.members.len() > 1).unwrap_or_default(),
+        places: places?,
+        dependencies: dependencies?,
+        callers: callers?.unwrap_or_default(),
+        addresses: addresses?.unwrap_or_default(),
+        backup: if_allowed(client, typed::backup_status()).await?,
+        approval_rules: if_allowed(client, typed::approval_rules()).await?.unwrap_or_default(),
+        ..Details::default()
+    };
+    let ((certificates, lock), (failed_lookups, scrubs)) = try_join(
+        try_join(if_allowed(client, typed::certificates()), lock_status(client, group)),
+        try_join(failed_lookups, if_allowed(client, typed::scrub_status())),
+    )
+    .await?;
+    Ok(Details { certificates, lock, failed_lookups, scrubs: scrubs.unwrap_or_default(), ..first })
 }
 
-/// What depends on some of the members. Empty if this caller has no permission, or the member runs an older release.
+/// What depends on some of the members. Empty if the caller has no permission.
 pub async fn dependencies(client: &impl SendRequest, group: &GroupStatus) -> Result<Dependencies, ApiError> {
-    Ok(request_if_allowed(client, group, typed::dependencies()).await?.unwrap_or_default())
+    Ok(of_group(client, group, typed::dependencies()).await?.unwrap_or_default())
 }
 
-/// The state of a locked group. None for an ordinary one, and as for [`request_if_allowed`].
+/// The state of a locked group. None for an ordinary one, or if the caller has no permission.
 pub async fn lock_status(
     client: &impl SendRequest,
     group: &GroupStatus,
 ) -> Result<Option<LockStatus>, ApiError> {
-    let lock = request_if_allowed(client, group, typed::lock_status()).await?.flatten();
+    let lock = of_group(client, group, typed::lock_status()).await?.flatten();
     // An ordinary group also holds a ceremony to receive a key from a locked one.
     Ok(lock.filter(|lock| {
         lock.smk.is_some() || lock.ceremony.as_ref().is_some_and(|it| it.purpose == CeremonyPurpose::Lock)
     }))
 }
 
-/// The places of the members. Empty if this caller does not have the permission.
+/// The places of the members. Empty if the caller has no permission.
 pub async fn places(client: &impl SendRequest, group: &GroupStatus) -> Result<Places, ApiError> {
-    Ok(request_if_allowed(client, group, typed::places()).await?.unwrap_or_default())
+    Ok(of_group(client, group, typed::places()).await?.unwrap_or_default())
+}
+
+/// `member remove` asks these too, and has to work while the group waits for its upgrade.
+async fn of_group<T>(
+    client: &impl SendRequest,
+    group: &GroupStatus,
+    typed: TypedRequest<T>,
+) -> Result<Option<T>, ApiError> {
+    if group.supports(Feature::Base) { if_allowed(client, typed).await } else { Ok(None) }
+}
+
+async fn if_allowed<T>(client: &impl SendRequest, typed: TypedRequest<T>) -> Result<Option<T>, ApiError> {
+    match request(client, typed).await {
+        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(None),
+        result => result.map(Some),
+    }
 }

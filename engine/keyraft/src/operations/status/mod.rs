@@ -1,29 +1,56 @@
-//! The verdict about a group and its reasons, from what its members report.
+//! The status of a group: one report, which every view only formats.
+//!
+//! # Three steps
+//!
+//! 1. [`gather`] asks one member. That member answers from its own state, and asks the others for what only they know,
+//!    such as the health of their tokens. It waits half a second for a silent one, and then says that it is silent.
+//! 2. [`StatusReport::new`] judges the answers. It is pure, so a test describes a group by its answers alone.
+//! 3. A view formats the report. Serialized, the report is `keyraft status --json`. The text of that command, the
+//!    dashboard and [`Status`](crate::Status) select from it, and decide nothing, so they cannot disagree.
+//!
+//! The metrics are a member's own view, because a scrape must not depend on other members. They are formatted from the
+//! answers that this member gives to step 1, so a number that is in both comes from one function.
+//!
+//! # Why the caller judges
+//!
+//! The status is needed most when the group is in trouble or in the middle of an upgrade. So no request needs a quorum,
+//! and there is no request for a finished report: a member of the previous release could not send one, and would judge
+//! by its older rules. Members report facts, and the newest rules apply to them as soon as the caller is upgraded.
+//!
+//! # What a verdict means
+//!
+//! A *finding* needs a person now, and any finding makes the group `DEGRADED`, or `DOWN` if no key can be used. A *note*
+//! announces what will need a person, and does not change the verdict. Without findings the group is `OK` only if it
+//! also survives the loss of any one member. That covers the quorum, the keys and mechanisms that only some tokens have,
+//! and the applications that know only one member. Otherwise the verdict is `OK, no redundancy`.
+//!
+//! A member's own state says only what was true when it last heard of a primary. So `OK` also needs the member's
+//! *standing*: a primary with a quorum has just confirmed that the member has applied all changes, and no others. For the
+//! same reason a member that does not answer never counts as serving, although without a quorum nobody can record that
+//! it has left the in-sync set.
+//!
+//! At a copy of a member, at a removed member and at a member whose history conflicts with the group's, the state is not
+//! the group's. The report then says only that, because all other findings would follow from it.
+//!
+//! # Adding a fact
+//!
+//! If the members do not send it yet, ask for it in `gather.rs`. One line in [`Facts`] puts it into the JSON. If it needs
+//! a person, a rule in `problems.rs` makes it a finding or a note, which the text, the JSON, the library, its events and
+//! the dashboard all show without further code.
 
-pub mod addresses; // who holds a virtual address
-pub mod assessment; // the verdict, with all problems and notes
-mod causes; // why a member stays out of sync: a name, or a ceremony
-pub mod certificates; // when certificates expire
-pub mod dependencies; // what depends on some of the members
-pub mod dependent_applications; // applications that could use no other member
-pub mod finding; // a problem with its cause
-pub mod gather; // asks a member for what the verdict needs
-pub mod lock; // what a locked group needs
-mod machines; // what is not final, and what removed machines know
-pub mod member_row; // a member with its report
-pub mod member_state; // whether a member is in sync, and why not
-pub mod places; // host configurations that depend on one member
-pub mod redundancy; // the fault tolerance of a group
-mod restores; // suspended clients and rules, and former members
-pub mod risks; // what endangers applications although all members are in sync
-pub mod scrubs; // damage that members have found
-pub mod standing; // what the primary has just confirmed
-pub mod vacancies; // the places of former members
+mod dependencies; // the keys and applications that depend on some of the members
+mod facts; // what the report states without judging it
+mod finding; // a problem with its cause
+pub mod gather; // asks a member
+mod members; // each member with its health, and their quorum
+mod problems; // the rules for findings, notes and steps
+mod report; // the verdict, and whether a member can stop
+mod service; // which members, addresses and sites serve
 
-use keyraft_client::domain::MemberId;
-use keyraft_client::escape::line as printable;
-
-/// `m1, m3`
-fn list(members: &[MemberId]) -> String {
-    Vec::from_iter(members.iter().map(MemberId::to_string)).join(", ")
-}
+pub use dependencies::*;
+pub use facts::*;
+pub use finding::*;
+pub use members::*;
+pub use problems::{REQUEST_COMMAND, ROTATE_COMMAND, Step};
+pub use report::*;
+pub use service::*;

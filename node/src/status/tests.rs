@@ -1,19 +1,43 @@
+mod agreement;
 mod causes;
+mod service;
 
-use super::super::tests::group as sample;
-use super::*;
-use keyraft_core::domain::{LeaveReason, LogIndex, MemberId, ServingRole};
-use keyraft_protocol::{Dependencies, MemberHealthReport, MemberStatus, RemovedMember};
+use super::show;
+use crate::command::diagnose::status::status_exit;
+use crate::exit::Exit;
+use crate::output::{CommandOutput, sample_group};
+use keyraft::operations::status::StatusReport;
+use keyraft::operations::status::gather::{Answers, Details};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{FeatureLevel, IsolatedService, LeaveReason, LogIndex, MemberId, ServingRole};
+use keyraft_protocol::{
+    Dependencies, DependencyKind, GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, RemovedMember,
+    TokenHealth,
+};
 use serde_json::json;
 
 const NOW: UnixMillis = UnixMillis(1_709_251_199_000);
 
-/// The status of a group without callers.
-fn status(group: &GroupStatus, reports: Option<&[MemberHealth]>, now: UnixMillis) -> CommandOutput {
-    status_with_risks(group, reports, &[], &Callers::default(), &Risks::default(), now)
+fn sample() -> GroupStatus {
+    GroupStatus { feature_level: FeatureLevel(8), ..sample_group() }
 }
 
-pub(super) fn health(member: u64, report: Option<MemberHealthReport>) -> MemberHealth {
+pub(crate) fn assess(
+    group: &GroupStatus,
+    reports: Option<&[MemberHealth]>,
+    details: Details,
+) -> StatusReport {
+    StatusReport::new(
+        &Answers { group: group.clone(), reports: reports.map(Vec::from), refusal: None, details },
+        NOW,
+    )
+}
+
+fn status(group: &GroupStatus, reports: Option<&[MemberHealth]>) -> CommandOutput {
+    show(&assess(group, reports, Details::default()))
+}
+
+pub(crate) fn health(member: u64, report: Option<MemberHealthReport>) -> MemberHealth {
     MemberHealth { member: MemberId(member), report, since: UnixMillis(NOW.0 - 240_000) }
 }
 
@@ -41,7 +65,7 @@ pub(crate) fn report(token: TokenHealth, last_contacts: &[(u64, u64)]) -> Member
 #[test]
 fn status_of_a_degraded_group() {
     let reports = [health(1, Some(report(TokenHealth::Healthy, &[(2, 4_500)]))), health(2, None)];
-    let view = status(&sample(), Some(&reports), NOW);
+    let view = status(&sample(), Some(&reports));
     assert_eq!(
         view.text,
         "DEGRADED: 1 of 2 members serve; keys can be used, but CANNOT be changed: 1 of 2 voters answer, 2 are needed; \
@@ -50,7 +74,7 @@ fn status_of_a_degraded_group() {
          \n\
          service mode balanced: m1 serves, because it is active and in sync\n\
          \n\
-         group 0101010101010101 'demo', epoch 1, feature level 1, answered by m1\n\
+         group 0101010101010101 'demo', epoch 1, feature level 8, answered by m1\n\
          primary m2, term 3, applied #9, objects 2, pending changes 0\n\
          user PIN set, security officer's PIN not set\n\
          recovery automatic, without limit, every 1 s\n\
@@ -80,14 +104,14 @@ fn status_of_a_healthy_group_and_a_failed_token() {
     group.members[1].in_sync = true;
     group.members[1].reason = None;
     let first = |view: &CommandOutput| view.text.lines().next().unwrap_or_default().to_string();
-    let healthy = status(&group, None, NOW);
+    let healthy = status(&group, None);
     assert_eq!(
         first(&healthy),
         "OK, no redundancy: 2 of 2 members in sync; if one fails, keys cannot be changed"
     );
     let failed = TokenHealth::Failed("gone\u{7}".into());
     let reports = [health(1, Some(report(failed, &[]))), health(2, None)];
-    let view = status(&group, Some(&reports), NOW);
+    let view = status(&group, Some(&reports));
     assert_eq!(
         view.json["findings"],
         json!([
@@ -96,15 +120,13 @@ fn status_of_a_healthy_group_and_a_failed_token() {
         ])
     );
     group.primary = None;
-    assert!(first(&status(&group, None, NOW)).ends_with("CANNOT be changed: there is no primary"));
+    assert!(first(&status(&group, None)).ends_with("CANNOT be changed: there is no primary"));
     group.options.isolated_service = IsolatedService::Fence;
-    assert!(
-        first(&status(&group, None, NOW)).ends_with("no key can be used or changed: there is no primary")
-    );
+    assert!(first(&status(&group, None)).ends_with("no key can be used or changed: there is no primary"));
 }
 
 /// A group with this number of members, all in sync.
-pub(super) fn group_of(count: u64) -> GroupStatus {
+pub(crate) fn group_of(count: u64) -> GroupStatus {
     let mut group = sample();
     let row = |id| MemberStatus {
         domains: Vec::new(),
@@ -118,13 +140,17 @@ pub(super) fn group_of(count: u64) -> GroupStatus {
 }
 
 /// A group with this number of members, all in sync. Those in `lost` do not answer.
-fn view(count: u64, lost: &[u64], change: impl Fn(&mut GroupStatus)) -> CommandOutput {
+fn report_of(count: u64, lost: &[u64], change: impl Fn(&mut GroupStatus)) -> StatusReport {
     let mut group = group_of(count);
     change(&mut group);
     let reports: Vec<MemberHealth> = (1..=count)
         .map(|id| health(id, (!lost.contains(&id)).then(|| report(TokenHealth::Healthy, &[]))))
         .collect();
-    status(&group, Some(&reports), NOW)
+    assess(&group, Some(&reports), Details::default())
+}
+
+fn view(count: u64, lost: &[u64], change: impl Fn(&mut GroupStatus)) -> CommandOutput {
+    show(&report_of(count, lost, change))
 }
 
 #[test]
@@ -172,10 +198,10 @@ fn exit_code_follows_the_first_line() {
         (0, &[], Exit::Down),
     ];
     for (count, lost, exit) in cases {
-        assert_eq!(status_exit(&view(count, lost, |_| ())), exit, "{count} {lost:?}");
+        assert_eq!(status_exit(report_of(count, lost, |_| ()).verdict), exit, "{count} {lost:?}");
     }
     let fence = |group: &mut GroupStatus| group.options.isolated_service = IsolatedService::Fence;
-    assert_eq!(status_exit(&view(3, &[1, 3], fence)), Exit::Down);
+    assert_eq!(status_exit(report_of(3, &[1, 3], fence).verdict), Exit::Down);
 }
 
 #[test]
@@ -232,7 +258,7 @@ fn effect_of_a_loss_includes_tokens_leases_and_standbys() {
             if failed.contains(&id) { TokenHealth::Failed("gone".into()) } else { TokenHealth::Healthy }
         };
         let reports: Vec<_> = (1..=count).map(|id| health(id, Some(report(token(id), &[])))).collect();
-        let view = status(&group, Some(&reports), NOW);
+        let view = status(&group, Some(&reports));
         let first = view.text.lines().next().unwrap_or_default();
         assert!(first.ends_with(end), "{count} {failed:?} {standbys:?} {fences}: {first}");
         assert_eq!(view.json["well"], well, "{first}");
@@ -269,7 +295,7 @@ fn wrong_clock_is_reported() {
     let mut fast = report(TokenHealth::Healthy, &[]);
     fast.clock.0 += 24 * 3_600_000;
     let reports = [health(1, Some(report(TokenHealth::Healthy, &[]))), health(2, Some(fast))];
-    let view = status(&group, Some(&reports), NOW);
+    let view = status(&group, Some(&reports));
     let first = view.json["findings"][0].as_str().unwrap_or_default();
     assert!(first.starts_with("the clock of m1 ('a') is 24 h behind the other members'"), "{}", view.json);
     assert_eq!(
@@ -285,7 +311,7 @@ fn members_with_an_older_version_are_named() {
     assert_eq!(view.json["notes"], json!(["not yet upgraded to version 0.2.0: m1, m3"]));
     assert_eq!(
         (&view.json["members"][1]["version"], &view.json["feature_level"]),
-        (&json!("0.2.0"), &json!(1))
+        (&json!("0.2.0"), &json!(8))
     );
 }
 
@@ -314,13 +340,13 @@ fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
             vec![keyraft_protocol::Dependency { kind, members, count: 2, names: vec!["x\x1b".into()] }];
         let dependencies = Dependencies { rows, importing: vec![MemberId(3)], keys: 5, silent: Vec::new() };
         let reports = [1, 2, 3].map(|id| health(id, (id != lost).then(|| report(TokenHealth::Healthy, &[]))));
-        let risks = Risks { dependencies, ..Risks::default() };
-        let view = status_with_risks(&group_of(3), Some(&reports), &[], &Callers::default(), &risks, NOW);
+        let result = assess(&group_of(3), Some(&reports), Details { dependencies, ..Details::default() });
+        let view = show(&result);
         let first = view.text.lines().next().unwrap_or_default();
         assert!(first.ends_with(end) && view.text.contains(note), "{}", view.text);
         assert_eq!(view.json["members_to_spare"], json!({"changes": spare.0, "uses": spare.1}), "{first}");
         assert_eq!(view.json["well"], spare.0 > 0 && spare.1 > 0, "{first}");
-        assert_eq!(status_exit(&view), if is_well { Exit::Done } else { Exit::Degraded });
+        assert_eq!(status_exit(result.verdict), if is_well { Exit::Done } else { Exit::Degraded });
     }
 }
 
@@ -328,8 +354,8 @@ fn only_what_existing_keys_need_reduces_the_members_that_may_fail() {
 fn member_that_does_not_list_its_failures_in_time_does_not_count_as_holding_everything() {
     let reports = [1, 2, 3].map(|id| health(id, Some(report(TokenHealth::Healthy, &[]))));
     let dependencies = Dependencies { silent: vec![MemberId(3)], ..Dependencies::default() };
-    let risks = Risks { dependencies, ..Risks::default() };
-    let view = status_with_risks(&group_of(3), Some(&reports), &[], &Callers::default(), &risks, NOW);
+    let result = assess(&group_of(3), Some(&reports), Details { dependencies, ..Details::default() });
+    let view = show(&result);
     assert!(view.json["well"] == false && view.text.contains("m3 did not report in time"), "{}", view.text);
     assert_eq!(view.json["members_to_spare"], json!({"changes": 1, "uses": 0}));
 }

@@ -1,15 +1,17 @@
 //! The findings about a member whose own row does not show the cause.
 
 use super::*;
+use crate::output::members;
 use keyraft_protocol::{FailedLookup, LockStatus};
+use serde_json::Value;
 
 /// The findings about m2, and the text.
-fn status_of_m2(reason: Option<LeaveReason>, answers: bool, risks: &Risks) -> (Value, String) {
+fn status_of_m2(reason: Option<LeaveReason>, answers: bool, details: &Details) -> (Value, String) {
     let mut group = sample();
     (group.primary, group.members[1].reason) = (Some(MemberId(1)), reason);
     let healthy = || report(TokenHealth::Healthy, &[]);
     let reports = [health(1, Some(healthy())), health(2, answers.then(healthy))];
-    let view = status_with_risks(&group, Some(&reports), &[], &Callers::default(), risks, UnixMillis(0));
+    let view = show(&assess(&group, Some(&reports), details.clone()));
     assert_eq!(view.json["verdict"], "degraded");
     (view.json["findings"].clone(), view.text + &members(&group).text)
 }
@@ -18,11 +20,11 @@ fn status_of_m2(reason: Option<LeaveReason>, answers: bool, risks: &Risks) -> (V
 fn member_that_waits_for_a_ceremony_has_one_finding() {
     let lock =
         LockStatus { waiting: vec![MemberId(2)], due: vec!["m2 waits".into()], ..LockStatus::default() };
-    let risks = Risks { lock: Some(lock), ..Risks::default() };
-    let (findings, text) = status_of_m2(Some(LeaveReason::awaits_ceremony()), true, &risks);
+    let details = Details { lock: Some(lock), ..Details::default() };
+    let (findings, text) = status_of_m2(Some(LeaveReason::awaits_ceremony()), true, &details);
     assert_eq!(findings, json!(["m2 waits"]));
     assert!(text.contains("needs ceremony") && !text.contains("token failed"), "{text}");
-    let (findings, _) = status_of_m2(Some(LeaveReason::awaits_ceremony()), true, &Risks::default());
+    let (findings, _) = status_of_m2(Some(LeaveReason::awaits_ceremony()), true, &Details::default());
     assert!(findings[0].as_str().is_some_and(|line| line.contains("waiting for a ceremony")), "{findings}");
 }
 
@@ -34,9 +36,9 @@ fn failed_lookup_is_named_in_place_of_the_process() {
         address: "b:1".into(),
         reason: "unknown".into(),
     };
-    let risks = Risks { failed_lookups: vec![failure], ..Risks::default() };
+    let details = Details { failed_lookups: vec![failure], ..Details::default() };
     for (reason, answers) in [(None, false), (Some(LeaveReason::Unreachable), false), (None, true)] {
-        let (findings, text) = status_of_m2(reason, answers, &risks);
+        let (findings, text) = status_of_m2(reason, answers, &details);
         assert_eq!(findings.as_array().map(Vec::len), Some(1), "{findings}");
         assert!(
             text.contains("lookup of b:1 fails at m1 (unknown)") && !text.contains("keyraft serve"),

@@ -3,6 +3,7 @@
 /// Declares structs whose fields are those of `--json`. Scripts depend on their names and types.
 ///
 /// A struct with parameters gets a function `new`, so that each field is written once, with its type and its value.
+#[macro_export]
 macro_rules! fields {
     () => {};
     ($(#[$doc:meta])* $vis:vis struct $name:ident {
@@ -11,12 +12,12 @@ macro_rules! fields {
         $(#[$doc])*
         #[derive(serde::Serialize)]
         $vis struct $name { $($(#[$serde])* $vis $field: $type,)* }
-        fields! { $($rest)* }
+        $crate::fields! { $($rest)* }
     };
     ($(#[$doc:meta])* $vis:vis struct $name:ident($($parameter:ident: $given:ty),*) {
         $($(#[$serde:meta])* $field:ident: $type:ty = $value:expr),* $(,)?
     } $($rest:tt)*) => {
-        fields! { $(#[$doc])* $vis struct $name { $($(#[$serde])* $field: $type),* } $($rest)* }
+        $crate::fields! { $(#[$doc])* $vis struct $name { $($(#[$serde])* $field: $type),* } $($rest)* }
         impl $name {
             $vis fn new($($parameter: $given),*) -> Self {
                 Self { $($field: $value),* }

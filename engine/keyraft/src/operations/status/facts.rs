@@ -1,0 +1,313 @@
+//! What the report states without judging it. Other commands show some of the same parts. Pure.
+
+use super::dependencies::{DependencyView, Dependent, SingleMember, Vacancy};
+use super::finding::names;
+use super::gather::{Answers, Details};
+use super::members::{MemberRow, ScrubFields, member_rows};
+use super::service::Service;
+use data_encoding::BASE64;
+use keyraft_client::clock::UnixMillis;
+use keyraft_client::domain::{
+    AbsentMachine, AutoRecovery, Generation, MemberId, Name, OPTIONS, OptionValue, Options, RecoveryCopy,
+};
+use keyraft_client::escape::line as printable;
+use keyraft_client::fields;
+use keyraft_client::limits::EXPIRY_WARNING;
+use keyraft_client::protocol::{
+    BackupStatus, CeremonyStatus, Expiry, ExpiryKind, GenerationStatus, GroupStatus, KeyCounts, LockStatus,
+    SmkStatus,
+};
+use keyraft_client::time_format::{format_duration, format_utc};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// How many of the certificates of clients the status names. A group can have thousands.
+pub const CLIENTS_NAMED_MAX: usize = 20;
+const DAY_MS: u64 = 86_400_000;
+
+fields! {
+    pub struct Facts(
+        status: &GroupStatus,
+        details: &Details,
+        members: Vec<MemberRow>,
+        service: Service,
+        now: UnixMillis
+    ) {
+        answered_by: String = status.answered_by.to_string(),
+        group: String = status.group.to_string(),
+        label: String = status.label.clone(),
+        epoch: u32 = status.epoch.0,
+        feature_level: u16 = status.feature_level.0,
+        primary: Option<String> = status.primary.map(|m| m.to_string()),
+        term: u64 = status.term,
+        leader_changes: u32 = status.leader_changes,
+        applied: u64 = status.applied.0,
+        confirmed: bool = details.standing.as_ref().is_some_and(|standing| standing.unconfirmed.is_none()),
+        conflicts: Vec<String> = names(details.standing.iter().flat_map(|standing| &standing.conflicts)),
+        objects: u64 = status.objects,
+        pending_changes: u64 = status.pending,
+        user_pin: bool = status.user_pin,
+        so_pin: bool = status.so_pin,
+        options: BTreeMap<&'static str, OptionField> = OptionField::all(&status.options),
+        recovery: Vec<RecoveryCopyFields> =
+            status.recovery.iter().map(|(at, copy)| RecoveryCopyFields::new(at, copy)).collect(),
+        smk: SmkFields = SmkFields::new(&status.smk),
+        lock: Option<LockFields> = details.lock.as_ref().map(LockFields::new),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        backup: Option<LastBackup> = details.backup.map(|it| LastBackup::of(it, status.has_newer_values, now)),
+        certificates: Vec<CertificateFields> = details
+            .certificates
+            .iter()
+            .flat_map(|all| all.expiries.iter().map(|expiry| CertificateFields::new(expiry, all.now)))
+            .collect(),
+        absent_machines: Vec<AbsentMachineFields> = status.absent_machines.iter().map(AbsentMachineFields::new).collect(),
+        suspended_clients: Vec<String> = names(&status.suspended_clients),
+        suspended_operators: Vec<Name> = status.suspended_operators.clone(),
+        #[serde(flatten)]
+        dependencies: DependencyView = DependencyView::new(&details.dependencies, |id| serves(&members, id)),
+        dependent_applications: Vec<Dependent> = details.dependents.iter().map(Dependent::new).collect(),
+        single_member_host_configs: Vec<SingleMember> = SingleMember::find(status, &details.addresses, &details.places),
+        vacant_places: Vec<Vacancy> = Vacancy::find(&details.places, |_| true),
+        service: Service = service,
+        members: Vec<MemberRow> = members,
+        /// The answer that most of the above comes from, for a view that needs a value with its type.
+        #[serde(skip)]
+        status: GroupStatus = status.clone(),
+        #[serde(skip)]
+        now: UnixMillis = now,
+    }
+}
+
+impl Facts {
+    pub(super) fn of(Answers { group, reports, details, .. }: &Answers, now: UnixMillis) -> Self {
+        let mut members = member_rows(group, reports.as_deref(), details.dependencies.keys, now);
+        for row in &mut members {
+            let scrub = details.scrubs.iter().find(|(id, _)| *id == row.member.member);
+            row.scrub = scrub.and_then(|(_, scrub)| scrub.as_ref()).map(ScrubFields::new);
+        }
+        let service = Service::new(group, reports.as_deref(), &details.addresses, &details.callers);
+        Self::new(group, details, members, service, now)
+    }
+}
+
+pub(super) fn serves(members: &[MemberRow], id: MemberId) -> bool {
+    members.iter().any(|row| row.member.member == id && row.serves())
+}
+
+fields! {
+    /// The keys that the offline recovery key can decrypt, in base64: RSA-OAEP with SHA-1 for hash and MGF,
+    /// without a label.
+    pub struct RecoveryCopyFields(generation: &Generation, copy: &RecoveryCopy) {
+        generation: u32 = generation.0,
+        recipient: String = BASE64.encode(&copy.recipient),
+        smk: String = BASE64.encode(&copy.smk),
+        envelope_key: String = BASE64.encode(&copy.envelope_key),
+    }
+    pub struct AbsentMachineFields(machine: &AbsentMachine) {
+        member: String = machine.member.to_string(),
+        name: String = machine.name.clone(),
+        removed: bool = machine.is_removed,
+        lacks: Vec<String> = machine.lacks.iter().map(ToString::to_string).collect(),
+    }
+    pub struct SmkFields(status: &SmkStatus) {
+        replication: String = status.replication.to_string(),
+        generation: u32 = status.current.0,
+        rotating: bool = status.is_rotating(),
+        generations: Vec<GenerationFields> = status.generations.iter().map(GenerationFields::new).collect(),
+        last_rotation: Option<String> = status.last.map(|(at, _)| format_utc(at)),
+        reason: Option<String> = status.last.map(|(_, reason)| reason.to_string()),
+        next_rotation: Option<String> = status.next.map(format_utc),
+    }
+    pub struct GenerationFields(row: &GenerationStatus) {
+        generation: u32 = row.generation.0,
+        objects: u64 = row.objects,
+        members: Vec<String> = names(&row.members),
+    }
+    pub struct RunningCeremony(it: &CeremonyStatus) {
+        id: String = it.id.to_string(),
+        purpose: String = it.purpose.to_string(),
+        expires: String = format_utc(it.expires),
+        receivers: Vec<String> = names(&it.receivers),
+        applied: bool = it.is_applied,
+    }
+    pub struct LockFields(lock: &LockStatus) {
+        smk: Option<String> = lock.smk.map(|smk| smk.to_string()),
+        holds: bool = lock.holds(),
+        reasons: Vec<String> = lock.reasons.clone(),
+        due: Vec<String> = lock.due.clone(),
+        rotation_due: bool = lock.rotation_due,
+        locking: bool = lock.is_locking,
+        rewrapping: bool = lock.is_rewrapping,
+        ceremony: Option<RunningCeremony> = lock.ceremony.as_ref().map(RunningCeremony::new),
+        waiting: Vec<String> = names(&lock.waiting),
+        accepted_names: Vec<String> = lock.accepted_names.clone(),
+        keys: LockedKeys = LockedKeys::new(lock.keys),
+        #[serde(skip)]
+        status: LockStatus = lock.clone(),
+    }
+    pub struct LockedKeys(keys: KeyCounts) {
+        locked: u64 = keys.locked,
+        was_unlocked: u64 = keys.was_unlocked,
+        unlocked: u64 = keys.unlocked,
+    }
+}
+
+impl LockFields {
+    /// Why the promise does not hold, and for how many keys.
+    pub fn notes(&self) -> Vec<String> {
+        let unlocked = self.keys.unlocked;
+        let reasons =
+            self.reasons.iter().map(|why| format!("the promise of a locked group does not hold: {why}"));
+        let accepted = self
+            .accepted_names
+            .iter()
+            .map(|name| format!("the next token of '{name}' is accepted, even if keys can be taken from it"));
+        let exposed = (unlocked > 0 && self.smk.is_some()).then(|| {
+        format!(
+            "unlocked keys, which a stolen host yields: {unlocked}. See 'keyraft key lock --all --dry-run'"
+        )
+    });
+        reasons.chain(accepted).chain(exposed).map(|note| printable(&note)).collect()
+    }
+}
+
+/// The value of an option of the group.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub enum OptionField {
+    Flag(bool),
+    Number(u32),
+    Recovery { mode: &'static str, retries: i32, interval: u32 },
+    Text(String),
+}
+
+impl OptionField {
+    pub fn new(value: OptionValue) -> Self {
+        match value {
+            OptionValue::Flag(flag) => Self::Flag(flag),
+            OptionValue::Number(number) => Self::Number(number),
+            OptionValue::Recovery(AutoRecovery { retries, interval_seconds: interval }) => {
+                Self::Recovery { mode: if retries == 0 { "manual" } else { "auto" }, retries, interval }
+            }
+            OptionValue::Word(_) | OptionValue::Interval(_) => Self::Text(value.to_string()),
+        }
+    }
+
+    pub fn all(options: &Options) -> BTreeMap<&'static str, Self> {
+        OPTIONS.iter().map(|option| (option.name, Self::new((option.value)(options)))).collect()
+    }
+}
+
+fields! {
+    pub struct LastBackup(status: BackupStatus, has_newer_values: bool, age: Option<u64>, sentence: String) {
+        recovery_key: bool = status.has_recovery_key,
+        created: Option<String> = status.last.map(format_utc),
+        age_seconds: Option<u64> = age.map(|age| age / 1000),
+        newer_keys: u64 = status.newer_keys,
+        newer_values: bool = has_newer_values,
+        #[serde(skip)]
+        sentence: String = sentence,
+    }
+}
+
+impl LastBackup {
+    fn of(status: BackupStatus, has_newer_values: bool, now: UnixMillis) -> Self {
+        // The member that created it may have a faster clock.
+        let age = status.as_of(now).last.map(|last| now.0.saturating_sub(last.0));
+        let keys = match (status.newer_keys, has_newer_values) {
+            (0, true) => "some values or data objects are".into(),
+            (1, true) => "1 key and some values or data objects are".into(),
+            (1, false) => "1 key is".into(),
+            (keys, true) => format!("{keys} keys and some values or data objects are"),
+            (keys, false) => format!("{keys} keys are"),
+        };
+        let text = match age {
+            Some(age) => format!("last backup: {} ago; {keys} newer", format_duration(age)),
+            None if status.last.is_some() => {
+                format!("last backup: age unknown, because it is dated in the future; {keys} newer")
+            }
+            None if status.has_recovery_key => format!("last backup: never; {keys} in no backup"),
+            None => "last backup: never, because the group has no recovery key".into(),
+        };
+        Self::new(status, has_newer_values, age, text)
+    }
+}
+
+fields! {
+    pub struct CertificateFields(expiry: &Expiry, now: UnixMillis) {
+        kind: &'static str = expiry.kind.label(),
+        name: String = expiry.name.clone(),
+        member: Option<String> = expiry.kind.member().map(|member| member.to_string()),
+        expires: String = format_utc(expiry.at),
+        /// Negative from the moment of its end.
+        days_left: Option<i64> = (i128::from(expiry.at.0) - i128::from(now.0)).div_euclid(DAY_MS.into()).try_into().ok(),
+        warning: Option<String> = expiry_warning(expiry, now),
+        #[serde(skip)]
+        expiry: Expiry = expiry.clone(),
+        #[serde(skip)]
+        has_expired: bool = expiry.at.0 < now.0,
+    }
+}
+
+impl CertificateFields {
+    /// True for the kinds that grow with the number of clients.
+    pub fn is_of_client(&self) -> bool {
+        matches!(self.expiry.kind, ExpiryKind::Client | ExpiryKind::Overlap | ExpiryKind::OverlapUnused)
+    }
+}
+
+pub fn date(at: UnixMillis) -> String {
+    format_utc(at).split('T').next().unwrap_or_default().into()
+}
+
+/// What a person has to do, once the end is near.
+fn expiry_warning(Expiry { kind, name, at }: &Expiry, now: UnixMillis) -> Option<String> {
+    let when = match at.0.checked_sub(now.0) {
+        None => format!("expired on {}", date(*at)),
+        Some(left) if u128::from(left) > EXPIRY_WARNING.as_millis() => return None,
+        Some(..=DAY_MS) => format!("expires within a day ({})", format_utc(*at)),
+        Some(left) => format!("expires in {} days ({})", left.div_ceil(DAY_MS), date(*at)),
+    };
+    let name = printable(name);
+    Some(match kind {
+        ExpiryKind::KmipAuthority => format!("the KMIP CA {when}: replace it with 'keyraft kmip-ca create'"),
+        ExpiryKind::KmipPort(member) => {
+            format!("the KMIP certificate of {member} {when}, and was not renewed: run 'keyraft check' there")
+        }
+        ExpiryKind::KmipOwn(member) => format!(
+            "the KMIP certificate '{name}' of {member} {when}: replace it in the file of member.kmip_certificate, \
+             without a restart"
+        ),
+        ExpiryKind::Client => format!(
+            "the certificate of the client {name} {when}: run 'keyraft client renew {name} --out DIR', and install \
+             the new one"
+        ),
+        ExpiryKind::OverlapUnused => format!(
+            "the old certificate of the client {name} {when}, and the client has not used its new one: install \
+             that, or run 'keyraft client renew {name} --out DIR'"
+        ),
+        ExpiryKind::Overlap => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_backup_has_an_age_or_a_reason() {
+        for (has_recovery_key, last, expected) in [
+            (true, Some(0), "3 h ago; 2 keys are newer"),
+            (true, Some(10_860_000), "0 ms ago; 2 keys are newer"),
+            (true, Some(u64::MAX), "age unknown, because it is dated in the future; 2 keys are newer"),
+            (true, None, "never; 2 keys are in no backup"),
+            (false, None, "never, because the group has no recovery key"),
+        ] {
+            let status = BackupStatus { has_recovery_key, last: last.map(UnixMillis), newer_keys: 2 };
+            assert_eq!(
+                LastBackup::of(status, false, UnixMillis(10_800_000)).sentence,
+                format!("last backup: {expected}")
+            );
+        }
+    }
+}

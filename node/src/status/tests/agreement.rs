@@ -1,0 +1,147 @@
+//! The text, the JSON, the library, the dashboard and the metrics say the same about one group.
+
+use super::*;
+use crate::dashboard::snapshot::Snapshot;
+use crate::dashboard::view::view as dashboard;
+use keyraft::Verdict;
+use keyraft_engine::telemetry::{OwnStatus, status_metrics};
+use keyraft_protocol::{ApiError, BackupStatus, CoverageGaps, FailureKind, ScrubStatus, Standing};
+use serde_json::Value;
+
+const BACKUP: BackupStatus =
+    BackupStatus { has_recovery_key: true, last: Some(UnixMillis(7_000)), newer_keys: 4 };
+
+/// What happens to a healthy group of three, which m1 describes.
+type Change = fn(&mut GroupStatus, &mut [MemberHealth], &mut Details);
+
+const CASES: [(Change, Verdict); 9] = [
+    (|_, _, _| (), Verdict::Ok),
+    (|group, _, _| group.members[2].voter = false, Verdict::NoRedundancy),
+    (|group, reports, _| (group.members[2].in_sync, reports[2].report) = (false, None), Verdict::Degraded),
+    (
+        |_, reports, _| reports[0].report = Some(report(TokenHealth::Failed("gone".into()), &[])),
+        Verdict::Degraded,
+    ),
+    (|group, _, _| (group.primary, group.leader_changes) = (None, 30), Verdict::Degraded),
+    (
+        |_, _, details| details.scrubs[0].1.iter_mut().for_each(|scrub| scrub.unrepaired = 2),
+        Verdict::Degraded,
+    ),
+    (
+        |_, _, details| *details = Details::missing(ApiError::new(FailureKind::Deadline, "late")),
+        Verdict::Degraded,
+    ),
+    (
+        |_, _, details| details.standing.iter_mut().for_each(|it| it.conflicts.push(MemberId(1))),
+        Verdict::Down,
+    ),
+    (|group, _, _| group.is_from_removed_member = true, Verdict::Down),
+];
+
+fn answers(change: Change) -> (GroupStatus, Vec<MemberHealth>, Details) {
+    let mut group = GroupStatus { primary: Some(MemberId(1)), pending: 5, ..group_of(3) };
+    let mut reports = Vec::from_iter((1..=3).map(|id| health(id, Some(report(TokenHealth::Healthy, &[])))));
+    let mut details = Details {
+        standing: Some(Standing { in_sync: [1, 2, 3].map(MemberId).into(), ..Standing::default() }),
+        scrubs: vec![(MemberId(1), Some(ScrubStatus::default()))],
+        backup: Some(BACKUP),
+        ..Details::default()
+    };
+    change(&mut group, &mut reports, &mut details);
+    (group, reports, details)
+}
+
+fn column(rows: &Value, name: &str) -> Value {
+    rows.as_array().expect("a list").iter().map(|row| row[name].clone()).collect()
+}
+
+#[test]
+fn text_json_library_and_dashboard_agree() {
+    for (change, verdict) in CASES {
+        let (group, reports, details) = answers(change);
+        let result = assess(&group, Some(&reports), details);
+        let (CommandOutput { text, json, .. }, library) = (show(&result), result.to_status());
+        let (activity, partitions, gaps) = (Ok(Vec::new()), Ok(Vec::new()), Ok(CoverageGaps::default()));
+        let page = dashboard(&Snapshot { report: result, activity, partitions, gaps });
+
+        let (start, in_json, on_page) = match verdict {
+            Verdict::Ok => ("OK:", "ok", "ok"),
+            Verdict::NoRedundancy => ("OK, no redundancy:", "ok", "no-redundancy"),
+            Verdict::Degraded => ("DEGRADED:", "degraded", "degraded"),
+            _ => ("DOWN:", "down", "down"),
+        };
+        assert!(library.verdict == verdict && text.starts_with(start), "{text}");
+        assert_eq!(
+            json!([json["verdict"], json["well"], page["verdict"]]),
+            json!([in_json, library.is_well(), on_page])
+        );
+
+        let problems = Vec::from_iter(library.problems.iter().map(|problem| &problem.message));
+        let lines = Vec::from_iter(
+            text.lines()
+                .map_while(|line| line.strip_prefix("  - ").or(line.starts_with(start).then_some(line))),
+        );
+        assert_eq!(json!(lines[..=problems.len()]), json!([&[&library.summary][..], &problems[..]].concat()));
+        assert!(verdict == Verdict::Down || lines[1 + problems.len()..] == library.warnings[..], "{text}");
+        for view in [&json, &page] {
+            let shown = json!([view["summary"], view["findings"], view["notes"], view["can_change"]]);
+            assert_eq!(shown, json!([library.summary, problems, library.warnings, library.can_change]));
+            let in_sync = Vec::from_iter(library.members.iter().map(|member| member.is_in_sync));
+            assert_eq!(column(&view["members"], "in_sync"), json!(in_sync));
+        }
+        assert_eq!(page["tolerance"], json["members_to_spare"]);
+        for name in ["member", "role", "answers", "token_works", "reason"] {
+            assert_eq!(column(&page["members"], name), column(&json["members"], name), "{name}: {text}");
+        }
+    }
+}
+
+#[test]
+fn metrics_agree_with_the_report() {
+    for (change, _) in CASES {
+        let (group, reports, details) = answers(change);
+        let Some((_, Some(scrub))) = details.scrubs.first().cloned() else { continue };
+        let conflicts = details.standing.iter().flat_map(|standing| standing.conflicts.clone()).collect();
+        let json = show(&assess(&group, Some(&reports), details)).json;
+        let own = OwnStatus {
+            group,
+            health: reports[0].report.clone().expect("m1 answers"),
+            conflicts,
+            scrub,
+            backup: BACKUP,
+            lock: Default::default(),
+            expiries: Vec::new(),
+            partitions: Vec::new(),
+            leads_a_quorum: true,
+            evicted_keys: 0,
+            token_queue: 0,
+            token_calls: 7,
+        };
+        let (metrics, m1) = (status_metrics(&own).expect("encodes"), &json["members"][0]);
+        let count = |list: &Value, of: fn(&&Value) -> bool| {
+            json!(list.as_array().expect("a list").iter().filter(of).count())
+        };
+        for (name, expected) in [
+            ("members", count(&json["members"], |_| true)),
+            ("members_in_sync", count(&json["members"], |member| member["in_sync"] == true)),
+            ("is_primary", m1["primary"].clone()),
+            ("serving", count(&json["service"]["serving"], |member| **member == "m1")),
+            ("token_healthy", m1["token_works"].clone()),
+            ("history_conflict", count(&json["conflicts"], |_| true)),
+            ("term", json["term"].clone()),
+            ("applied_index", json["applied"].clone()),
+            ("objects", json["objects"].clone()),
+            ("objects_unsettled", json["pending_changes"].clone()),
+            ("backup_possible", json["backup"]["recovery_key"].clone()),
+            ("backup_newer_keys", json["backup"]["newer_keys"].clone()),
+            ("backup_newer_values", json["backup"]["newer_values"].clone()),
+            ("suspended_clients", count(&json["suspended_clients"], |_| true)),
+            ("scrub_unrepaired", m1["scrub"]["unrepaired"].clone()),
+            ("token_calls_total", json!(7)),
+        ] {
+            let expected = expected.as_bool().map(u64::from).or(expected.as_u64()).expect("a number");
+            let line = format!("keyraft_{name} {expected}");
+            assert!(metrics.lines().any(|found| found == line), "{line} is not in\n{metrics}");
+        }
+    }
+}
