@@ -200,7 +200,7 @@ impl Probes {
         Ok([
             timed(group.run(self.primary, &["status"])).await?,
             // Over HTTP, most answers would come from the dashboard's cache.
-            timed(keyraft_node::dashboard::refresh(&self.dashboard)).await?,
+            timed(keyraft_node::status::dashboard::refresh(&self.dashboard)).await?,
             log_in_again(&mut self.processes[0]).await?,
         ])
     }

@@ -16,7 +16,6 @@ mod client_folder; // keeps the list of members of this machine's applications u
 pub mod command; // the commands, one in each file
 pub mod config; // the configuration file
 mod confirmation; // asks before what cannot be undone
-pub mod dashboard; // `keyraft dashboard`
 pub mod declared; // `keyraft apply` and `keyraft export`
 pub mod demo; // `keyraft demo`
 pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures

@@ -1,16 +1,12 @@
 //! What operators and monitoring learn about the group. Nothing here changes it.
 
-mod certificates; // when certificates expire
 mod check; // what a running member finds wrong
 mod conflicts; // members with another history
-mod coverage; // which members have which objects
-mod health; // the health of all members, and recent operations
 mod leader_monitor; // metrics and log messages about the primary
 pub(crate) mod operation_log; // records the requests of clients
 mod own_objects; // the objects that a member without a quorum knows
 mod restores; // suspended clients, and members on the other side of a restore
-mod standing; // whether a primary confirms this member
-mod status; // the answers to `status`
+mod status; // the answers to `status` and `coverage`, and the metrics
 
 use crate::addresses::Addresses;
 use crate::audit::AuditLog;

@@ -100,7 +100,7 @@ commands! {
         Synchronize(diagnose::synchronize::Synchronize),
         Coverage(diagnose::coverage::Coverage),
         Explain(diagnose::explain::Explain),
-        Dashboard(crate::dashboard::Dashboard),
+        Dashboard(crate::status::dashboard::Dashboard),
         #[command(subcommand)] Audit(diagnose::audit::AuditCommand),
         Drill(diagnose::drill::Drill),
         StepDown(step_down::StepDown),

@@ -4,7 +4,7 @@ use super::source::{assert_none, production};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
-use keyraft_node::dashboard::sentence::sentence;
+use keyraft_node::status::dashboard::sentence::sentence;
 use keyraft_protocol::{EventLevel, LoggedEvent};
 
 fn shown(event: Event, message: &str, fields: &str) -> String {
@@ -35,7 +35,7 @@ fn every_event_is_a_sentence() {
         }
     }
     assert!(count > 100, "only {count} events were found");
-    assert_none(&problems, "reword these, or list them in node/src/dashboard/sentence.rs:");
+    assert_none(&problems, "reword these, or list them in node/src/status/dashboard/sentence.rs:");
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! The text, the JSON, the library, the dashboard and the metrics say the same about one group.
 
 use super::*;
-use crate::dashboard::snapshot::Snapshot;
-use crate::dashboard::view::view as dashboard;
+use crate::status::dashboard::snapshot::Snapshot;
+use crate::status::dashboard::view::view as dashboard;
 use keyraft::Verdict;
 use keyraft_engine::telemetry::{OwnStatus, status_metrics};
 use keyraft_protocol::{ApiError, BackupStatus, CoverageGaps, FailureKind, ScrubStatus, Standing};

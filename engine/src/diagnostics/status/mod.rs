@@ -3,6 +3,11 @@
 //! A member only reports facts, from its own state and without a quorum. `engine/keyraft/src/operations/status` judges
 //! them, and explains why the caller does that.
 
+mod certificates; // when certificates expire
+mod coverage; // which members have which objects
+mod health; // the health of all members, and recent operations
+mod standing; // whether a primary confirms this member
+
 use super::Diagnostics;
 use crate::access::partition_rows;
 use crate::backup::backup_status;

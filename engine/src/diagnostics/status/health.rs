@@ -1,8 +1,8 @@
 //! The status of all members, and the recent operations of clients. Every member is asked, and those that do
 //! not answer are listed.
 
-use super::{Diagnostics, KnownMember};
 use crate::context::{calls, quoted_label};
+use crate::diagnostics::{Diagnostics, KnownMember};
 use crate::reconciler::ReconcileFailure;
 use keyraft_core::clock::wrong_clocks;
 use keyraft_core::domain::{MemberId, ObjectId, PartialKeys};
@@ -63,14 +63,14 @@ impl Diagnostics {
     }
 
     /// The failed imports and deletions, without the refusals that the group allows.
-    pub(super) fn unexpected_failures(&self) -> BTreeMap<ObjectId, ReconcileFailure> {
+    pub fn unexpected_failures(&self) -> BTreeMap<ObjectId, ReconcileFailure> {
         let (mut failures, is_allowed) = (self.progress.reconcile_failures(), self.allows_partial_keys());
         failures.retain(|_, failure| !(is_allowed && failure.refused));
         failures
     }
 
     /// Says which existing key the token refuses and what helps, unless the group allows that.
-    pub(super) fn refused_keys_finding(&self) -> Option<String> {
+    pub fn refused_keys_finding(&self) -> Option<String> {
         let (object, count) = self.progress.first_refused().filter(|_| !self.allows_partial_keys())?;
         let repair = match self.progress.unsupported_count() {
             0 => {
@@ -87,7 +87,7 @@ impl Diagnostics {
     }
 
     /// One line for each member whose wall clock is wrong, or whose join secret is not that of this member.
-    pub(super) async fn differences_between_members(&self) -> Vec<String> {
+    pub async fn differences_between_members(&self) -> Vec<String> {
         let Answer::HealthReports(rows) = self.health_reports().await else { return Vec::new() };
         let clocks: Vec<_> =
             rows.iter().filter_map(|row| Some((row.member, row.report.as_ref()?.clock))).collect();
@@ -115,7 +115,7 @@ impl Diagnostics {
     }
 
     /// Records since when each member is in sync, and which members were removed.
-    pub(super) fn update_known_members(&self) {
+    pub fn update_known_members(&self) {
         let now = self.cx.clock.unix();
         let members: BTreeMap<MemberId, KnownMember> = self.cx.state.read(|state| {
             let known = |row: &Member| KnownMember {

@@ -5,8 +5,8 @@ mod access; // the one-time link and the session (pure)
 mod explanation; // the page that explains an event (pure)
 pub mod sentence; // log lines as sentences (pure)
 mod server; // HTTP
-pub(crate) mod snapshot; // asks the member
-pub(crate) mod view; // what the page shows (pure)
+pub(super) mod snapshot; // asks the member
+pub(super) mod view; // what the page shows (pure)
 
 use crate::command::prelude::*;
 use crate::member_client::MemberClient;

@@ -1,6 +1,6 @@
 //! The page that explains an event. Its text is the event's row in docs/reference/events.md. Pure.
 
-const EVENTS: &str = include_str!("../../../docs/reference/events.md");
+const EVENTS: &str = include_str!("../../../../docs/reference/events.md");
 
 /// None for an unknown code.
 pub(super) fn page(code: &str) -> Option<String> {
