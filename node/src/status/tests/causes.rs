@@ -1,8 +1,9 @@
-//! The findings about a member whose own row does not show the cause.
+//! The findings whose cause the members' own rows do not show.
 
 use super::*;
 use crate::output::members;
-use keyraft_protocol::{FailedLookup, LockStatus};
+use keyraft_core::domain::Feature;
+use keyraft_protocol::{FailedLookup, LockStatus, Standing};
 use serde_json::Value;
 
 /// The findings about m2, and the text.
@@ -45,4 +46,14 @@ fn failed_lookup_is_named_in_place_of_the_process() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn group_that_waits_for_its_upgrade_is_down_and_says_for_whom() {
+    let group = GroupStatus { feature_level: FeatureLevel(Feature::Base.level().0 - 1), ..group_of(3) };
+    let reports = [1, 2, 3].map(|id| health(id, (id != 3).then(|| report(TokenHealth::Healthy, &[]))));
+    let standing = Some(Standing { unconfirmed: Some("it waits for m3".into()), ..Standing::default() });
+    let json = show(&assess(&group, Some(&reports), Details { standing, ..Details::default() })).json;
+    assert_eq!(json["summary"], "DOWN: no key can be used or changed: the group waits for its upgrade");
+    assert_eq!(json!([json["findings"], json["can_change"]]), json!([["it waits for m3"], false]));
 }

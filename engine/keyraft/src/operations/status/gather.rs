@@ -76,7 +76,8 @@ pub async fn gather_partly(client: &impl SendLimited, group: GroupStatus) -> Res
             reports => reports.map(|reports| (Some(reports), None)),
         }
     };
-    let details = async { Ok(details(client, &group).await.unwrap_or_else(Details::missing)) };
+    // Boxed, because its many requests would make the futures of all callers large.
+    let details = async { Ok(Box::pin(details(client, &group)).await.unwrap_or_else(Details::missing)) };
     // At the same time, because each waits for silent members.
     let ((reports, refusal), details) = try_join(reports, details).await?;
     let group = with_refused_keys(group, reports.as_deref().unwrap_or_default());
