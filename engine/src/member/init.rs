@@ -11,8 +11,8 @@ use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
 use keyraft_core::clock::MemberClock;
 use keyraft_core::domain::{
-    ClusterEpoch, Feature, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release,
-    Replication, Role, TokenReport,
+    ClusterEpoch, Generation, GroupId, MemberId, Options, PartitionId, RecoveryCopy, Release, Replication,
+    Role, TokenReport,
 };
 use keyraft_custody::envelope::{EnvelopeKey, seal_bytes, tags};
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
@@ -214,9 +214,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let mut commands = pin_commands(&group, &envelope_key)?;
     data_dir::prepare(&config.dir)?;
     let id = GroupId(random()?);
-    if Release::current().newest_level.supports(Feature::KmipAuthority) {
-        commands.extend(kmip_authority_commands(id, &envelope_key)?);
-    }
+    commands.extend(kmip_authority_commands(id, &envelope_key)?);
     let token = open_token(config).await?;
     token.set_group(id);
     let keys = token.prove_member_keys().await?;

@@ -112,8 +112,7 @@ impl Executor<'_> {
                 let mut client = client.in_partition(partition).await?;
                 client.limit = self.global.deadline_to_generate(*algorithm);
                 let entry = Entry::single(NewObject::Generated(*algorithm), traits);
-                let created =
-                    Creation::new(client.objects()?, traits, Vec::new(), false).run(&[entry]).await?;
+                let created = Creation::new(client.objects()?, traits, Vec::new()).run(&[entry]).await?;
                 self.warnings.extend(created.warnings);
             }
             Request::CreateRing { ring, protect } => drop(ring.find_or_create(self.global, *protect).await?),

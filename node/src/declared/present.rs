@@ -87,9 +87,6 @@ impl Present {
         // This waits for a quorum, so a member that is cut off does not answer from its old state.
         let quotas = client.request(typed::quotas()).await?;
         let (status, group) = (client.status().await?, client.objects()?);
-        if let Err(missing) = status.require(Feature::ClientRecords) {
-            return Err(CommandError::refused(format!("this needs {missing}"), "upgrade all members"));
-        }
         let clients = client.request(typed::clients()).await?;
         let mut present = Self {
             clients: clients.into_iter().map(|row| (row.name.clone(), row)).collect(),

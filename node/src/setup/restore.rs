@@ -22,13 +22,13 @@ use crate::secret::{SecretPurpose, SecretSource, shell_quote};
 use crate::text_file::Access;
 use keyraft::operations::clients::is_kmip_client;
 use keyraft_client::operator_folder::KEY;
-use keyraft_core::domain::{ApplicationName, ApprovalId, Certification, Feature, GuardedAction, Principal};
+use keyraft_core::domain::{ApplicationName, ApprovalId, Certification, GuardedAction, Principal};
 use keyraft_engine::member::VerifiedBackup;
 use std::os::fd::AsFd;
 use std::process::Command;
 use zeroize::Zeroizing;
 
-/// How long setup waits for the restored group to raise its feature level and to replace its CA.
+/// How long setup waits for the restored group to replace its CA.
 const NEW_AUTHORITY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the whole backup with the recovery key. Changes nothing.
@@ -176,12 +176,7 @@ pub(super) async fn run_approved(
 /// New folders should have the new CA. Their holders also learn of it later, so a late rotation is no failure.
 async fn wait_for_new_authority(client: Requests<'_>) -> Result<()> {
     let end = Clock.now() + NEW_AUTHORITY_TIMEOUT;
-    while committed_topology(client).await?.is_authority_exposed
-        || !client.status().await?.supports(Feature::Certification)
-    {
-        if Clock.now() >= end {
-            break;
-        }
+    while committed_topology(client).await?.is_authority_exposed && Clock.now() < end {
         tokio::time::sleep(limits::RECONNECT_MIN).await;
     }
     Ok(())

@@ -7,8 +7,7 @@ use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Feature, Generation, ObjectClass,
-    PartitionChange, PartitionId,
+    AttributeType as A, AttributeValue as V, Generation, ObjectClass, PartitionChange, PartitionId,
 };
 use keyraft_core::text::without_blanks;
 use keyraft_engine::member::{BackupObject, LockedTarget, VerifiedBackup};
@@ -20,10 +19,6 @@ use std::fmt::Display;
 
 /// The objects that the error about an ambiguous label names.
 const CANDIDATES_SHOWN: usize = 8;
-
-const CANNOT_COMPARE: &str = "a member of an older release cannot compare keys";
-
-const UPGRADE: &str = "run the command again when this member and the primary are upgraded";
 
 /// Restores keys into the running group. All names are checked before anything is created.
 pub(crate) async fn restore_keys(
@@ -39,8 +34,7 @@ pub(crate) async fn restore_keys(
     if !options.current_recovery_key.is_empty() {
         backup.set_current_key(crate::recovery_key::read_private(&options.current_recovery_key)?);
     }
-    let status = client.status().await?;
-    let (theirs, ours) = (backup.summary().group, status.group);
+    let (theirs, ours) = (backup.summary().group, client.status().await?.group);
     if theirs != ours {
         let what = format!("the backup is of group {theirs}, and this is group {ours}");
         return Err(CommandError::refused(
@@ -57,9 +51,6 @@ pub(crate) async fn restore_keys(
         token,
         partitions,
         allow_duplicate,
-        has_locked_groups: status.supports(Feature::LockedGroups),
-        has_fingerprints: status.supports(Feature::Fingerprints),
-        compares_keys: true,
         confirmed: options
             .confirm
             .as_deref()
@@ -82,11 +73,6 @@ struct KeyRestore<'a> {
     token: Token,
     partitions: Vec<GrantedPartition>,
     allow_duplicate: bool,
-    /// What all members of the group support.
-    has_locked_groups: bool,
-    has_fingerprints: bool,
-    /// False if a member of an older release has refused the last search.
-    compares_keys: bool,
     /// The fingerprint of the group's locked SMK, from the operator.
     confirmed: Option<String>,
     lines: Vec<String>,
@@ -139,25 +125,20 @@ impl<'a> KeyRestore<'a> {
         let (target, locked) = self.prepare(&missing).await?;
         let sealed = self.backup.rewrap(&self.token, &missing, &target, locked.as_ref(), nonce()?).await;
         let sealed = sealed.map_err(|error| not_restored(first, error, ""))?;
-        // An upgraded primary behind an older member returns the objects that exist.
-        let mut existing = Vec::new();
-        for object in missing.iter().filter(|_| !self.compares_keys) {
-            existing.extend(ids_of(&self.find_namesakes(object, partition).await?.1));
-        }
         let (partition, objects) = self.objects_of(partition)?;
         let state = self.backup.state();
         let is_recorded = |old: &BackupObject| {
             state.records_uses_of(old.name.object)
                 || state.partition_named(&old.partition).is_ok_and(|(id, _)| state.records_uses_in(id))
         };
-        let source = self.has_fingerprints.then(|| keyraft_protocol::RestoreSource {
+        let source = Some(keyraft_protocol::RestoreSource {
             backup: self.backup.summary(),
             objects: missing.iter().map(|old| old.name.object).collect(),
             is_recorded: missing.iter().any(is_recorded),
         });
         let created = objects.restore_from_backup(target.generation, &sealed, source).await?;
         for (object, new) in missing.iter().zip(created) {
-            self.report(object, (new, partition), !existing.contains(&new));
+            self.report(object, (new, partition), true);
         }
         Ok(())
     }
@@ -170,10 +151,7 @@ impl<'a> KeyRestore<'a> {
     }
 
     async fn locked_target(&self, generation: Generation) -> Result<Option<LockedTarget>> {
-        let smk = match self.has_locked_groups {
-            true => self.client.request(typed::locked_smk(generation)).await?,
-            false => None,
-        };
+        let smk = self.client.request(typed::locked_smk(generation)).await?;
         if self.confirmed.is_some() && self.confirmed != smk.as_ref().map(|smk| smk.id().to_string()) {
             return Err(CommandError::refused(
                 "--confirm is not the fingerprint of the locked SMK that the group names",
@@ -194,7 +172,7 @@ impl<'a> KeyRestore<'a> {
 
     /// For each object, the one in the group that is the same key, and has its origin or its name.
     async fn find(
-        &mut self,
+        &self,
         key: &[BackupObject],
         partition: &Name,
     ) -> Result<Vec<Option<(ObjectId, PartitionId)>>> {
@@ -202,44 +180,11 @@ impl<'a> KeyRestore<'a> {
         let sealed = self.backup.rewrap_to_find(&self.token, key, &target, locked.as_ref(), nonce()?).await;
         let sealed = sealed.map_err(|error| not_restored(&key[0], error, ""))?;
         let id = self.partitions.iter().find(|row| row.name == *partition).map(|row| row.id);
-        let found = self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await;
-        self.compares_keys = found.is_ok();
-        let found = match found {
-            Err(failure) if failure.kind == FailureKind::Unsupported && !self.has_fingerprints => {
-                let mut found = Vec::new();
-                for (object, of_origin) in key.iter().zip(target.existing) {
-                    found.push(self.find_in_older_group(object, of_origin, partition).await?);
-                }
-                found
-            }
-            found => found?,
-        };
+        let found = self.client.request(typed::find_restored_keys(id, target.generation, sealed)).await?;
         match found.len() == key.len() {
             true => Ok(found),
             false => Err(keyraft_protocol::ApiError::unexpected_answer().into()),
         }
-    }
-
-    /// Members of older releases compare no keys, so only readable attributes can show that a key exists.
-    async fn find_in_older_group(
-        &self,
-        object: &BackupObject,
-        of_origin: Option<(ObjectId, PartitionId)>,
-        name: &Name,
-    ) -> Result<Option<(ObjectId, PartitionId)>> {
-        let record = &object.content.record;
-        let Some((id, partition)) = of_origin else {
-            let (partition, namesakes) = self.find_namesakes(object, name).await?;
-            let same = namesakes.iter().find(|row| {
-                row.bytes(A::ID).unwrap_or_default() == record.bytes(A::ID) && is_visibly_same(record, row)
-            });
-            return Ok(same.map(|row| (row.object, partition)));
-        };
-        if is_visibly_same(record, &self.client.objects()?.in_partition(partition).read(id).await?) {
-            return Ok(of_origin);
-        }
-        let why = format!("the group takes object {id} for this key, but {CANNOT_COMPARE}");
-        Err(not_restored(object, why, UPGRADE))
     }
 
     /// The objects in a partition that have the class and the label of this one.
@@ -286,15 +231,8 @@ impl<'a> KeyRestore<'a> {
                 continue;
             }
             let why = format!("object {other} in partition '{name}' now has its label");
-            let ways = "choose another partition with --partition, or add --allow-duplicate";
-            return Err(match self.compares_keys {
-                true => not_restored(object, why, &format!("delete or move that object, {ways}")),
-                false => not_restored(
-                    object,
-                    format!("{why}. It may be this key, but {CANNOT_COMPARE}"),
-                    &format!("{UPGRADE}. If it is another key, {ways}"),
-                ),
-            });
+            let help = "delete or move that object, choose another partition with --partition, or add --allow-duplicate";
+            return Err(not_restored(object, why, help));
         }
         Ok(())
     }
@@ -416,17 +354,6 @@ fn nonce() -> Result<[u8; 12], CommandError> {
     fill_random(&mut nonce).map(|()| nonce)
 }
 
-/// True if the readable attributes of an object prove that it is this one. Three bytes of a check value do not.
-fn is_visibly_same(record: &AttributeRecord, row: &ObjectRow) -> bool {
-    let content = match record.class {
-        ObjectClass::PublicKey | ObjectClass::PrivateKey => A::PUBLIC_KEY_INFO,
-        _ => A::VALUE,
-    };
-    (record.class, record.algorithm) == (row.class, row.algorithm)
-        && !record.bytes(content).is_empty()
-        && row.bytes(content) == Some(record.bytes(content))
-}
-
 fields! {
     struct RestoredObject(id: ObjectId, object: &BackupObject, name: String, is_new: bool) {
         object: ObjectId = id,
@@ -443,7 +370,7 @@ fields! {
 mod tests {
     use super::*;
     use ObjectClass::{Certificate, PrivateKey, PublicKey};
-    use keyraft_core::domain::{ContentKey, EnvelopeContent, Generation, Version};
+    use keyraft_core::domain::{AttributeRecord, ContentKey, EnvelopeContent, Generation, Version};
 
     /// The positions of the selected objects. Each has a class and a public key, and may be deleted.
     fn select(objects: &[(ObjectClass, u8, bool)]) -> Option<Vec<u64>> {

@@ -184,10 +184,7 @@ impl<'a> CipherJob<'a> {
 
     /// Each piece would need an approval of its own, and would use it up before the next one is requested.
     async fn check_no_rule(&self) -> Result<()> {
-        let rules = match self.client.request(typed::approval_rules()).await {
-            Err(failure) if failure.kind == FailureKind::Unsupported => return Ok(()),
-            rules => rules?.active,
-        };
+        let rules = self.client.request(typed::approval_rules()).await?.active;
         let scopes = [RuleScope::Group, RuleScope::Partition(self.partition.clone())];
         if scopes.iter().any(|scope| rules.contains_key(scope)) {
             let what = "this key needs approval, and data that is sent in parts cannot be approved";

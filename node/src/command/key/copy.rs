@@ -82,19 +82,10 @@ impl Action for KeyCopy {
             originals.sort_by_key(|row| !row.class.is_resident());
             return request(source, group, ids_of(&originals), (partition, is_protected), out).await;
         }
-        let explain = |failure: ApiError| match failure.kind {
-            FailureKind::Unsupported if is_protected => CommandError::refused(
-                failure.message,
-                "the key is protected, so the other group needs feature level 4: see its 'keyraft status'",
-            ),
-            _ => failure.into(),
-        };
         let mut rows = Vec::new();
         for part in ids.chunks(limits::OBJECTS_PER_REQUEST_MAX) {
-            let copies = source
-                .copy_to(&target, part)
-                .await
-                .map_err(|failure| explain(with_copied(failure, &rows)))?;
+            let copies =
+                source.copy_to(&target, part).await.map_err(|failure| with_copied(failure, &rows))?;
             for copy in copies {
                 rows.push(target.read(copy).await?);
             }

@@ -29,6 +29,6 @@ impl Action for KeyCreate {
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let entry = Entry::single(NewObject::Generated(self.algorithm), &self.traits);
-        Creation::new(client.objects()?, &self.traits, Vec::new(), false).run(&[entry]).await
+        Creation::new(client.objects()?, &self.traits, Vec::new()).run(&[entry]).await
     }
 }

@@ -148,7 +148,7 @@ impl Action for KeyImport {
         }
         let (entries, warnings) = read(self)?;
         let key_tag = path.map_or(Ok(None), |path| key_tag(path, &entries))?;
-        let creation = Creation::new(client.objects()?, &self.traits, warnings, self.has_first_form());
+        let creation = Creation::new(client.objects()?, &self.traits, warnings);
         let mut view = creation.run(&entries).await?;
         if let Some(key_tag) = key_tag {
             view.text += &format!("\nthe DNSSEC key tag is {key_tag}");

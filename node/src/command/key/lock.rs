@@ -7,8 +7,8 @@ use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
 use keyraft::operations::finality;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm,
-    KeyFingerprint, KeyLock, Unlocked,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyFingerprint,
+    KeyLock, Unlocked,
 };
 use keyraft_protocol::KeyLocks;
 use std::collections::BTreeSet;
@@ -96,10 +96,6 @@ impl Action for KeysToLock {
         if locks.keys.values().any(is_not_erased) {
             let text = "a key counts as locked only when all members have erased its unlocked version. 'keyraft status' names \
                     those that have not, and they do it when they run";
-            skipped.push(text.into());
-        }
-        if !group.supports(Feature::Erasure) && !chosen.is_empty() {
-            let text = "below feature level 8, the members' disks keep the unlocked version of a key. Upgrade all members";
             skipped.push(text.into());
         }
         let mut view =

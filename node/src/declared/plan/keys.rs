@@ -12,8 +12,8 @@ use crate::output::describe_object;
 use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ClientId, Feature, FipsMixed, KeyAlgorithm, LabelDigest,
-    LogIndex, NoFingerprint, PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys,
+    AttributeType as A, AttributeValue as V, ClientId, FipsMixed, KeyAlgorithm, LabelDigest, LogIndex,
+    NoFingerprint, PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys,
     can_have_usage,
 };
 use keyraft_core::names::check_visible;
@@ -47,7 +47,8 @@ impl Planner<'_> {
             let is_on = gets_protected || existing.is_some_and(|row| target.contents.is_recorded(row));
             self.attempt(|planner| {
                 planner.put_key(&at, label, key, &mut target)?;
-                planner.record_uses(&at, (target.name, Some(label)), key.audit_uses, is_on)
+                planner.record_uses((target.name, Some(label)), key.audit_uses, is_on);
+                Ok(())
             })?;
         }
         for (name, ring) in &table.key_rings {
@@ -79,31 +80,16 @@ impl Planner<'_> {
     /// `is_on` is the setting of the key, or else of the partition, after the steps so far.
     pub(super) fn record_uses(
         &mut self,
-        at: &KeyPath,
         (partition, label): (&Name, Option<&String>),
         wanted: Option<bool>,
         is_on: bool,
-    ) -> Planned {
-        match (wanted, self.group.status.require(Feature::Auditing)) {
-            (Some(true), Err(missing)) => {
-                return Err(at
-                    .join("audit_uses")
-                    .refused(format!("this needs {missing}"), "upgrade all members"));
-            }
-            (Some(wanted), Ok(())) if wanted != is_on => {
-                let (kind, name) = label.map_or(("partition", partition.to_string()), |label| {
-                    ("key", format!("{partition}/{label}"))
-                });
-                let request = Request::RecordUses {
-                    partition: partition.clone(),
-                    label: label.cloned(),
-                    is_on: wanted,
-                };
-                self.add(Verb::Change.of(kind, name, format!("audit_uses {wanted}")), request);
-            }
-            _ => {}
-        }
-        Ok(())
+    ) {
+        let Some(wanted) = wanted.filter(|wanted| *wanted != is_on) else { return };
+        let (kind, name) = label
+            .map_or(("partition", partition.to_string()), |label| ("key", format!("{partition}/{label}")));
+        let request =
+            Request::RecordUses { partition: partition.clone(), label: label.cloned(), is_on: wanted };
+        self.add(Verb::Change.of(kind, name, format!("audit_uses {wanted}")), request);
     }
 
     fn put_key(&mut self, at: &KeyPath, label: &str, table: &KeyTable, target: &mut Target<'_>) -> Planned {
@@ -208,9 +194,6 @@ impl Planner<'_> {
     /// Refuses a type that the members would refuse with the options of the file.
     fn check_support(&self, at: &KeyPath, algorithm: KeyAlgorithm) -> Planned {
         let (status, options) = (&self.group.status, self.options);
-        if let Err(missing) = status.require(algorithm.feature()) {
-            return Err(at.refused(format!("{algorithm} needs {missing}"), "upgrade all members"));
-        }
         if algorithm.is_weak() && options.weak_keys == WeakKeys::Refuse {
             return Err(
                 at.refused(format!("{algorithm} is weak"), "use a longer key, or the option weak_keys")
@@ -240,7 +223,7 @@ impl Target<'_> {
     fn fingerprint_of(&self, at: &KeyPath, key: ObjectId) -> Planned<Option<String>> {
         match self.contents.fingerprints.get(&key).map(|fingerprint| fingerprint.value()) {
             // The key may well be the right one.
-            Some(Err(why @ (NoFingerprint::Token(_) | NoFingerprint::Gone | NoFingerprint::OlderGroup))) => {
+            Some(Err(why @ (NoFingerprint::Token(_) | NoFingerprint::Gone))) => {
                 let what = format!("the fingerprint of object {key} cannot be compared, because {why}");
                 let error = CommandError::new(Exit::TryAgain, what, "see 'keyraft status', and try again");
                 Err(Fault { at: at.clone(), error })

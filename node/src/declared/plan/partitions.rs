@@ -70,7 +70,7 @@ impl Planner<'_> {
             let rule = PartitionChange::RefuseUnlocked(refuses_unlocked);
             self.change_partition(Verb::Change.of("partition", name, rule.detail()), name, rule);
         }
-        self.record_uses(&at, (name, None), table.audit_uses, contents.recorded.partition)?;
+        self.record_uses((name, None), table.audit_uses, contents.recorded.partition);
         let room = objects_max.saturating_sub(row.map_or(0, |row| row.usage.objects));
         self.put_keys(&at, table, Target::new(name, contents, refuses_unlocked, room))
     }

@@ -23,9 +23,7 @@ impl Planner<'_> {
             if old == new {
                 continue;
             }
-            if let Err(missing) = self.group.status.require(option.feature()) {
-                self.plan.faults.push(at.refused(format!("this needs {missing}"), "upgrade all members"));
-            } else if shortens_audit_log(option, &before) && !self.context.prune {
+            if shortens_audit_log(option, &before) && !self.context.prune {
                 let help = format!("add --prune, or run 'keyraft option set {name} {new}'");
                 self.plan
                     .faults

@@ -12,8 +12,8 @@ use crate::output::describe_object;
 use entries::Entry;
 use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Feature, Fingerprint,
-    KeyAlgorithm, ObjectClass, UseKind,
+    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Fingerprint, KeyAlgorithm,
+    ObjectClass, UseKind,
 };
 use keyraft_custody::check_values::{self, encrypt_zeros};
 use keyraft_protocol::{Condition, SecretBytes};
@@ -28,8 +28,6 @@ pub(crate) struct Creation<'a> {
     traits: &'a KeyTraits,
     /// Those about the file.
     warnings: Vec<String>,
-    /// True if a group below feature level 5 may get the objects one by one.
-    may_split: bool,
 }
 
 /// The searches so far, and their results.
@@ -103,7 +101,10 @@ impl Creation<'_> {
     /// For an object that depends on no other. A search afterwards also sees what was created at the same time.
     async fn create_and_warn(mut self, entries: &[Entry]) -> Result<CommandOutput> {
         let plan = Plan::new(entries, self.traits, &[]);
-        let created = self.create_one_by_one(&plan).await?;
+        let mut created = Vec::new();
+        for (object, attributes) in &plan.new {
+            created.extend(self.objects.create(object, attributes).await?);
+        }
         let mut existing = Existing::default();
         existing.condition.except.extend(created.iter().map(|row| row.object));
         // The object exists, so the command must not fail any more.
@@ -168,36 +169,7 @@ impl Creation<'_> {
         if plan.new.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let refusal = match self.objects.create_together(&plan.new, condition).await {
-            Err(refusal) if refusal.kind == FailureKind::Unsupported => refusal,
-            result => return Ok(result?),
-        };
-        let Err(missing) = self.objects.requests().status().await?.require(Feature::Batches) else {
-            return Err(refusal.into());
-        };
-        if !self.is_conditional() && (self.may_split || plan.new.len() == 1) {
-            return Ok(Some(self.create_one_by_one(plan).await?));
-        }
-        let feature =
-            if self.is_conditional() { "--if-absent and --unique" } else { "files with several objects" };
-        Err(CommandError::refused(
-            format!("{feature} need {missing}. Nothing was created"),
-            "finish the upgrade of all members: see 'keyraft status'",
-        ))
-    }
-
-    async fn create_one_by_one(&self, plan: &Plan<'_>) -> Result<Vec<ObjectRow>, ApiError> {
-        let mut rows = Vec::new();
-        for (object, attributes) in &plan.new {
-            let created = self.objects.create(object, attributes).await.map_err(|mut failure| {
-                if !rows.is_empty() {
-                    failure.message += &format!(". Imported before that:{}", output::describe_objects(&rows));
-                }
-                failure
-            })?;
-            rows.extend(created);
-        }
-        Ok(rows)
+        Ok(self.objects.create_together(&plan.new, condition).await?)
     }
 
     /// Conflicts and notes go to standard error, because scripts discard the table.
