@@ -23,8 +23,7 @@ use keyraft_core::limits;
 use keyraft_core::text;
 use keyraft_custody::admission::Domain;
 use keyraft_engine::member::{
-    DataDirError, Engine, MemberConfig, RecoveryPlan, Restore, SetupAttempt, StartError, data_dir,
-    setup_attempt,
+    DataDirError, Engine, MemberConfig, RecoveryPlan, SetupAttempt, StartError, data_dir, setup_attempt,
 };
 use keyraft_engine::raft::ConsensusError;
 use keyraft_engine::{member, virtual_slot};
@@ -44,8 +43,8 @@ pub use keyraft_engine::member::{
 };
 pub use keyraft_token::RecoveryKey;
 
-/// A group that has lost all of its tokens, as stored by one of its members.
-pub type GroupRestore = Restore<RaftLog>;
+/// The store of a stopped member that may continue its group alone.
+pub type Survivor = RecoveryPlan<RaftLog>;
 
 /// A member that was created or restored.
 pub struct CreatedMember {
@@ -154,15 +153,11 @@ pub async fn examine_restore(
     key: RecoveryKey,
     discard_others: bool,
     storage: Storage,
-) -> Result<GroupRestore> {
+) -> Result<Survivor> {
     let member = member_config(config)?;
-    let restore = Restore::examine(&member, key, discard_others, storage.log, storage.store).await;
+    let restore =
+        RecoveryPlan::examine_restore(&member, key, discard_others, storage.log, storage.store).await;
     restore.map_err(start_error)
-}
-
-/// Imports the group's keys into the configured token, and starts a new cluster epoch with this member alone.
-pub async fn restore(restore: GroupRestore, config: &Config) -> Result<RecoveryCheck> {
-    restore.force_new_cluster(&member_config(config)?).await.map_err(start_error)
 }
 
 /// Checks the token of a member that is not running.
@@ -263,13 +258,13 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
 }
 
 /// The store of a member that is not running, as the survivor of a lost majority.
-pub async fn examine_survivor(config: &Config) -> Result<RecoveryPlan<RaftLog>> {
+pub async fn examine_survivor(config: &Config) -> Result<Survivor> {
     let storage = open_member_storage(config).await?;
     RecoveryPlan::examine(&member_config(config)?, storage.log, storage.store).await.map_err(start_error)
 }
 
 /// Starts a new cluster epoch with the survivor.
-pub async fn force_new_cluster(survivor: RecoveryPlan<RaftLog>, config: &Config) -> Result<RecoveryCheck> {
+pub async fn force_new_cluster(survivor: Survivor, config: &Config) -> Result<RecoveryCheck> {
     survivor.force_new_cluster(&member_config(config)?).await.map_err(start_error)
 }
 

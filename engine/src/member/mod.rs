@@ -1,14 +1,13 @@
 //! A complete member: how it is created, recovered, checked and run.
 
 mod assembly; // connects the features
-mod backup_fingerprints; // the fingerprints of the keys in a backup
-mod backup_objects; // lists the objects of a backup, and wraps them for the running group
+mod backup; // reads a backup with the recovery key
 mod check; // checks a member before it serves
 mod compat; // follows the group's feature level
 mod conflict_file; // records a conflict of histories
 mod engine; // a running member
+mod epoch; // continues a group with one member, after a majority or all tokens are lost
 mod find_group; // gets a group from the peers
-mod force_quorum; // a new cluster epoch after a majority is lost
 mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
 mod interrupted; // checks the group of an interrupted init or join
@@ -16,8 +15,6 @@ mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
 mod restart_backoff; // the pauses between restarts
-mod restore; // restores a group that lost all of its tokens
-mod restore_backup; // creates a group from a backup file
 pub mod setup_attempt; // remembers unfinished commands
 mod token_login; // opens and unlocks the token, and remembers refused PINs
 mod token_reopening; // decides when a failed token is opened anew
@@ -29,15 +26,15 @@ pub use crate::admission::machine_secrets::{SecretFiles, private_key_finding};
 pub use crate::data_dir::{self, old_data_dir};
 use crate::raft::{ConsensusError, Timings};
 use crate::transport::{KmipConfig, pki};
-pub use backup_objects::{BackupObject, LockedTarget, RewrapError};
+pub use backup::{BackupObject, LockedTarget, RewrapError, VerifiedBackup};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
     short_pin_note, unlock_stopped,
 };
 pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
+pub use epoch::{RecoveryCheck, RecoveryPlan, RestoreReport};
 pub use find_group::{Found, find_group, is_removed};
-pub use force_quorum::{RecoveryCheck, RecoveryPlan};
 pub use init::{InitGroup, InitReport, init};
 pub use interrupted::{confirm_init, confirm_join};
 pub use join::{JoinReport, join, join_through, rejoin_through, rejoin_with_new_token};
@@ -47,8 +44,6 @@ use keyraft_state::State;
 use keyraft_token::{MemberKeys, TokenConfig, TokenError, TokenErrorCause};
 pub use monitor::{Health, Monitor};
 pub use restart_backoff::RestartBackoff;
-pub use restore::Restore;
-pub use restore_backup::{RestoreReport, VerifiedBackup};
 pub use setup_attempt::SetupAttempt;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -16,7 +16,7 @@ use clap::Parser;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture, join_all};
 use keyraft_core::domain::{Fingerprint, Name, Release};
-use keyraft_engine::member::{InitGroup, RecoveryPlan, Restore, VerifiedBackup, data_dir};
+use keyraft_engine::member::{InitGroup, RecoveryPlan, VerifiedBackup, data_dir};
 use keyraft_engine::transport::{Caller, JoinConnector, JoinTarget};
 use keyraft_node::cli::Cli;
 use keyraft_node::command::Command;
@@ -132,8 +132,15 @@ impl SimulatedSite {
                 let (accepted, discards) = (options.accept_token.clone(), options.discard_other_members);
                 Box::pin(async move {
                     let log = disk.log()?;
-                    let plan =
-                        Restore::examine_through(&config, key, discards, log, disk.store(), &others).await?;
+                    let plan = RecoveryPlan::examine_restore_through(
+                        &config,
+                        key,
+                        discards,
+                        log,
+                        disk.store(),
+                        &others,
+                    )
+                    .await?;
                     Ok(plan.accepting(accepted.as_slice()).force_new_cluster(&config).await?.warnings)
                 })
             }

@@ -8,7 +8,7 @@ use crate::command::install::new_token::{
     CreateToken, created_member_output, new_token_so_pin, so_pin_source,
 };
 use crate::command::prelude::*;
-use crate::engine::{self, GroupRestore};
+use crate::engine::{self, Survivor};
 use crate::recovery_key::read_private;
 use crate::secret::SecretPurpose;
 use clap::builder::Resettable;
@@ -163,8 +163,8 @@ fn prepare_token(config: &Config, options: &CreateToken, runtime: &Runtime) -> R
 }
 
 /// Imports the keys into the configured token, and prints the next steps.
-pub(crate) async fn finish(config: &Config, restore: GroupRestore) -> Result<CommandOutput> {
-    let result = engine::restore(restore, config).await?;
+pub(crate) async fn finish(config: &Config, restore: Survivor) -> Result<CommandOutput> {
+    let result = engine::force_new_cluster(restore, config).await?;
     for warning in &result.warnings {
         eprintln!("warning: {warning}");
     }

@@ -1,25 +1,27 @@
-//! `force-quorum`: starts a new cluster epoch with one surviving member after a majority is permanently lost.
-//! Only an operator can start it.
+//! The store of a stopped member as the source of a new epoch: whether it may be that, and what would be lost.
 
-use super::data_dir::{self, Identity};
-use super::engine::{transport_hello, transport_identity};
-use super::unlock::unlock;
-use super::{MemberConfig, StartError, open_token};
+use super::{KeySource, StateSource, begin_epoch};
 use crate::context::roster_of;
 use crate::discovery::SeedAddresses;
+use crate::member::backup::{envelope_key, other_key};
+use crate::member::data_dir::{self, Identity};
+use crate::member::engine::{transport_hello, transport_identity};
+use crate::member::unlock::unlock;
+use crate::member::{MemberConfig, StartError, open_token};
 use crate::raft;
 use crate::raft::SurvivingLog;
-use crate::transport::{Directory, Links, Peers, pki};
+use crate::transport::{Directory, JoinConnector, Links, Peers, Pinned};
 use futures::future::join_all;
 use keyraft_core::domain::{
-    CloningKey, ClusterEpoch, GroupId, MemberId, MemberInfo, Place, Release, Replication, WrapAlgorithm,
+    CloningKey, ClusterEpoch, GroupId, MemberId, Place, Release, Replication, WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_custody::envelope;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
-use keyraft_state::{Phase, SyncState};
+use keyraft_state::{Phase, State, SyncState};
+use keyraft_token::RecoveryKey;
 use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +30,6 @@ use std::sync::Arc;
 /// confirming.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryCheck {
-    /// The group.
     pub group: GroupId,
     /// The survivor.
     pub member: MemberId,
@@ -46,15 +47,11 @@ pub struct RecoveryCheck {
 
 /// The survivor's store, and the result of the check.
 pub struct RecoveryPlan<L> {
-    pub(super) identity: Identity,
-    pub(super) surviving_log: SurvivingLog,
-    pub(super) check: RecoveryCheck,
-    /// The command that starts the new epoch, for the log.
-    pub(super) command: &'static str,
-    /// The member's new data, if it differs from the member list.
-    pub(super) info: Option<MemberInfo>,
-    pub(super) log: L,
-    pub(super) store: Arc<dyn Store>,
+    surviving_log: SurvivingLog,
+    keys: KeySource,
+    check: RecoveryCheck,
+    log: L,
+    store: Arc<dyn Store>,
 }
 
 impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
@@ -71,17 +68,8 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         store: Arc<dyn Store>,
         peers: impl FnOnce(&Identity, ClusterEpoch, Arc<dyn Directory>) -> Arc<dyn Peers>,
     ) -> Result<Self, StartError> {
-        let identity = data_dir::load(&config.dir)?;
-        let surviving_log = raft::read_surviving_log(&mut log, &store).await?;
-        surviving_log.state.check_release(Release::current())?;
-        let state = &surviving_log.state;
-        let Some(epoch) = state.group().map(|group| group.epoch) else {
-            return Err(StartError::NotInGroup);
-        };
-        let me = identity.member;
-        if state.member(me).is_none() {
-            return Err(StartError::NotInGroup);
-        }
+        let (identity, surviving_log, epoch) = read_survivor(config, &mut log, &store).await?;
+        let (me, state) = (identity.member, &surviving_log.state);
         let others: Vec<RosterRow> = roster_of(state).0.into_iter().filter(|row| row.member != me).collect();
         // The two epochs differ because this procedure was interrupted before: it is safe to finish it.
         let same_epoch = identity.epoch == epoch;
@@ -109,8 +97,55 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         check.warnings.extend(unsupported.unwrap_or_else(|error| {
             Some(format!("the token of {me} may not support all keys, and cannot be asked: {error}"))
         }));
-        let command = "keyraft force-quorum";
-        Ok(Self { identity, surviving_log, check, command, info: None, log, store })
+        Ok(Self { surviving_log, keys: KeySource::OwnToken(Box::new(identity)), check, log, store })
+    }
+
+    /// Like [`Self::examine`] for a group that has lost all of its tokens, so it needs none. Refused while another
+    /// member is running, because that one may still have a token with the keys, unless the operator gives up the others.
+    pub async fn examine_restore(
+        config: &MemberConfig,
+        recovery: RecoveryKey,
+        discard_others: bool,
+        log: L,
+        store: Arc<dyn Store>,
+    ) -> Result<Self, StartError> {
+        Self::examine_restore_through(config, recovery, discard_others, log, store, &Pinned).await
+    }
+
+    /// [`Self::examine_restore`] over other connections to the members.
+    pub async fn examine_restore_through(
+        config: &MemberConfig,
+        recovery: RecoveryKey,
+        discard_others: bool,
+        mut log: L,
+        store: Arc<dyn Store>,
+        connector: &dyn JoinConnector,
+    ) -> Result<Self, StartError> {
+        let (identity, surviving_log, epoch) = read_survivor(config, &mut log, &store).await?;
+        let complete = surviving_log.state.complete_recovery_keys();
+        if !complete.iter().any(|key| key == recovery.public()) {
+            return Err(other_key(complete));
+        }
+        for smk in surviving_log.state.smks() {
+            envelope_key(smk, &recovery)?;
+        }
+        let running = running_members(&surviving_log.state, identity.member, connector).await;
+        if !running.is_empty() && !discard_others {
+            return Err(StartError::OtherMembersRunning(running));
+        }
+        let running = running.into_iter().map(|(member, _)| member).collect();
+        let check = check_recovery(&identity, &surviving_log, epoch, &running);
+        let keys = KeySource::RecoveryKey { key: Arc::new(recovery), accepted: Vec::new() };
+        Ok(Self { surviving_log, keys, check, log, store })
+    }
+
+    /// Accepts the new token of the member with one of these names for a locked group, even if it has ways out.
+    #[must_use]
+    pub fn accepting(mut self, names: &[String]) -> Self {
+        if let KeySource::RecoveryKey { accepted, .. } = &mut self.keys {
+            *accepted = names.to_vec();
+        }
+        self
     }
 
     /// What the operator should read before confirming.
@@ -118,28 +153,36 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         &self.check
     }
 
-    /// Starts the new epoch. If it is interrupted at any point, repeating it finishes it. The old members are
-    /// locked out first, so that one epoch never has two primaries.
-    pub async fn force_new_cluster(mut self, config: &MemberConfig) -> Result<RecoveryCheck, StartError> {
-        let member = self.identity.member;
-        data_dir::save_force_notice(&config.dir, &format!("'{}': {}", self.command, self.check))?;
-        self.identity.epoch = self.check.next;
-        let info = self.info.or_else(|| self.surviving_log.state.member(member).map(|row| row.info.clone()));
-        let mut info = info.ok_or(StartError::NotInGroup)?;
-        // An interrupted `recover` may have given the member a certificate that the member list does not
-        // have.
-        info.tls = pki::fingerprint(&self.identity.certificate)?;
-        info.release = Release::current();
-        let own = RosterRow { member, address: info.address.clone(), tls: info.tls };
-        self.identity.roster = Roster(vec![own]);
-        data_dir::save(&config.dir, &self.identity)?;
-        self.surviving_log.force_new_cluster(member, info, &mut self.log, &self.store).await?;
-        Ok(self.check)
+    /// Begins the new epoch. If it is interrupted at any point, repeating it finishes it.
+    pub async fn force_new_cluster(self, config: &MemberConfig) -> Result<RecoveryCheck, StartError> {
+        let Self { surviving_log, keys, check, log, store } = self;
+        let notice = match keys {
+            KeySource::OwnToken(_) => format!("'keyraft force-quorum': {check}"),
+            KeySource::RecoveryKey { .. } => format!("'keyraft force-restore --recovery-key': {check}"),
+        };
+        let state = StateSource { member: check.member, log: surviving_log, backup: None, notice };
+        begin_epoch(config, state, keys, log, store).await?;
+        Ok(check)
     }
 }
 
+/// The epoch is that of the store. The identity has the next one after an interruption.
+async fn read_survivor<L: RaftLogStorage<TypeConfig>>(
+    config: &MemberConfig,
+    log: &mut L,
+    store: &Arc<dyn Store>,
+) -> Result<(Identity, SurvivingLog, ClusterEpoch), StartError> {
+    let identity = data_dir::load(&config.dir)?;
+    let surviving_log = raft::read_surviving_log(log, store).await?;
+    let state = &surviving_log.state;
+    state.check_release(Release::current())?;
+    let group = state.group().filter(|_| state.member(identity.member).is_some());
+    let epoch = group.ok_or(StartError::NotInGroup)?.epoch;
+    Ok((identity, surviving_log, epoch))
+}
+
 /// A warning for each generation of the state that the survivor's token never received, because it is too new.
-fn missing_generations(identity: &Identity, state: &keyraft_state::State) -> Vec<String> {
+fn missing_generations(identity: &Identity, state: &State) -> Vec<String> {
     let me = identity.member;
     let missing = state.smks().map(|smk| smk.generation).filter(|generation| {
         identity.generations.iter().all(|row| row.generation != *generation)
@@ -217,7 +260,7 @@ async fn cloning_key(config: &MemberConfig, identity: &Identity) -> Result<Cloni
 async fn lacks_locked_smk(
     config: &MemberConfig,
     identity: &Identity,
-    state: &keyraft_state::State,
+    state: &State,
 ) -> Result<bool, StartError> {
     let token = open_token(config).await?;
     token.set_group(identity.group);
@@ -253,7 +296,22 @@ async fn reachable_members(links: &dyn Peers, others: &[RosterRow]) -> BTreeSet<
     reachable
 }
 
-pub(super) fn check_recovery(
+/// The other members that answer with their TLS keys.
+async fn running_members(
+    state: &State,
+    me: MemberId,
+    connector: &dyn JoinConnector,
+) -> Vec<(MemberId, String)> {
+    let others = state.members().filter(|(id, _)| *id != me);
+    let attempts = others.map(|(id, row)| async move {
+        let address = &row.info.address;
+        let connected = tokio::time::timeout(limits::ATTEMPT, connector.connect(address, row.info.tls)).await;
+        matches!(connected, Ok(Ok(_))).then(|| (id, address.clone()))
+    });
+    join_all(attempts).await.into_iter().flatten().collect()
+}
+
+fn check_recovery(
     identity: &Identity,
     surviving_log: &SurvivingLog,
     epoch: ClusterEpoch,

@@ -1,6 +1,6 @@
 //! Lists the objects of a backup, and wraps chosen ones for the running group. This runs where the recovery key is.
 
-use super::restore_backup::VerifiedBackup;
+use super::VerifiedBackup;
 use crate::key_restore::is_lockable;
 use keyraft_core::domain::{
     AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, LockedSmk, Name,
