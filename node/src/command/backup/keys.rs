@@ -1,8 +1,9 @@
 //! `backup restore --key`. The recovery key stays in this process.
 
 use super::file::{BackupRestore, temporary_token, verify_backup};
+use crate::command::key::existence::{Wanted, presence, with_label};
 use crate::command::key::lookup::{KeyName, parse_key_name};
-use crate::command::key::selection::{ids_of, is_one_key};
+use crate::command::key::selection::is_one_key;
 use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;
@@ -115,11 +116,12 @@ impl<'a> KeyRestore<'a> {
         for (object, existing) in key.iter().zip(self.find(key, partition).await?) {
             match existing {
                 Some(at) => self.report(object, at, false),
-                None => {
-                    self.check_label_is_free(object, partition).await?;
-                    missing.push(object.clone());
-                }
+                None => missing.push(object.clone()),
             }
+        }
+        // A half of the pair that exists has been reported by now, so it does not count as a newer key.
+        for object in &missing {
+            self.check_label_is_free(object, partition).await?;
         }
         let Some(first) = missing.first() else { return Ok(()) };
         let (target, locked) = self.prepare(&missing).await?;
@@ -187,30 +189,22 @@ impl<'a> KeyRestore<'a> {
         }
     }
 
-    /// The objects in a partition that have the class and the label of this one.
-    async fn find_namesakes(
-        &self,
-        object: &BackupObject,
-        name: &Name,
-    ) -> Result<(PartitionId, Vec<ObjectRow>)> {
-        let (record, (partition, objects)) = (&object.content.record, self.objects_of(name)?);
-        if record.bytes(A::LABEL).is_empty() {
-            return Ok((partition, Vec::new()));
-        }
-        let template = [
-            (A::CLASS, V::Number(record.class.number())),
-            (A::LABEL, V::Bytes(record.bytes(A::LABEL).to_vec())),
-        ];
-        Ok((partition, objects.list(&template.into(), usize::MAX).await?.0))
-    }
-
     /// Refuses an object whose label a newer one has taken, because applications would then find two.
     async fn check_label_is_free(&mut self, object: &BackupObject, name: &Name) -> Result<()> {
         if self.allow_duplicate {
             return Ok(());
         }
-        let (partition, namesakes) = self.find_namesakes(object, name).await?;
-        let mut others = ids_of(&namesakes);
+        let (record, (partition, objects)) = (&object.content.record, self.objects_of(name)?);
+        let (label, public_key) = (record.bytes(A::LABEL), record.bytes(A::PUBLIC_KEY_INFO));
+        let wanted = Wanted {
+            class: record.class,
+            algorithm: record.algorithm,
+            label: Some(label),
+            id: None,
+            public_key: Some(public_key).filter(|key| !key.is_empty()),
+        };
+        let namesakes = with_label(&objects, label).await?;
+        let mut others = Vec::from_iter(presence(wanted, &namesakes).rivals.iter().map(|row| row.object));
         others.retain(|id| !self.rows.iter().any(|done| done.object == *id));
         // Objects that existed side by side may do so again.
         let mut beside = BTreeMap::new();

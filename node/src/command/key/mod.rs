@@ -8,6 +8,7 @@ pub(crate) mod creation; // what `key create` and `key import` share
 mod csr; // `key csr`
 mod deletion; // `key delete`, `key restore` and `key purge`
 mod encapsulation; // `key encapsulate` and `key decapsulate`
+pub(crate) mod existence; // whether a partition already has an object
 pub(crate) mod fingerprint; // the fingerprints in `key show` and `key list`
 mod import; // `key import`
 pub(super) mod list; // `key list`

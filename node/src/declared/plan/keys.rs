@@ -3,6 +3,7 @@
 use super::{Planned, Planner, Request, Verb};
 use crate::command::key::creation::plan::{USAGES, attributes};
 use crate::command::key::creation::traits::{KeyTraits, Usage, parse_id};
+use crate::command::key::existence::{Presence, Wanted, presence};
 use crate::command::key::selection::public_key_of;
 use crate::command::key_ring::RingName;
 use crate::command::prelude::*;
@@ -97,7 +98,16 @@ impl Planner<'_> {
         let fingerprint = at.parse("fingerprint", &table.fingerprint, parse_fingerprint)?;
         let (rows, shown) =
             (target.contents.with(A::LABEL, label.as_bytes()), format!("{}/{label}", target.name));
-        match Vec::from_iter(rows.iter().filter(|row| row.class.is_resident()))[..] {
+        let wanted = Wanted {
+            class: algorithm.resident_class(),
+            algorithm: Some(algorithm),
+            label: Some(label.as_bytes()),
+            id: traits.id.as_ref().map(|id| &id.0[..]),
+            public_key: None,
+        };
+        let Presence { candidates, mut rivals } = presence(wanted, rows);
+        rivals.retain(|row| row.class.is_resident());
+        match rivals[..] {
             [] => {
                 if fingerprint.is_some() {
                     let help = "restore or import it, or move it back. For a new key, remove the fingerprint";
@@ -119,10 +129,12 @@ impl Planner<'_> {
             }
             [key] => {
                 let present = target.fingerprint_of(at, key.object)?;
+                let field = match candidates[..] {
+                    [] => Some(if key.algorithm == Some(algorithm) { "id" } else { "type" }),
+                    _ => difference(key, table, algorithm, &traits),
+                };
                 let is_other = fingerprint.is_some() && fingerprint != present;
-                if let Some(field) =
-                    difference(key, table, algorithm, &traits).or(is_other.then_some("fingerprint"))
-                {
+                if let Some(field) = field.or(is_other.then_some("fingerprint")) {
                     let why =
                         format!("{} differs in this, and a key is never replaced", describe_object(key));
                     let help =
@@ -313,7 +325,7 @@ fn check_generation(at: &KeyPath, generate: Option<bool>) -> Planned {
     Err(at.refused("the partition lacks this key, and the file says generate = false", help))
 }
 
-/// The first field of the table that is not true of the key.
+/// The first attribute in the table that is not true of the key.
 fn difference(
     key: &ObjectRow,
     table: &KeyTable,
@@ -326,8 +338,6 @@ fn difference(
         usage.is_usage() && wanted != V::Bool(permits)
     });
     let fields = [
-        ("type", key.algorithm != Some(algorithm)),
-        ("id", traits.id.as_ref().is_some_and(|id| key.bytes(A::ID) != Some(&id.0))),
         ("extractable", differs(table.extractable, A::EXTRACTABLE)),
         ("sensitive", differs(table.sensitive, A::SENSITIVE)),
         ("modifiable", differs(table.modifiable, A::MODIFIABLE)),

@@ -6,17 +6,13 @@ pub(super) mod libp11; // a warning about OpenSSL's engine
 pub(crate) mod plan; // names, and what exists already (pure)
 pub(crate) mod traits; // the attributes on the command line
 
+use super::existence::Contents;
 use super::selection::{ids_of, public_key_of};
 use crate::command::prelude::*;
 use crate::output::describe_object;
 use entries::Entry;
-use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
-use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Fingerprint, KeyAlgorithm,
-    ObjectClass, UseKind,
-};
-use keyraft_custody::check_values::{self, encrypt_zeros};
-use keyraft_protocol::{Condition, SecretBytes};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectClass};
+use keyraft_protocol::Condition;
 use plan::Plan;
 use std::collections::BTreeSet;
 use traits::KeyTraits;
@@ -151,9 +147,9 @@ impl Creation<'_> {
                 "choose another --label, add --if-absent to keep the existing key, or add --allow-duplicate",
             ));
         }
-        for (row, wanted) in &plan.unconfirmed {
-            let (is_equal, name) = (has_value(&self.objects, row, wanted).await?, describe_object(row));
-            match is_equal {
+        for (row, value) in &plan.unconfirmed {
+            let (contents, name) = (Contents::read(&self.objects, &[row]).await?, describe_object(row));
+            match contents.is_equal(&self.objects, row, value, None).await? {
                 Some(true) => {}
                 Some(false) => {
                     return refuse(format!("{name} already exists, and has another value than the file"));
@@ -214,49 +210,6 @@ impl Creation<'_> {
         plan.notes.iter().for_each(|note| eprintln!("note: {}", printable(note)));
         view.with(Created { notes: plan.notes.clone(), created: new })
     }
-}
-
-/// Compares an object with the value of an import. None if nothing that the object permits shows that.
-pub(super) async fn has_value(
-    objects: &Objects<'_>,
-    row: &ObjectRow,
-    wanted: &NewObject,
-) -> Result<Option<bool>, ApiError> {
-    const MESSAGE: &[u8] = b"keyraft key import --if-absent";
-    let (algorithm, value) = match wanted {
-        NewObject::Key(algorithm, value) => (*algorithm, &value.0[..]),
-        NewObject::Data(value) => return Ok(row.bytes(A::VALUE).map(|shown| *shown == **value.0)),
-        _ => return Ok(Some(true)),
-    };
-    let theirs = objects.fingerprints(&[row.object]).await?.pop().and_then(|it| it.value().ok());
-    if let Some((ours, theirs)) = fingerprint_of_secret(algorithm, value).zip(theirs) {
-        return Ok(Some(ours == theirs));
-    }
-    if let KeyAlgorithm::Aes { .. } = algorithm {
-        return Ok(row
-            .bytes(A::CHECK_VALUE)
-            .zip(encrypt_zeros(value))
-            .map(|(sum, block)| block.starts_with(sum)));
-    }
-    let Some(named) = NamedMechanism::default_for(algorithm, Purpose::Sign) else { return Ok(None) };
-    let mechanism = named.mechanism(&[], &[]);
-    let Some(expected) = check_values::mac(mechanism.number, value, MESSAGE) else { return Ok(None) };
-    let signs = row.attributes.get(&A::SIGN) == Some(&V::Bool(true));
-    let kind = if signs { UseKind::Sign } else { UseKind::Verify(expected.clone()) };
-    let data = SecretBytes(MESSAGE.to_vec().into());
-    match objects.use_key(row.object, kind, mechanism, data).await {
-        Ok((mac, _)) => Ok(Some(!signs || *mac.0 == expected)),
-        Err(ApiError { kind: FailureKind::Pkcs11 { code }, .. }) => {
-            Ok((code == cryptoki_sys::CKR_SIGNATURE_INVALID).then_some(false))
-        }
-        Err(failure) => Err(failure),
-    }
-}
-
-pub(super) fn fingerprint_of_secret(algorithm: KeyAlgorithm, value: &[u8]) -> Option<Fingerprint> {
-    let attributes = [(A::VALUE, V::Bytes(value.to_vec()))].into();
-    let record = AttributeRecord { class: ObjectClass::SecretKey, algorithm: Some(algorithm), attributes };
-    keyraft_token::fingerprint_without_token(&EnvelopeContent { record, wrapped: None })?.value().ok()
 }
 
 fields! {

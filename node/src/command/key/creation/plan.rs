@@ -2,6 +2,7 @@
 
 use super::entries::Entry;
 use super::traits::{KeyTraits, Usage};
+use crate::command::key::existence::{Wanted, are_searched_together, presence};
 use crate::command::key::selection::{label_of, was_imported_with};
 use crate::encoding::hex;
 use crate::output::describe_object;
@@ -24,7 +25,7 @@ pub(crate) struct Plan<'a> {
     /// Existing objects that take the place of new ones.
     pub present: Vec<&'a ObjectRow>,
     /// Those of them that were only recognized by their names, each with what it should contain.
-    pub unconfirmed: Vec<(&'a ObjectRow, &'a NewObject)>,
+    pub unconfirmed: Vec<(&'a ObjectRow, &'a [u8])>,
     /// A sentence for each label or id that is in use.
     pub conflicts: Vec<String>,
     /// A sentence for each label under which applications would find a second key.
@@ -66,7 +67,9 @@ impl<'a> Plan<'a> {
             && !(entry.has_first_form || traits.unique || traits.no_modifiable)
             && traits.only.is_empty();
         let reuses = traits.if_absent || is_plain_public_key;
-        let found = existing.iter().find(|row| reuses && is_requested_key(entry, row));
+        let wanted = wanted_key(entry);
+        let found =
+            wanted.filter(|_| reuses).and_then(|key| presence(key, existing).candidates.first().copied());
         let public_key = entry.public_key.as_deref().or_else(|| found?.bytes(A::PUBLIC_KEY_INFO));
         let (related, others): (Vec<_>, Vec<_>) = existing
             .iter()
@@ -85,11 +88,10 @@ impl<'a> Plan<'a> {
             .iter()
             .filter(|row| found.is_none_or(|key| row.object != key.object && row.algorithm.is_some()));
         if !entry.is_chain {
-            let rivals: Vec<_> = rivals.chain(copies).copied().collect();
-            if let Some(key) = entry.key.as_ref().filter(|_| found.is_none()) {
-                self.add_duplicate(key, &names.label, &rivals);
+            if let Some(key) = wanted.filter(|_| found.is_none()) {
+                self.add_duplicate(key, &names.label, existing);
             }
-            self.add_conflicts(&names, rivals);
+            self.add_conflicts(&names, rivals.chain(copies).copied().collect());
         }
         match (&entry.key, found) {
             (Some(key), Some(row)) => {
@@ -100,7 +102,9 @@ impl<'a> Plan<'a> {
                 };
                 self.keep(row);
                 self.present.extend(related.iter().filter(is_its_public_key));
-                self.unconfirmed.extend(entry.public_key.is_none().then_some((row, key)));
+                if let (None, NewObject::Key(_, value) | NewObject::Data(value)) = (&entry.public_key, key) {
+                    self.unconfirmed.push((row, &value.0[..]));
+                }
             }
             (Some(key), None) => self.add_key(entry, key, &names, traits, &related),
             (None, _) => {}
@@ -151,16 +155,12 @@ impl<'a> Plan<'a> {
         Names { label, id }
     }
 
-    /// Applications search for a key among keys, and for a data object among data objects.
-    fn add_duplicate(&mut self, new: &NewObject, label: &[u8], rivals: &[&ObjectRow]) {
-        let is_alike = |class: ObjectClass| {
-            class != ObjectClass::Certificate
-                && (class == ObjectClass::Data) == (new.class() == ObjectClass::Data)
-        };
-        let existing = rivals.iter().filter(|row| is_alike(row.class) && label_of(row) == label);
-        let existing = existing.min_by_key(|row| !row.class.is_resident()).map(|row| describe_object(row));
+    fn add_duplicate(&mut self, new: Wanted<'_>, label: &[u8], existing: &[ObjectRow]) {
+        let rivals = presence(Wanted { label: Some(label), ..new }, existing).rivals;
+        let existing = rivals.first().map(|row| describe_object(row));
         let is_planned = self.new.iter().any(|(other, template)| {
-            is_alike(other.class()) && template.get(&A::LABEL) == Some(&V::Bytes(label.to_vec()))
+            are_searched_together(other.class(), new.class)
+                && template.get(&A::LABEL) == Some(&V::Bytes(label.to_vec()))
         });
         let user = existing.or_else(|| is_planned.then(|| "another key of the file".into()));
         if let Some(user) = user.filter(|_| !label.is_empty()) {
@@ -257,17 +257,12 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// True if `--if-absent` accepts an object as the key of an entry.
-fn is_requested_key(entry: &Entry, row: &ObjectRow) -> bool {
-    let (label, is_identified) = match (&entry.public_key, &entry.id) {
-        (Some(key), _) => (entry.label.as_ref(), row.bytes(A::PUBLIC_KEY_INFO) == Some(key)),
-        (None, Some(_)) => (entry.label.as_ref(), true),
-        (None, None) => (entry.label.as_ref().or(entry.default_label.as_ref()), !label_of(row).is_empty()),
-    };
-    is_identified
-        && entry.key.as_ref().is_some_and(|key| (key.class(), key.algorithm()) == (row.class, row.algorithm))
-        && label.is_none_or(|label| label_of(row) == label.as_bytes())
-        && entry.id.as_ref().is_none_or(|id| id_of(row) == id)
+/// A label that the user has not chosen identifies a key only if nothing else does.
+fn wanted_key(entry: &Entry) -> Option<Wanted<'_>> {
+    let (key, id, public_key) = (entry.key.as_ref()?, entry.id.as_deref(), entry.public_key.as_deref());
+    let default = entry.default_label.as_ref().filter(|_| id.is_none() && public_key.is_none());
+    let label = entry.label.as_ref().or(default).map(String::as_bytes);
+    Some(Wanted { class: key.class(), algorithm: key.algorithm(), label, id, public_key })
 }
 
 fn id_of(row: &ObjectRow) -> &[u8] {

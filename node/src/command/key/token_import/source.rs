@@ -1,5 +1,6 @@
 //! What each object of a SoftHSM token becomes in a group. Pure.
 
+use crate::command::key::existence::Wanted;
 use crate::command::key::selection::certified_key;
 use crate::command::prelude::*;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass};
@@ -81,11 +82,17 @@ impl Source {
         (attribute, self.original.bytes(attribute).to_vec())
     }
 
-    /// True if only its value, or attributes that programs do not search by, can distinguish it from this object.
-    pub fn resembles(&self, row: &ObjectRow) -> bool {
+    /// None if no group can have it.
+    pub fn wanted(&self) -> Option<Wanted<'_>> {
+        let [label, id] = [A::LABEL, A::ID].map(|name| Some(self.original.bytes(name)));
+        let (class, algorithm) = (self.original.class()?, self.plan.as_ref().ok()?.algorithm);
+        Some(Wanted { class, algorithm, label, id, public_key: self.public_key() })
+    }
+
+    /// True if this object has the further attributes by which programs search for data objects and certificates.
+    pub fn has_description_of(&self, row: &ObjectRow) -> bool {
         let is_equal = |name: &A| row.bytes(*name).unwrap_or_default() == self.original.bytes(*name);
-        (Some(row.class), row.algorithm) == (self.original.class(), self.algorithm())
-            && [A::LABEL, A::ID, A::APPLICATION, A::OBJECT_ID, A::URL].iter().all(is_equal)
+        [A::APPLICATION, A::OBJECT_ID, A::URL].iter().all(is_equal)
     }
 
     /// The attributes that could not be imported, or in which this copy has other permissions.
