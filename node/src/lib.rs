@@ -40,7 +40,6 @@ mod restart_note; // tells commands why the member is restarted
 pub mod run; // executes the command line
 pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member
-pub mod settings_plan; // what `settings push` changes (pure)
 pub mod setup; // `keyraft setup`
 mod signals; // deletes temporary directories before a signal ends a command
 mod socket_client; // sends requests to the member on this machine

@@ -26,7 +26,6 @@ pub(crate) mod option;
 pub(crate) mod partition;
 mod pin;
 mod recovery_key;
-mod settings;
 mod smk;
 mod step_down;
 mod value;
@@ -92,7 +91,7 @@ commands! {
         #[command(subcommand)] Approval(approval::ApprovalCommand),
         Apply(crate::declared::apply::Apply),
         Export(crate::declared::export::Export),
-        #[command(subcommand)] Settings(settings::SettingsCommand),
+        #[command(subcommand)] Settings(crate::declared::push::SettingsCommand),
         #[command(subcommand)] Member(member::Member),
         #[command(subcommand)] Address(address::AddressCommand),
         #[command(subcommand)] Domain(domain::DomainCommand),

@@ -11,6 +11,7 @@ use keyraft_core::domain::{
     AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS, OptionValue,
     Principal, Resource, Server, UNLIMITED, has_usage,
 };
+use keyraft_protocol::GroupSettings;
 
 /// Print the group's present state as a file for 'keyraft apply'. It has no secrets, generates no keys, and is not a
 /// backup
@@ -33,32 +34,38 @@ fields! {
     struct Exported { toml: String, warnings: Vec<String> }
 }
 
-/// The file, and what it leaves out.
-fn declare(group: &Present) -> (Declared, Vec<String>) {
-    let mut warnings = Vec::new();
+/// The options and host configurations.
+pub(super) fn settings(group: &GroupSettings) -> Declared {
     let options = OPTIONS.iter().map(|info| {
-        let value = match (info.value)(&group.settings.options) {
+        let value = match (info.value)(&group.options) {
             OptionValue::Flag(flag) => Scalar::Flag(flag),
             OptionValue::Number(number) => Scalar::Number(number.into()),
             other => Scalar::Text(other.to_string()),
         };
         (info.name.into(), value)
     });
-    let configs =
-        group.settings.host_configs.iter().map(|(name, config)| (name.clone(), host_config(group, config)));
+    let configs = group.host_configs.iter().map(|(name, config)| (name.clone(), host_config(group, config)));
+    Declared { options: options.collect(), host_configs: configs.collect(), ..Declared::default() }
+}
+
+/// The file, and what it leaves out.
+fn declare(group: &Present) -> (Declared, Vec<String>) {
+    let mut warnings = Vec::new();
     let partitions =
         group.partitions.iter().map(|(name, it)| (name.clone(), partition(group, it, &mut warnings)));
     let clients = group
         .principals()
         .into_iter()
         .filter_map(|who| Some((short_name(&who).into(), client(group, &who)?)));
-    let file = Declared {
-        options: options.collect(),
+    let mut file = Declared {
         default_quotas: quotas(&group.own_quotas(None)),
-        host_configs: configs.collect(),
         partitions: partitions.collect(),
         clients: clients.collect(),
+        ..settings(&group.settings)
     };
+    for table in file.host_configs.values_mut() {
+        table.description.take_if(|text| !is_plain(text));
+    }
     (file, warnings)
 }
 
@@ -75,11 +82,9 @@ fn is_plain(text: &str) -> bool {
     printable(text) == text
 }
 
-fn host_config(group: &Present, config: &HostConfig) -> HostConfigTable {
+pub(super) fn host_config(group: &GroupSettings, config: &HostConfig) -> HostConfigTable {
     let name = |server: &Server| match server {
-        Server::Member(id) => {
-            group.settings.members.get(id).map_or(id.to_string(), |member| member.name.clone())
-        }
+        Server::Member(id) => group.members.get(id).map_or(id.to_string(), |member| member.name.clone()),
         address => address.to_string(),
     };
     let names = |servers: &[Server]| Vec::from_iter(servers.iter().map(name));
@@ -87,7 +92,7 @@ fn host_config(group: &Present, config: &HostConfig) -> HostConfigTable {
         config.clusters.iter().map(|it| ClusterTable { name: it.name.clone(), servers: names(&it.servers) });
     let (settings, time) = (&config.settings, |time| Some(humantime::format_duration(time).to_string()));
     HostConfigTable {
-        description: Some(settings.description.clone()).filter(|text| is_plain(text)),
+        description: Some(settings.description.clone()),
         failover_threshold: Some(settings.failover_threshold),
         enable_failover: Some(settings.enable_failover),
         request_timeout: time(settings.request_timeout),

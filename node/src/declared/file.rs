@@ -162,6 +162,12 @@ pub struct Fault {
     pub(super) error: CommandError,
 }
 
+impl From<Fault> for CommandError {
+    fn from(Fault { at, error }: Fault) -> Self {
+        error.about(at.0.join("."))
+    }
+}
+
 /// The text of a file.
 pub struct Source {
     name: String,
@@ -187,9 +193,7 @@ impl Source {
     /// Gives each fault the line of its value, or else of the table that lacks the value.
     pub fn locator(&self) -> impl Fn(Fault) -> CommandError {
         let lines = std::sync::LazyLock::new(|| Lines::of(&self.text));
-        move |Fault { at, error }: Fault| {
-            self.at_line(lines.find(at.0.iter().map(String::as_str)), error.about(at.0.join(".")))
-        }
+        move |fault: Fault| self.at_line(lines.find(fault.at.0.iter().map(String::as_str)), fault.into())
     }
 
     fn at_line(&self, line: usize, error: CommandError) -> CommandError {

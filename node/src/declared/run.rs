@@ -53,7 +53,8 @@ impl Run<'_> {
             Present::read(self.executor.client, Some(self.file)).await.map_err(CommandError::of_query)?;
         let unfinished =
             group.clients.keys().filter(|name| self.executor.is_unfinished(name)).cloned().collect();
-        let context = Context { prune: self.prune, now: Clock.unix(), unfinished };
+        let context =
+            Context { prune: self.prune, may_shorten_audit_log: self.prune, now: Clock.unix(), unfinished };
         self.plan = plan(self.file, &group, &context).map_err(self.source.locator())?;
         self.warnings.extend(self.plan.warnings.drain(..));
         // The group also refuses a change that a simultaneous run has just made, and makes some whose answers are lost.

@@ -37,6 +37,8 @@ type Planned<T = ()> = Result<T, Fault>;
 pub struct Context {
     /// True with `--prune`.
     pub prune: bool,
+    /// True if a lower `audit_keep_mib` may delete records.
+    pub may_shorten_audit_log: bool,
     /// The time, for the expiry of certificates.
     pub now: UnixMillis,
     /// The clients whose folders an earlier run has begun and not completed.
@@ -157,12 +159,14 @@ pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan
         prunable: Vec::new(),
     };
     planner.set_options()?;
+    // The number of host configurations is limited, so those that no client has to leave first make room.
+    planner.prune_host_configs(false);
     planner.put_host_configs()?;
     planner.put_partitions()?;
     planner.put_clients()?;
     planner.set_default_quotas()?;
     planner.prune_clients()?;
-    planner.prune_host_configs();
+    planner.prune_host_configs(true);
     planner.prune_partitions();
     let Planner { mut plan, mut prunable, .. } = planner;
     [&mut plan.steps, &mut prunable]

@@ -23,7 +23,7 @@ impl Planner<'_> {
             if old == new {
                 continue;
             }
-            if shortens_audit_log(option, &before) && !self.context.prune {
+            if shortens_audit_log(option, &before) && !self.context.may_shorten_audit_log {
                 let help = format!("add --prune, or run 'keyraft option set {name} {new}'");
                 self.plan
                     .faults
@@ -46,7 +46,8 @@ impl Planner<'_> {
 
     pub(super) fn put_host_configs(&mut self) -> Planned {
         let (declared, group) = (&self.file.host_configs, &self.group.settings);
-        let all = declared.keys().chain(group.host_configs.keys());
+        let stays = |name: &&Name| !self.context.prune || !group.clients_of(name).is_empty();
+        let all = Vec::from_iter(declared.keys().chain(group.host_configs.keys().filter(stays))).into_iter();
         let has_room = self.has_room("host_configs", all, limits::HOST_CONFIGS_MAX);
         for (name, table) in declared {
             let exists = group.host_configs.contains_key(name);
@@ -120,9 +121,11 @@ impl Planner<'_> {
         names.iter().enumerate().map(find).collect()
     }
 
-    pub(super) fn prune_host_configs(&mut self) {
+    /// Removes those that have clients, or else the others.
+    pub(super) fn prune_host_configs(&mut self, with_clients: bool) {
         let (file, group) = (self.file, &self.group.settings);
-        for name in group.host_configs.keys().filter(|name| !file.host_configs.contains_key(name)) {
+        let undeclared = group.host_configs.keys().filter(|name| !file.host_configs.contains_key(name));
+        for name in undeclared.filter(|name| group.clients_of(name).is_empty() != with_clients) {
             match group.bindings.iter().find(|(client, bound)| *bound == name && self.is_left_alone(client)) {
                 Some((client, _)) => {
                     self.keep(format!("the host configuration {name}"), format!("{client} uses it"))

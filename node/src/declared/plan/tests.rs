@@ -17,8 +17,8 @@ fn group() -> Present {
 
 fn changes(group: &Present, file: impl AsRef<[u8]>, prune: bool) -> Result<Vec<String>, String> {
     let source = Source::read("f", file.as_ref()).map_err(|error| error.to_string())?;
-    let (file, context) =
-        (source.parse().map_err(|error| error.to_string())?, Context { prune, ..Context::default() });
+    let file = source.parse().map_err(|error| error.to_string())?;
+    let context = Context { prune, may_shorten_audit_log: prune, ..Context::default() };
     let mut plan = plan(&file, group, &context).map_err(|fault| source.locator()(fault).to_string())?;
     match plan.faults.pop() {
         Some(fault) => Err(source.locator()(fault).to_string()),
