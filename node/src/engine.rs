@@ -6,7 +6,7 @@ pub mod seal_pin; // `token seal-pin`
 
 use keyraft_core::bounded_read;
 use new_member::check_address_free;
-pub use new_member::{NewMember, already_created, clear_attempt, confirm_join, existing_member, must_rejoin};
+pub use new_member::{NewMember, already_created, clear_attempt, existing_member, must_rejoin};
 
 use crate::addresses::LinuxHost;
 use crate::config::Config;
@@ -14,7 +14,7 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
 use crate::process;
 use crate::secret::{SecretPurpose, SecretSource};
-use keyraft::setup;
+use keyraft::operations::ensure::{self, SetupError};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{GroupId, MemberId};
 use keyraft_core::events::Event;
@@ -37,6 +37,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 pub use crate::socket_client::SocketClient;
+pub use keyraft::operations::ensure::{Ensured, Origin};
 pub use keyraft_custody::admission::Invitation;
 pub use keyraft_engine::member::{
     FatalError, Findings, Health, InitGroup, Monitor, RecoveryCheck, short_pin_note,
@@ -73,7 +74,7 @@ pub fn create_first_token(config: &Config) -> Result<()> {
     // A recorded attempt allows `init` to delete the store.
     let earlier = setup_attempt::load(&config.data).map_err(data_dir_error)?;
     if Storage::exists(&config.data) && earlier.is_none_or(|attempt| attempt.recovered_member) {
-        return Err(new_member::setup_error(setup::SetupError::IdentityMissing(config.data.clone())));
+        return Err(new_member::setup_error(SetupError::IdentityMissing(config.data.clone())));
     }
     let input = bounded_read::all(std::io::stdin(), limits::TEXT_MAX_BYTES);
     let so_pin = input.map_err(|e| CommandError::io("reading the PIN", &e))?;
@@ -87,7 +88,7 @@ fn create_token(config: &Config, so_pin: &str, recovered_member: bool) -> Result
         .filter(|attempt| attempt.recovered_member == recovered_member);
     let attempt = earlier.unwrap_or(SetupAttempt { recovered_member, ..SetupAttempt::default() });
     let token = token_config(config, slot_choice(config), Some(pin));
-    let created = setup::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
+    let created = ensure::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
     created.map_err(new_member::setup_error)
 }
 

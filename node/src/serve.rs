@@ -89,7 +89,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
             None
         }
         error = running.failed(probe) => Some(error),
-        () = keyraft::operations::formation::removed_before_start(&config.data, formation.as_ref()) => {
+        () = keyraft::operations::ensure::removed_before_start(&config.data, formation.as_ref()) => {
             let what = format!("{} was removed from its group", running.member());
             return Err(CommandError::refused(what, "run 'keyraft setup', which lets it join again"));
         }

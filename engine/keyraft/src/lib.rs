@@ -262,8 +262,6 @@ mod restore; // verifies and restores backups
 mod revision; // a moment in a group's history
 mod runtime; // async functions call blocking ones
 mod server; // the servers of host configurations
-#[cfg(feature = "hsm-member")]
-pub mod setup; // creates members
 mod signature_traits; // keys for x509-cert and its relatives
 mod signatures; // the async interface to signatures
 mod signing_key; // keys for rustls and rcgen

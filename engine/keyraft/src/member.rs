@@ -3,7 +3,7 @@
 use crate::link::Link;
 use crate::local_member::LocalMember;
 use crate::member_runtime::{spawn, spawn_cancellable};
-use crate::setup::SetupError;
+use crate::operations::ensure::SetupError;
 use crate::supervisor::{start_engine, supervise};
 use crate::{Error, Group, blocking, recovery_key};
 use keyraft_client::domain::MemberId;

@@ -2,13 +2,13 @@
 
 use crate::error::fill_random;
 use crate::member::{Member, start};
-use crate::member_runtime::spawn;
-use crate::operations::new_group;
-use crate::setup::{self, NewToken};
+use crate::member_runtime::{spawn, spawn_cancellable};
+use crate::operations::ensure::{Ensured, NewToken, Origin, ensure_member};
 use crate::{Error, KmipOptions, recovery_key};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
-use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, confirm_join, data_dir};
+use keyraft_engine::formation::Formation;
+use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, data_dir};
 use keyraft_engine::raft::{Timings, TimingsError, check_timings};
 use keyraft_engine::virtual_slot::pin;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenSettings};
@@ -100,7 +100,7 @@ impl MemberOptions {
     /// ```
     /// # doc_group::with_options(async |options| {
     /// let options = options.name("shop-1");
-    /// assert_eq!(keyraft::setup::member_config(&options)?.name, "shop-1");
+    /// assert!(format!("{options:?}").contains("shop-1"));
     /// # Ok(()) });
     /// ```
     #[must_use]
@@ -402,16 +402,9 @@ impl MemberOptions {
     /// The data directory already contains a member, or an option is missing or wrong. After an interruption, the same
     /// call continues. It is refused if the group exists by then, and has another label, PIN, recovery key or locking.
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
-        let (config, token) = (self.config()?, self.new_token()?);
-        let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
+        let (config, group) = (self.config()?, self.new_group(label.into())?);
         self.check_recovery_choice()?;
-        spawn(async move {
-            new_group::create(&config, token.as_ref(), group).await?;
-            let member = start(config, None, timeout, false).await?;
-            member.wait_for_new_group().await;
-            Ok(member)
-        })
-        .await
+        Ok(self.bring_up(config, Origin::NewGroup(group), None).await?.0)
     }
 
     /// Joins the group of [`Member::invite`] or `keyraft invite`, and starts this member.
@@ -430,18 +423,9 @@ impl MemberOptions {
     /// Like [`MemberOptions::create_group`], or the group refuses the invitation, or an interrupted call has already
     /// joined another group.
     pub async fn join(&self, invitation: &str) -> Result<Member, Error> {
-        let (config, token) = (self.config()?, self.new_token()?);
+        let config = self.config()?;
         let invitation = Invitation::parse(invitation).map_err(|error| Error::Refused(error.to_string()))?;
-        let (timeout, expects_recovery_key) = (self.call_timeout(), self.recovery_key.is_some());
-        spawn(async move {
-            if setup::was_interrupted(&config.dir, true)? {
-                confirm_join(&config.dir, invitation.group).map_err(setup::SetupError::Start)?;
-            } else {
-                setup::join(&config, token.as_ref(), invitation).await?;
-            }
-            start(config, None, timeout, expects_recovery_key).await
-        })
-        .await
+        Ok(self.bring_up(config, Origin::Invitation(invitation), None).await?.0)
     }
 
     /// Starts the member in the data directory.
@@ -463,6 +447,32 @@ impl MemberOptions {
     pub async fn start(&self) -> Result<Member, Error> {
         let config = self.config()?;
         spawn(start(config, None, self.call_timeout(), self.recovery_key.is_some())).await
+    }
+
+    /// Gives the data directory its member, and starts that.
+    pub(crate) async fn bring_up(
+        &self,
+        config: MemberConfig,
+        origin: Origin,
+        formation: Option<Formation>,
+    ) -> Result<(Member, Ensured), Error> {
+        let (token, timeout) = (self.new_token()?, self.call_timeout());
+        let is_alone = matches!(origin, Origin::NewGroup(_) | Origin::Backup(_));
+        let waits_for_peers = matches!(origin, Origin::Peers(..));
+        let expects_recovery_key = !is_alone && self.recovery_key.is_some();
+        let task = async move {
+            let ensured = Box::pin(ensure_member(&config, token.as_ref(), origin)).await?;
+            // A member starts tasks of its own, so its start is not cancelled.
+            let member = spawn(start(config, formation, timeout, expects_recovery_key)).await?;
+            if is_alone {
+                member.wait_for_new_group().await;
+            } else if waits_for_peers {
+                member.wait_until_formed().await?;
+            }
+            Ok((member, ensured))
+        };
+        let running = if waits_for_peers { spawn_cancellable(task) } else { spawn(task) };
+        running.await
     }
 
     pub(crate) fn has_domain(&self) -> bool {
@@ -502,7 +512,7 @@ impl MemberOptions {
         Err(recovery_key::missing())
     }
 
-    pub(crate) fn call_timeout(&self) -> Duration {
+    fn call_timeout(&self) -> Duration {
         self.timeout.unwrap_or_else(|| self.settings.timeouts.change())
     }
 
@@ -579,7 +589,7 @@ impl MemberOptions {
 
     /// An embedded token is created with a random PIN of the security officer, which nobody needs: if the token is lost,
     /// a new one receives the keys from the group.
-    pub(crate) fn new_token(&self) -> Result<Option<NewToken>, Error> {
+    fn new_token(&self) -> Result<Option<NewToken>, Error> {
         if self.library.is_some() {
             return Ok(None);
         }

@@ -1,9 +1,8 @@
 //! A group that forms itself.
 
-use crate::member::{Member, start};
-use crate::member_runtime::{spawn, spawn_blocking, spawn_cancellable};
-use crate::operations::formation;
-use crate::{Error, MemberOptions, Restored, setup};
+use crate::member_runtime::spawn_blocking;
+use crate::operations::ensure::Origin;
+use crate::{Error, Member, MemberOptions, Restored};
 use keyraft_custody::admission::JoinSecret;
 use keyraft_engine::formation::{Formation, check_peers};
 use std::fmt;
@@ -33,6 +32,9 @@ impl fmt::Debug for Peers {
 impl Peers {
     /// The addresses of all members, as each gives its own to [`MemberOptions::new`], and a random secret of at least 32
     /// characters. The secret does not expire. To replace it, start each member with the new one.
+    ///
+    /// A single address gives a group of one member, for example in development. No other peer remembers that group, so
+    /// an empty data directory gives a new one, unless [`Peers::only_join`] is set.
     ///
     /// ```
     /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
@@ -100,25 +102,11 @@ impl MemberOptions {
     /// recovery key or locking than a new member expects.
     pub async fn form_group(&self, label: impl Into<String>, peers: &Peers) -> Result<Member, Error> {
         let (options, formation) = self.with_peers(peers).await?;
-        let (config, token) = (options.config()?, self.new_token()?);
-        let (group, timeout) = (self.new_group(label.into())?, self.call_timeout());
+        let (config, group) = (options.config()?, self.new_group(label.into())?);
         if !formation.only_join && !self.exists() {
             self.check_recovery_choice()?;
         }
-        let expects_recovery_key = group.recovery_key.is_some();
-        spawn_cancellable(async move {
-            let new_group = formation::find(&config, token.as_ref(), &formation, Some(group)).await?;
-            // These steps start tasks of their own, so they are not cancelled.
-            let member = spawn(async move {
-                if let Some(group) = new_group {
-                    setup::create_group(&config, token.as_ref(), group).await?;
-                }
-                start(config, Some(formation), timeout, expects_recovery_key).await
-            })
-            .await?;
-            member.wait_until_formed().await.map(|()| member)
-        })
-        .await
+        Ok(options.bring_up(config, Origin::Peers(formation.clone(), Some(group)), Some(formation)).await?.0)
     }
 
     /// Restores a group that [forms itself](MemberOptions::form_group), like [`MemberOptions::restore_group`]. One peer
@@ -147,10 +135,7 @@ impl MemberOptions {
         peers: &Peers,
     ) -> Result<(Member, Restored), Error> {
         let (options, formation) = self.with_peers(peers).await?;
-        let restored = options.restore_member(backup.into(), recovery_key.into()).await?;
-        let member = spawn(start(options.config()?, Some(formation), self.call_timeout(), false)).await?;
-        member.wait_for_new_group().await;
-        Ok((member, restored))
+        options.restore(backup.into(), recovery_key.into(), Some(formation)).await
     }
 
     /// These options with the domain that the peers imply, and the checked peers.

@@ -1,8 +1,10 @@
 //! Verifies a backup, and creates a group from it.
 
 use crate::error::fill_random;
-use crate::member_runtime::{spawn, spawn_blocking};
-use crate::{BackupSummary, Error, Member, MemberOptions, blocking, setup};
+use crate::member_runtime::spawn_blocking;
+use crate::operations::ensure::Origin;
+use crate::{BackupSummary, Error, Member, MemberOptions, blocking};
+use keyraft_engine::formation::Formation;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -95,32 +97,27 @@ impl MemberOptions {
             fill_random(&mut random)?;
             options = options.domain("keyraft", format!("{:032x}", u128::from_ne_bytes(random)));
         }
-        let restored = options.restore_member(backup.into(), recovery_key.into()).await?;
-        let member = options.start().await?;
-        member.wait_for_new_group().await;
-        Ok((member, restored))
+        options.restore(backup.into(), recovery_key.into(), None).await
     }
 
-    /// Fills the data directory and the token from a backup.
-    pub(crate) async fn restore_member(
+    pub(crate) async fn restore(
         &self,
         path: PathBuf,
         key: Zeroizing<Vec<u8>>,
-    ) -> Result<Restored, Error> {
-        let (config, token) = (self.config()?, self.new_token()?);
+        formation: Option<Formation>,
+    ) -> Result<(Member, Restored), Error> {
+        let config = self.config()?;
         let backup = spawn_blocking(move || blocking::open_backup(&path, &key))
             .await?
             .accepting(&self.accepted_tokens)
             .accepting_unconfirmed(self.accepts_unconfirmed_backup)
             .map_err(|error| Error::Refused(error.to_string()))?;
-        let report =
-            spawn(async move { setup::restore_group(&config, token.as_ref(), backup).await }).await?;
+        let (member, ensured) = self.bring_up(config, Origin::Backup(Box::new(backup)), formation).await?;
+        let report = ensured.restored.expect("the origin is a backup");
         let unsupported = report.unsupported.iter().map(|(object, why)| format!("object {object}: {why}"));
         let kept =
             report.unsupported_kept.iter().map(|object| format!("object {object}: it is deleted and kept"));
-        Ok(Restored {
-            summary: BackupSummary::new(&report.backup),
-            unsupported: unsupported.chain(kept).collect(),
-        })
+        let (summary, unsupported) = (BackupSummary::new(&report.backup), unsupported.chain(kept).collect());
+        Ok((member, Restored { summary, unsupported }))
     }
 }

@@ -2,8 +2,7 @@
 
 use crate::local_member::LocalMember;
 use crate::member_runtime::{BoxFuture, spawn_blocking};
-use crate::operations::formation::removed_before_start;
-use crate::setup::{SetupError, storage_call};
+use crate::operations::ensure::{SetupError, removed_before_start, storage_call};
 use keyraft_client::clock::Clock;
 use keyraft_client::events::Event;
 use keyraft_engine::formation::Formation;

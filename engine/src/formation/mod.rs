@@ -39,8 +39,8 @@ pub struct Formation {
 /// Why a list of peers cannot be used. In a message it follows the name of the list.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum InvalidPeers {
-    /// A single peer could not tell its first start from the loss of its disk.
-    #[error("needs 2 to {} addresses", limits::MEMBERS_MAX)]
+    /// The list is empty or too long.
+    #[error("needs 1 to {} addresses", limits::MEMBERS_MAX)]
     Count,
     /// An entry is no address.
     #[error("has '{0}', which is not host:port")]
@@ -55,7 +55,7 @@ pub enum InvalidPeers {
 
 /// Checks the list of a member that advertises `own`. The order of the list does not count.
 pub fn check_peers(list: &[String], own: &str) -> Result<BTreeSet<String>, InvalidPeers> {
-    if !(2..=limits::MEMBERS_MAX).contains(&list.len()) {
+    if !(1..=limits::MEMBERS_MAX).contains(&list.len()) {
         return Err(InvalidPeers::Count);
     }
     let mut peers = BTreeSet::new();
@@ -82,7 +82,8 @@ mod tests {
     fn faulty_list_is_refused() {
         let check = |list: &str| check_peers(&list.split(',').map(String::from).collect::<Vec<_>>(), "a:1");
         assert_eq!(check("a:1,[fd00::1]:2").map(|peers| peers.len()), Ok(2));
-        assert_eq!(check("a:1"), Err(InvalidPeers::Count));
+        assert_eq!(check("a:1").map(|peers| peers.len()), Ok(1));
+        assert_eq!(check_peers(&[], "a:1"), Err(InvalidPeers::Count));
         assert_eq!(check("a:1,b:1,b:1"), Err(InvalidPeers::Repeated("b:1".into())));
         assert_eq!(check("b:1,c:1"), Err(InvalidPeers::LacksOwn("a:1".into())));
         for faulty in ["b", ":1", "b:0", "b c:1", "https://b:1"] {

@@ -48,18 +48,6 @@ pub struct InitGroup {
     pub accepted_tokens: Vec<String>,
 }
 
-/// What was created.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct InitReport {
-    /// The group.
-    pub group: GroupId,
-    /// Its first member.
-    pub member: MemberId,
-    /// True if an offline recovery key can decrypt the group's keys.
-    pub recoverable: bool,
-}
-
 /// A group with a single member has no peers.
 struct NoPeers;
 
@@ -207,7 +195,7 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     group: InitGroup,
     log: L,
     store: Arc<dyn Store>,
-) -> Result<InitReport, StartError> {
+) -> Result<(), StartError> {
     data_dir::check_vacant(&config.dir)?;
     key_for_locking(&group)?;
     let envelope_key = EnvelopeKey::generate().map_err(|error| StartError::Random(error.to_string()))?;
@@ -221,7 +209,6 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
     let locked_envelope_key = envelope_key.encrypt_to(&token, &keys.unlock_key)?;
     commands.extend(lock_commands(config, &token, &group, &envelope_key).await?);
     let smk = first_generation(&token, &group, &envelope_key).await?;
-    let recoverable = !smk.recovery.is_empty();
 
     let (authority, authority_key) = pki::new_authority(id)?;
     let tls_key = pki::new_tls_key()?;
@@ -258,6 +245,5 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
             locked_envelope_key,
         }],
     };
-    data_dir::save(&config.dir, &identity)?;
-    Ok(InitReport { group: id, member: FIRST_MEMBER, recoverable })
+    Ok(data_dir::save(&config.dir, &identity)?)
 }

@@ -1,6 +1,6 @@
 //! Compares the group of an interrupted `init` or `join` with what its repetition asks for.
 
-use super::{InitGroup, InitReport, MemberConfig, StartError, data_dir, unlock_stopped};
+use super::{InitGroup, MemberConfig, StartError, data_dir, unlock_stopped};
 use crate::raft;
 use crate::virtual_slot::pin::PinVerifier;
 use keyraft_core::domain::{ClusterEpoch, GroupId, PartitionId, Role};
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The report of an `init` that has created its group, but was interrupted before it could say so. Changes nothing.
+/// Checks an `init` that has created its group, but was interrupted before it could say so. Changes nothing.
 ///
 /// # Errors
 /// That group has other settings than the `wanted` ones, so a success would not be true.
@@ -20,7 +20,7 @@ pub async fn confirm_init<L: LogStorage>(
     wanted: &InitGroup,
     mut log: L,
     store: Arc<dyn Store>,
-) -> Result<InitReport, StartError> {
+) -> Result<(), StartError> {
     let identity = data_dir::load(&config.dir)?;
     if identity.epoch != ClusterEpoch(1) {
         // The interrupted command was a restore.
@@ -48,11 +48,7 @@ pub async fn confirm_init<L: LogStorage>(
             return Err(differs(setting));
         }
     }
-    Ok(InitReport {
-        group: identity.group,
-        member: identity.member,
-        recoverable: wanted.recovery_key.is_some(),
-    })
+    Ok(())
 }
 
 /// Checks that an interrupted `join` has made this directory a member of the `invited` group.

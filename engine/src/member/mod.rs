@@ -35,7 +35,7 @@ pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use epoch::{RecoveryCheck, RecoveryPlan, RestoreReport};
 pub use find_group::{Found, find_group, is_removed};
-pub use init::{InitGroup, InitReport, init};
+pub use init::{InitGroup, init};
 pub use interrupted::{confirm_init, confirm_join};
 pub use join::{JoinReport, join, join_through, rejoin_through, rejoin_with_new_token};
 use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};

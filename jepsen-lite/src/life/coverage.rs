@@ -104,7 +104,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (Missing("it needs a data directory from before the first release"), &["migrate"]),
     (
         Missing("it installs a machine around 'init', 'join' or 'backup restore', which are drawn"),
-        &["setup", "setup-token", "setup-restore"],
+        &["setup", "setup-token", "setup-member"],
     ),
 ];
 

@@ -68,7 +68,7 @@ commands! {
     pub enum Command {
         Setup(crate::setup::Setup),
         SetupToken(crate::setup::SetupToken),
-        SetupRestore(crate::setup::SetupRestore),
+        SetupMember(crate::setup::SetupMember),
         Init(install::init::Init),
         Invite(install::invite::Invite),
         Join(install::join::Join),

@@ -1,5 +1,4 @@
-//! Creates a member for `init` and `join`. All inputs are read before anything is created, and each step can
-//! be repeated: after an error or a crash, the same command continues with what already exists.
+//! Reads what a new member needs, before anything is created, and explains why it could not be brought up.
 
 use super::{
     CreatedMember, data_dir_error, new_token_pin, read_member, start_error, storage_error, token_label,
@@ -7,13 +6,8 @@ use super::{
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
-use keyraft::operations::{formation, new_group};
-use keyraft::setup::{self, NewToken, SetupError};
-use keyraft_custody::admission::Invitation;
-use keyraft_engine::formation::Formation;
-use keyraft_engine::member::{
-    InitGroup, MemberConfig, RestoreReport, StartError, VerifiedBackup, data_dir, setup_attempt,
-};
+use keyraft::operations::ensure::{self, Ensured, NewToken, Origin, SetupError};
+use keyraft_engine::member::{MemberConfig, StartError, data_dir, setup_attempt};
 use keyraft_token::{Pin, TokenError};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -36,69 +30,38 @@ impl NewMember {
         Some(Self { member: member?, new_token: so_pin.map(|pin| new_token(config, pin)) })
     }
 
-    /// Creates a group with this member, or confirms the one that an interrupted run has created.
-    pub async fn init(self, group: InitGroup) -> Result<CreatedMember> {
-        let created = new_group::create(&self.member, self.new_token.as_ref(), group).await;
-        let report = created.map_err(|error| self.map_error(error))?;
-        Ok(CreatedMember {
-            group: report.group,
-            member: report.member,
-            recoverable: report.recoverable,
-            needs_ceremony: false,
-            dependencies: None,
+    /// See [`ensure::ensure_member`].
+    pub async fn ensure(self, origin: Origin) -> Result<Ensured> {
+        let is_invited = matches!(origin, Origin::Invitation(_));
+        let ensured = Box::pin(ensure::ensure_member(&self.member, self.new_token.as_ref(), origin)).await;
+        ensured.map_err(|error| {
+            let help = match &error {
+                SetupError::Start(StartError::NoMemberReachable(_)) if is_invited => {
+                    "these addresses are from the invitation. Check that a member runs there, and that this machine \
+                     can connect to the address in its member.advertise. Then create a new invitation"
+                }
+                SetupError::Start(StartError::Token(TokenError::WrongPin) | StartError::PinRefusedBefore(_))
+                    if self.new_token.is_some() =>
+                {
+                    "an earlier run of this command created the token with another PIN: configure that PIN again"
+                }
+                _ => return setup_error(error),
+            };
+            CommandError { help: help.into(), ..setup_error(error) }
         })
     }
+}
 
-    /// Joins the group of the peers, or creates `group` if none of them has one.
-    pub async fn form(self, peers: &Formation, group: Option<InitGroup>) -> Result<()> {
-        let found = formation::find(&self.member, self.new_token.as_ref(), peers, group).await;
-        match found.map_err(|error| self.map_error(error))? {
-            Some(group) => self.init(group).await.map(drop),
-            None => Ok(()),
-        }
-    }
-
-    /// Creates a group from a backup with this member.
-    pub async fn restore(self, backup: VerifiedBackup) -> Result<RestoreReport> {
-        let restored = setup::restore_group(&self.member, self.new_token.as_ref(), backup).await;
-        restored.map_err(|error| self.map_error(error))
-    }
-
-    /// Joins a group with this member.
-    pub async fn join(self, invitation: Invitation) -> Result<CreatedMember> {
-        let joined = setup::join(&self.member, self.new_token.as_ref(), invitation).await;
-        let report = joined.map_err(|error| match error {
-            SetupError::Start(error @ StartError::NoMemberReachable(_)) => CommandError {
-                help: "these addresses are from the invitation. Check that a member runs there, and that \
-                       this machine can connect to the address in its member.advertise. Then create a new \
-                       invitation"
-                    .into(),
-                ..start_error(error)
-            },
-            error => self.map_error(error),
-        })?;
-        Ok(CreatedMember {
-            group: report.group,
-            member: report.member,
+impl From<Ensured> for CreatedMember {
+    fn from(Ensured { group, member, joined, .. }: Ensured) -> Self {
+        let needs_ceremony = joined.as_ref().is_some_and(|report| report.needs_ceremony);
+        Self {
+            group,
+            member,
             recoverable: true,
-            needs_ceremony: report.needs_ceremony,
-            dependencies: Some(report.dependencies),
-        })
-    }
-
-    /// The error of a member that could not be created.
-    fn map_error(&self, error: SetupError) -> CommandError {
-        let wrong_pin = matches!(
-            error,
-            SetupError::Start(StartError::Token(TokenError::WrongPin) | StartError::PinRefusedBefore(_))
-        );
-        let mut problem = setup_error(error);
-        if wrong_pin && self.new_token.is_some() {
-            problem.help = "an earlier run of this command created the token with another PIN: configure \
-                            that PIN again"
-                .into();
+            needs_ceremony,
+            dependencies: joined.map(|report| report.dependencies),
         }
-        problem
     }
 }
 
@@ -123,21 +86,16 @@ pub(super) fn new_token(config: &Config, so_pin: &str) -> NewToken {
 /// The member that an interrupted run of this command has already created. An error if the data directory
 /// contains another member, None if it contains none.
 pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMember>> {
-    if !setup::was_interrupted(&config.data, joins).map_err(setup_error)? {
+    if !ensure::was_interrupted(&config.data, joins).map_err(setup_error)? {
         return Ok(None);
     }
     existing_member(config).map(Some)
 }
 
-/// An error if the interrupted run has joined another group than that of this invitation.
-pub fn confirm_join(config: &Config, invitation: &Invitation) -> Result<()> {
-    keyraft_engine::member::confirm_join(&config.data, invitation.group).map_err(start_error)
-}
-
 /// True if the member was removed, and its configuration lets it join again.
 pub async fn must_rejoin(config: &Config) -> Result<bool> {
     let Some(peers) = config.read_formation()? else { return Ok(false) };
-    formation::must_rejoin(&config.data, &peers).await.map_err(setup_error)
+    ensure::must_rejoin(&config.data, &peers).await.map_err(setup_error)
 }
 
 /// The member in the data directory.

@@ -7,4 +7,4 @@ mod uri; // a key in a token
 
 pub(crate) use private::{PrivateKeySource, read_private};
 pub(crate) use public::{read_public, read_public_as};
-pub(crate) use uri::{KeyInToken, PIN_VARIABLE};
+pub(crate) use uri::KeyInToken;

@@ -8,7 +8,7 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 /// Has the token's PIN, if the URI has no pin-source.
-pub(crate) const PIN_VARIABLE: &str = "KEYRAFT_RECOVERY_PIN";
+const PIN_VARIABLE: &str = "KEYRAFT_RECOVERY_PIN";
 
 /// A key that a PKCS#11 URI names.
 pub(crate) struct KeyInToken {

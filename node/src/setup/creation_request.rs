@@ -12,7 +12,7 @@ fn path(config: &Path) -> PathBuf {
     config.with_file_name(FILE)
 }
 
-/// The file for which `init` has to wait, if any. Writes it if the options contain a request that is still valid.
+/// The file for which the first peer has to wait, if any. Writes it if the options contain a request that is still valid.
 pub(super) fn prepare(installation: &Installation, options: &Setup) -> Result<Option<PathBuf>> {
     if !options.create_on_request {
         return Ok(None);

@@ -1,8 +1,26 @@
 //! `keyraft setup`: from an installed package to a running member that the applications of its machine can use.
 //!
-//! It writes the configuration and the secrets, runs `init`, `join` or a restore as the member's user, starts the member,
-//! and adds a client. A directory next to the configuration marks a setup as unfinished. While it exists, the
-//! command continues with the missing steps. Without it, the command only applies options that have changed.
+//! A member needs a Unix user, a unit, four secrets and a configuration, and its applications need a certificate and the
+//! addresses of all members. Setup adds these around the one way to
+//! [bring up a member](keyraft::operations::ensure), in this order:
+//!
+//! 1. It reads and checks all inputs, and then writes the configuration and the secrets.
+//! 2. With systemd, it tries the token in a copy of the unit, and permits what the token needs beyond the sandbox.
+//! 3. It creates the member, in a process of the member's user.
+//! 4. It starts the member, waits until that is in sync, and adds a client for the applications of the machine.
+//!
+//! A directory next to the configuration marks a setup as unfinished. While it exists, the command continues with the
+//! missing steps. Without it, the command only applies the options that have changed, so a container runs the same
+//! command at every start.
+//!
+//! The applications connect with a certificate, and not through the member's Unix socket, so that they keep working when
+//! the member on their machine fails. A new process without a cache knows only their `client.toml`, which on the first
+//! machine would name a single member for good. So the member keeps the list in that file up to date, and may write to one
+//! directory below `/etc` for that. A compromised member could redirect the machine's applications, which adds little
+//! risk, because it holds all keys anyway.
+//!
+//! The secrets of a group are normally kept apart from an invitation. `invite --with-secrets` joins them only so that a
+//! single pipe can set up a machine.
 
 mod address; // the default addresses of a member
 mod arguments; // the command line
@@ -10,10 +28,11 @@ mod creation_request; // what lets peers create a group
 mod files; // the files of an installation, with their owners and modes
 mod group; // the steps that need a running member
 mod invitation; // an invitation with the secrets that a new machine needs
+mod member; // creates the member as its own user
 mod options; // makes the plan from the options
 mod permissions; // what a token may need beyond the sandbox
 mod plan; // what will be set up
-mod processes; // creates and starts the member as its own user
+mod processes; // starts the member
 mod questions; // asks on a terminal
 mod recovery_key; // reads or generates the recovery key of a new group
 mod repetition; // compares and updates an existing member
@@ -29,7 +48,7 @@ pub use arguments::Setup;
 pub(crate) use files::secret_files;
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
-pub use restore::SetupRestore;
+pub use member::SetupMember;
 
 use crate::command::prelude::*;
 use crate::recovery_key::PrivateKeySource;
@@ -109,7 +128,7 @@ fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
         }
     };
     if must_rejoin {
-        processes::rejoin(&installation, &config)?;
+        member::rejoin(&installation, &config)?;
         mode = Some(Mode::Rejoin);
     }
     match mode {
@@ -139,7 +158,7 @@ fn prepare(
                 sandbox::prepare(installation, &plan, options.module.is_some())?;
             }
             let request = creation_request::prepare(installation, options)?;
-            processes::create_member(installation, &plan, request)?;
+            member::create(installation, &plan, request)?;
             let mode = plan.mode();
             if let plan::Group::Restored { recovery_key: key, .. } = plan.group {
                 *recovery_key = Some(key);

@@ -14,6 +14,8 @@ use crate::exit::{CommandError, Result};
 use crate::recovery_key::files::check_absent;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_custody::admission::JoinSecret;
+use keyraft_engine::virtual_slot::pin;
+use keyraft_protocol::SecretBytes;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
@@ -63,6 +65,13 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
             let so_pin =
                 read(&options.group_so_pin_file, SecretPurpose::GroupSoPin)?.map_or_else(random_pin, Ok)?;
+            for (option, pin) in
+                [("--group-pin-file", user_pin.as_ref()), ("--group-so-pin-file", Some(&so_pin))]
+            {
+                let checked =
+                    pin.map_or(Ok(()), |pin| pin::check_new(&SecretBytes(pin.as_bytes().to_vec().into())));
+                checked.map_err(|why| CommandError::usage(format!("{option}: {why}"), "use another PIN"))?;
+            }
             let recovery_key = recovery_key::plan(&options, installation)?;
             (Group::New { label, so_pin, recovery_key, lock }, Some(user_pin.map_or_else(random_pin, Ok)?))
         };

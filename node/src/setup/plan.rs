@@ -13,9 +13,6 @@ use zeroize::Zeroizing;
 
 /// The environment variable with an invitation. It has no option, because it is a secret.
 pub(super) const INVITATION_VARIABLE: &str = "KEYRAFT_INVITATION";
-/// The variables with the secrets for the process that creates the member.
-pub(super) const TOKEN_SO_PIN_VARIABLE: &str = "KEYRAFT_SETUP_TOKEN_SO_PIN";
-pub(super) const RECOVERY_KEY_VARIABLE: &str = "KEYRAFT_SETUP_RECOVERY_KEY";
 /// The default of the token's label, and of the cloning domain's name.
 pub(super) const DEFAULT_NAME: &str = "keyraft";
 /// Random bytes in a PIN, which has twice as many digits. OpenSSL's engine (libp11) reads at most 31 from a file.

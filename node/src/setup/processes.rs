@@ -1,19 +1,15 @@
-//! Creates and starts the member in other processes, because its files and its token belong to its own user.
-//! Secrets reach them in the environment or on standard input.
+//! Runs this program as the member's user, to whom its files and its token belong, and starts the member.
 
 use super::files::{self, Installation};
-use super::plan::{Group, INVITATION_VARIABLE, Mode, Plan, TOKEN_SO_PIN_VARIABLE, random_pin};
+use super::plan::INVITATION_VARIABLE;
 use super::signals::{self, Watch};
-use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::restart_note::RestartNote;
 use keyraft_core::limits;
 use keyraft_protocol::GroupStatus;
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs::File;
-use std::io::Write;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 pub(super) const UNIT: &str = "keyraft.service";
@@ -21,7 +17,7 @@ const BACKUP_TIMER: &str = "keyraft-backup.timer";
 const JOURNAL: &str = "'journalctl -u keyraft'";
 
 /// This program as the member's user, with the member's configuration.
-fn keyraft(installation: &Installation) -> Result<Command> {
+pub(super) fn keyraft(installation: &Installation) -> Result<Command> {
     let program = crate::process::own_path()?;
     let mut command = Command::new(&program);
     if installation.has_own_user() {
@@ -40,113 +36,6 @@ fn keyraft(installation: &Installation) -> Result<Command> {
 
 pub(super) fn start_error(command: &Command, error: &std::io::Error) -> CommandError {
     CommandError::io(format_args!("running {}", command.get_program().display()), error)
-}
-
-/// Runs `init`, `join` or `setup-restore`.
-pub(super) fn create_member(
-    installation: &Installation,
-    plan: &Plan,
-    creation_request: Option<PathBuf>,
-) -> Result<()> {
-    let mut command = keyraft(installation)?;
-    command.stdin(Stdio::null());
-    match &plan.group {
-        Group::New { label, so_pin, recovery_key, lock } => {
-            eprintln!(
-                "{}",
-                if plan.mode().has_peers() { "looking for the peers" } else { "creating the group" }
-            );
-            command.arg("init").arg(format!("--label={label}"));
-            command.args(["--group-so-pin-env", "GROUP_SO_PIN"]).env("GROUP_SO_PIN", so_pin.as_str());
-            if let Some(pin) = &plan.user_pin {
-                command.args(["--group-pin-env", "GROUP_PIN"]).env("GROUP_PIN", pin.as_str());
-            }
-            if let Some(file) = creation_request {
-                command.arg("--creation-request").arg(file);
-            }
-            command.args(lock.locked.then_some("--locked"));
-            command.args(lock.accept_token.iter().map(|name| format!("--accept-token={name}")));
-            if recovery_key.is_some() {
-                command.arg("--recovery-key").arg(installation.path(files::RECOVERY_PUBLIC_KEY));
-            } else {
-                command.arg("--no-recovery-key");
-            }
-        }
-        Group::Existing(invitation) => {
-            eprintln!("joining the group");
-            command.args(["join", "-"]);
-            let text = invitation.to_text().map_err(|error| CommandError::usage(error, ""))?;
-            // An invitation fits into the buffer of a pipe, so it can be written before there is a reader.
-            let pipe = std::io::pipe()
-                .and_then(|(reader, mut writer)| writer.write_all(text.as_bytes()).map(|()| reader));
-            command.stdin(pipe.map_err(|e| CommandError::io("creating a pipe", &e))?);
-        }
-        Group::Restored { backup, recovery_key, accept_token } => {
-            eprintln!("restoring the group");
-            // The member's user cannot open the operator's files, and the recovery key must not be copied to a disk.
-            super::restore::pass_key(command.arg("setup-restore"), recovery_key);
-            command.args(accept_token.iter().map(|name| format!("--accept-token={name}")));
-            command.stdin(File::open(backup).map_err(|e| files::file_error("opening", backup, &e))?);
-        }
-    }
-    if plan.token_pin.is_none() {
-        if !matches!(plan.group, Group::Restored { .. }) {
-            command.args(["--create-token", "--token-so-pin-env", TOKEN_SO_PIN_VARIABLE]);
-        }
-        command.env(TOKEN_SO_PIN_VARIABLE, installation.read(files::TOKEN_SO_PIN)?.as_str());
-    }
-    if plan.mode().has_peers() {
-        return wait_for_peers(command);
-    }
-    let output = signals::output(&mut command).map_err(|e| start_error(&command, &e))?;
-    let messages = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() {
-        eprint!("{messages}");
-        let result = String::from_utf8_lossy(&output.stdout);
-        result.lines().filter(|line| line.starts_with("note: ")).for_each(|note| eprintln!("{note}"));
-        return Ok(());
-    }
-    let reason = messages.trim().trim_start_matches("error: ");
-    let reason = if reason.is_empty() { output.status.to_string() } else { reason.to_string() };
-    Err(not_created(output.status, &reason))
-}
-
-fn not_created(status: ExitStatus, reason: &str) -> CommandError {
-    let exit = Exit::ALL.iter().find(|exit| status.code() == Some(exit.code().into()));
-    CommandError::new(
-        exit.copied().unwrap_or(Exit::Unexpected),
-        format!("the member was not created: {reason}"),
-        "after you have corrected this, run 'keyraft setup' again",
-    )
-}
-
-/// Lets a configured member join again, after its removal or the loss of its data.
-pub(super) fn rejoin(installation: &Installation, config: &Config) -> Result<()> {
-    eprintln!("joining the group again");
-    if installation.uses_systemd {
-        systemctl("stop", &config.socket)?;
-    }
-    installation.begin(Mode::Rejoin)?;
-    // An unfinished setup may have staged a client, which has left with the member. There is usually none.
-    let _ = std::fs::remove_dir_all(installation.staged_client());
-    installation.prepare_data(&config.data)?;
-    let mut command = keyraft(installation)?;
-    command.args(["init", "--again"]).stdin(Stdio::null());
-    // Only the embedded token is a part of the data directory.
-    if config.token.module.is_none() {
-        let so_pin = installation.read(files::TOKEN_SO_PIN).or_else(|_| random_pin())?;
-        command.args(["--create-token", "--token-so-pin-env", TOKEN_SO_PIN_VARIABLE]);
-        command.env(TOKEN_SO_PIN_VARIABLE, so_pin.as_str());
-    }
-    wait_for_peers(command)
-}
-
-/// The wait has no limit, so its reasons are shown at once, and it must not outlast a setup that was killed.
-fn wait_for_peers(mut command: Command) -> Result<()> {
-    command.args(["--end-with-parent", &std::process::id().to_string()]).stdout(Stdio::null());
-    let status = signals::spawn(&mut command).and_then(|(mut child, _watch)| child.wait());
-    let status = status.map_err(|e| start_error(&command, &e))?;
-    if status.success() { Ok(()) } else { Err(not_created(status, "see the message above")) }
 }
 
 /// Replaces this process with `serve`. Returns only if that fails.
@@ -186,7 +75,7 @@ fn check_not_restarted(socket: &Path, log: &str) -> Result<()> {
 }
 
 /// Runs `systemctl`, whose `start` does not return while the member waits for a token that its unit cannot reach.
-fn systemctl(verb: &str, socket: &Path) -> Result<()> {
+pub(super) fn systemctl(verb: &str, socket: &Path) -> Result<()> {
     let mut command = Command::new("systemctl");
     let (mut child, _watch) =
         signals::spawn(command.args([verb, "--quiet", UNIT])).map_err(|e| start_error(&command, &e))?;

@@ -8,25 +8,19 @@
 
 use super::arguments::Setup;
 use super::files::{self, Installation};
-use super::plan::{Group, RECOVERY_KEY_VARIABLE, TOKEN_SO_PIN_VARIABLE};
+use super::plan::Group;
 use crate::client_folder::committed_topology;
 use crate::command::approval::sign_with_recovery_key;
 use crate::command::backup::file::{describe_backup, verify_with};
-use crate::command::backup::restore::restore_group;
 use crate::command::client::add::certify_client;
 use crate::command::operator::replace_operator;
 use crate::command::prelude::*;
-use crate::encoding::Encoding;
-use crate::recovery_key::{KeyInToken, PIN_VARIABLE, PrivateKeySource};
-use crate::secret::{SecretPurpose, SecretSource, shell_quote};
+use crate::recovery_key::PrivateKeySource;
+use crate::secret::shell_quote;
 use crate::text_file::Access;
 use keyraft::operations::clients::is_kmip_client;
 use keyraft_client::operator_folder::KEY;
 use keyraft_core::domain::{ApplicationName, ApprovalId, Certification, GuardedAction, Principal};
-use keyraft_engine::member::VerifiedBackup;
-use std::os::fd::AsFd;
-use std::process::Command;
-use zeroize::Zeroizing;
 
 /// How long setup waits for the restored group to replace its CA.
 const NEW_AUTHORITY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,62 +41,6 @@ pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group> {
         .map_err(|error| CommandError::refused(error, ""))?;
     eprintln!("the backup is intact: {}", describe_backup(&verified.summary()));
     Ok(Group::Restored { backup: file.into(), recovery_key, accept_token: options.accept_token.clone() })
-}
-
-/// Puts the key, or its URI and PIN, into the environment of [`SetupRestore`].
-pub(super) fn pass_key(command: &mut Command, key: &PrivateKeySource) {
-    match key {
-        PrivateKeySource::Pkcs8(key) => command.env(RECOVERY_KEY_VARIABLE, Zeroizing::new(hex(key)).as_str()),
-        PrivateKeySource::Token(key) => command
-            .env(RECOVERY_KEY_VARIABLE, &key.text)
-            .envs(key.pin.iter().map(|pin| (PIN_VARIABLE, pin.as_str()))),
-    };
-}
-
-/// Restore the backup on standard input for 'setup', with the secrets from the environment
-#[derive(Debug, Args)]
-#[command(hide = true)]
-pub struct SetupRestore {
-    /// As for 'setup'
-    #[arg(long)]
-    accept_token: Vec<String>,
-}
-
-impl Action for SetupRestore {
-    fn scope(&self) -> Scope {
-        Scope::DataDirectory
-    }
-
-    fn start(&self, global: &Global) -> Result<CommandOutput> {
-        let (config, runtime) = (&self.prepare_offline(global)?, runtime(true)?);
-        let read = |name: &str, purpose| SecretSource::Environment(name.into()).read(purpose);
-        let text = read(RECOVERY_KEY_VARIABLE, SecretPurpose::RecoveryKey)?;
-        let key = match KeyInToken::parse(Path::new(text.as_str()))? {
-            Some(mut key) => {
-                key.pin = read(PIN_VARIABLE, SecretPurpose::RecoveryKeyPin).ok();
-                key.open()?
-            }
-            None => {
-                PrivateKeySource::Pkcs8(Encoding::Hex.decode(text.as_bytes(), RECOVERY_KEY_VARIABLE)?.into())
-                    .open()?
-            }
-        };
-        // It is not set if the token exists.
-        let so_pin = read(TOKEN_SO_PIN_VARIABLE, SecretPurpose::NewTokenSoPin).ok();
-        let file = std::io::stdin()
-            .as_fd()
-            .try_clone_to_owned()
-            .map_err(|e| CommandError::io("reading the backup", &e))?;
-        let verify = || {
-            VerifiedBackup::open(file.into(), key)
-                // `setup` has refused an unconfirmed backup that was not accepted.
-                .and_then(|backup| backup.accepting(&self.accept_token).accepting_unconfirmed(true))
-                .map_err(|error| CommandError::refused(error, ""))
-        };
-        runtime
-            .block_on(restore_group(config, verify, so_pin.as_ref().map(|pin| pin.as_str())))
-            .map(|_| CommandOutput::default())
-    }
 }
 
 /// Writes a folder for each client and operator that has none from an earlier attempt. That of the client `own` is for

@@ -161,15 +161,30 @@ fn peer_of_a_locked_group_waits_for_its_ceremony() {
 }
 
 #[test]
+fn single_peer_forms_a_group() {
+    let mut peers = Peers::new(1);
+    peers.start(0, "--no-recovery-key --rejoin");
+    peers.expect_log(0, "is set up as m1");
+    peers.machines[0].json("key create ec:p256 --label kept");
+    peers.sign_at(0);
+}
+
+#[test]
 fn faulty_options_of_peers_write_nothing() {
     let (mut machine, port) = (Peers::empty_machine(), ports::free_port());
     private(&machine.path("in/short"), "too short");
+    private(&machine.path("in/pin"), "1");
     let both = format!("127.0.0.1:{port},127.0.0.1:{} --join-secret-file", ports::free_port());
     for (options, code, text) in [
         (format!("{both} in/secret --serve"), 2, "needs the public --recovery-key"),
         (format!("{both} in/secret --no-recovery-key"), 2, "needs --serve"),
         (format!("{both} in/secret --new-group"), 2, "exclude each other"),
         (format!("{both} in/secret --restore in/backup"), 2, "exclude each other"),
+        (
+            format!("{both} in/secret --no-recovery-key --serve --group-pin-file in/pin"),
+            2,
+            "--group-pin-file: ",
+        ),
         (format!("{both} in/short --no-recovery-key --serve"), 3, "needs 32 to"),
         (
             "127.0.0.2,127.0.0.3 --join-secret-file in/secret --no-recovery-key --serve".into(),

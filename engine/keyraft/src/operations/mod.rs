@@ -11,14 +11,12 @@ pub mod backups; // reads and records backups
 pub mod client_folder; // the files of a client
 pub mod clients; // clients, grants and quotas
 #[cfg(feature = "hsm-member")]
+pub mod ensure; // brings up a member
+#[cfg(feature = "hsm-member")]
 pub mod files; // writes credentials and backups
 pub mod finality; // whether a revocation is final
-#[cfg(feature = "hsm-member")]
-pub mod formation; // gets a group from the peers
 pub mod key_rings; // which keys belong to a ring
 pub mod members; // invites and removes members, and changes their roles
-#[cfg(feature = "hsm-member")]
-pub mod new_group; // creates a group, also after an interruption
 pub mod partitions; // partitions and PINs
 pub mod requests; // optional and simultaneous requests
 pub mod status; // the verdict about a group

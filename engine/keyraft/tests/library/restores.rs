@@ -118,6 +118,30 @@ async fn options_that_have_formed_a_group_restore_it() {
 }
 
 #[tokio::test]
+async fn single_peer_forms_starts_and_restores_its_group() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (own, data) = (format!("127.0.0.1:{}", ports::free_port()), dir.path().join("a"));
+    let options =
+        MemberOptions::new(&data, &own).token_pin("1234-token").recovery_key(recovery_key(dir.path()));
+    let peers = Peers::new([&own], SECRET).rejoin();
+    let member = options.form_group("shop", &peers).await.expect("forms");
+    member.group().values().put("k", "v").await.expect("puts");
+    member.stop().await;
+    let member = options.form_group("shop", &peers).await.expect("starts");
+    member.ready().await.expect("serves");
+    back_up(&member, dir.path()).await;
+    member.stop().await;
+
+    std::fs::remove_dir_all(&data).expect("deletes");
+    let only_join = peers.clone().only_join();
+    let waited = tokio::time::timeout(Duration::from_secs(2), options.form_group("shop", &only_join)).await;
+    assert!(waited.is_err() && !options.exists());
+    let (backup, key) = backup_in(dir.path());
+    let (member, _) = options.restore_with_peers(backup, key, &peers).await.expect("restores");
+    assert_eq!(member.group().values().get("k").await.expect("reads").expect("exists").data(), b"v");
+}
+
+#[tokio::test]
 async fn restore_beside_a_running_peer_is_named_on_both_sides() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let ([a, _], _, [lost, running]) = formed(dir.path()).await;

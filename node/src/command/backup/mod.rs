@@ -12,11 +12,10 @@ mod stream; // backups on standard input and output
 pub use contents::compare_backups;
 
 use super::ceremony::fingerprints::FingerprintPrefix;
-use super::install::new_token::new_token_so_pin;
 use super::prelude::*;
 use contents::inspect;
 use create::create_backup;
-use file::{BackupFile, BackupRestore, verify_backup};
+use file::{BackupFile, BackupRestore};
 use keys::restore_keys;
 use origin::Trusted;
 use restore::restore_group;
@@ -103,17 +102,7 @@ impl Action for BackupCommand {
                 compare_backups(options, other, current_recovery_key)
             }
             Self::Restore { options, keys: None, .. } => {
-                let config = self.prepare_offline(global)?;
-                let so_pin = new_token_so_pin(&options.token)?;
-                let accepted = options.accept_token.as_slice();
-                let verify = || {
-                    let backup = verify_backup(&options.file, &options.recovery_key)?.accepting(accepted);
-                    backup
-                        .accepting_unconfirmed(options.accept_unconfirmed)
-                        .map_err(|error| CommandError::refused(error, ""))
-                };
-                let so_pin = so_pin.as_ref().map(|pin| pin.as_str());
-                runtime(true)?.block_on(restore_group(&config, verify, so_pin))
+                restore_group(global, &self.prepare_offline(global)?, options)
             }
             Self::Create { .. } | Self::Verify { .. } | Self::Restore { .. } => self.at_member(global),
         }

@@ -1,26 +1,44 @@
 //! `backup restore` of a whole group.
 
-use super::file::{SummaryFields, describe_backup};
+use super::file::{BackupRestore, SummaryFields, describe_backup, verify_backup};
+use crate::command::install::join::bring_up;
+use crate::command::install::new_token::{new_token_so_pin, secrets_not_read};
 use crate::command::prelude::*;
-use crate::engine::{self, NewMember};
+use crate::engine::{self, NewMember, Origin};
 use crate::inputs::Inputs;
 use keyraft_core::domain::{ClusterEpoch, list_recovery_keys};
-use keyraft_engine::member::VerifiedBackup;
+use keyraft_engine::member::RestoreReport;
 
-/// Verifies the whole backup, and then creates the configured member from it. `so_pin` creates its token.
-pub(crate) async fn restore_group(
+/// Verifies the whole backup, and then creates the configured member from it.
+pub(super) fn restore_group(
+    global: &Global,
     config: &Config,
-    verify: impl FnOnce() -> Result<VerifiedBackup>,
-    so_pin: Option<&str>,
+    options: &BackupRestore,
 ) -> Result<CommandOutput> {
-    let mut inputs = Inputs::default();
-    let member = NewMember::read(config, so_pin, &mut inputs);
+    let (so_pin, mut inputs) = (new_token_so_pin(&options.token)?, Inputs::default());
+    let member = NewMember::read(config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
     inputs.check()?;
-    let member = member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))?;
-    let backup = verify()?;
+    let backup = verify_backup(&options.file, &options.recovery_key)?
+        .accepting(options.accept_token.as_slice())
+        .accepting_unconfirmed(options.accept_unconfirmed)
+        .map_err(|error| CommandError::refused(error, ""))?;
     let recovery_keys = list_recovery_keys(&backup.state().recovery_keys(), "and");
-    let report = member.restore(backup).await?;
+    let ensured = bring_up(global, member.ok_or_else(secrets_not_read)?, Origin::Backup(Box::new(backup)))?;
+    let report = ensured.restored.expect("the origin is a backup");
     engine::clear_attempt(config)?;
+    warn_of_unsupported(&report);
+    let text = format!(
+        "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \
+         others with 'keyraft invite'\nIts clients are suspended until you run 'keyraft client resume'\nThe group has the recovery keys of the backup's time: {recovery_keys}",
+        describe_backup(&report.backup),
+        report.backup.member,
+        report.epoch
+    );
+    let (epoch, unsupported) = (report.epoch, report.unsupported.into_keys().collect());
+    Ok(CommandOutput::new(text, SummaryFields::new(&report.backup)).with(Restored { epoch, unsupported }))
+}
+
+pub(crate) fn warn_of_unsupported(report: &RestoreReport) {
     if let Some((object, reason)) = report.unsupported.first_key_value() {
         eprintln!(
             "warning: this token does not support {} of the keys (object {object}: {reason}). They can be used \
@@ -35,15 +53,6 @@ pub(crate) async fn restore_group(
             report.unsupported_kept.len()
         );
     }
-    let text = format!(
-        "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \
-         others with 'keyraft invite'\nIts clients are suspended until you run 'keyraft client resume'\nThe group has the recovery keys of the backup's time: {recovery_keys}",
-        describe_backup(&report.backup),
-        report.backup.member,
-        report.epoch
-    );
-    let (epoch, unsupported) = (report.epoch, report.unsupported.into_keys().collect());
-    Ok(CommandOutput::new(text, SummaryFields::new(&report.backup)).with(Restored { epoch, unsupported }))
 }
 
 fields! {

@@ -1,8 +1,9 @@
 //! `init`.
 
+use super::join::bring_up;
 use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use crate::command::prelude::*;
-use crate::engine::{self, InitGroup, NewMember};
+use crate::engine::{self, CreatedMember, Ensured, InitGroup, NewMember, Origin};
 use crate::inputs::Inputs;
 use crate::recovery_key::{self, KeyInToken};
 use crate::secret::{self, SecretPurpose, SecretSource};
@@ -37,19 +38,10 @@ pub struct Init {
     /// The group's PINs.
     #[command(flatten)]
     pub pins: GroupPins,
-    /// Internal: this machine has had a group, so it only joins that of its peers
-    #[arg(long, hide = true)]
-    pub again: bool,
-    /// Internal: the peers create a group only once this file exists
-    #[arg(long, hide = true, value_name = "FILE")]
-    pub creation_request: Option<PathBuf>,
-    /// Internal: exit when the parent process, which has this id, exits
-    #[arg(long, hide = true, value_name = "PID")]
-    pub end_with_parent: Option<u32>,
 }
 
 /// The options of `init` for a locked group.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args, serde::Serialize, serde::Deserialize)]
 pub struct InitLock {
     /// Create a locked group, whose locked keys cannot be taken from a suitable HSM. New members and tokens then need
     /// a ceremony with the recovery key. The group cannot be unlocked later
@@ -120,7 +112,6 @@ impl Action for Init {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         let config = self.prepare_offline(global)?;
-        self.end_with_parent.map_or(Ok(()), crate::process::exit_with_parent)?;
         // Another member in the data directory is reported before its port, which is in use.
         if config.formation.is_none() {
             engine::already_created(&config, false)?;
@@ -144,14 +135,12 @@ impl Action for Init {
             ..InitGroup::default()
         };
         let member = member.ok_or_else(secrets_not_read)?;
-        if let Some(mut peers) = peers {
-            peers.creation_request.clone_from(&self.creation_request);
-            return form(global, &config, member.form(&peers, Some(group).filter(|_| !self.again)));
+        if let Some(peers) = peers {
+            return bring_up(global, member, Origin::Peers(peers, Some(group))).map(formed);
         }
-        if self.again {
-            return Err(CommandError::usage("the configuration has no peers to join", "add formation.peers"));
-        }
-        let created = runtime(true)?.block_on(member.init(group))?;
+        let recoverable = group.recovery_key.is_some();
+        let created =
+            CreatedMember { recoverable, ..bring_up(global, member, Origin::NewGroup(group))?.into() };
         let pins = &self.pins;
         if pins.group_pin_file.is_none()
             && pins.group_pin_env.is_none()
@@ -174,21 +163,14 @@ impl Action for Init {
     }
 }
 
-fn form(
-    global: &Global,
-    config: &Config,
-    forming: impl Future<Output = Result<()>>,
-) -> Result<CommandOutput> {
-    let before = engine::existing_member(config).ok().map(|existing| existing.member);
-    super::join::run_join(global, forming)?;
-    let engine::CreatedMember { group, member, .. } = engine::existing_member(config)?;
-    if before == Some(member) {
+fn formed(Ensured { group, member, existed, .. }: Ensured) -> CommandOutput {
+    if existed {
         eprintln!("note: the member exists, so its group keeps its label, PINs, recovery key and locking");
     }
     let text = format!(
         "this is {member} of group {group}: start it with 'keyraft serve'. Its peers may wait for that"
     );
-    Ok(CommandOutput::new(text, Formed { group: group.to_string(), member: member.to_string() }))
+    CommandOutput::new(text, Formed { group: group.to_string(), member: member.to_string() })
 }
 
 fields! {
@@ -198,7 +180,7 @@ fields! {
 fn initial_recovery_key(options: &Init, config: &Config) -> Result<Option<Vec<u8>>> {
     let Some(key) = &options.recovery_key else {
         let only_joins = config.formation.as_ref().is_some_and(|peers| peers.only_join);
-        if options.no_recovery_key || options.again || only_joins || engine::existing_member(config).is_ok() {
+        if options.no_recovery_key || only_joins || engine::existing_member(config).is_ok() {
             return Ok(None);
         }
         return Err(CommandError::usage(

@@ -3,7 +3,7 @@
 use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use super::serve::SHUTDOWN_TIMEOUT;
 use crate::command::prelude::*;
-use crate::engine::{self, NewMember};
+use crate::engine::{self, Ensured, NewMember, Origin};
 use crate::inputs::Inputs;
 
 /// Join the group of an invitation
@@ -27,22 +27,18 @@ impl Action for Join {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         let config = self.prepare_offline(global)?;
-        let created = match engine::already_created(&config, true)? {
-            Some(created) => {
-                // The invitation is used up, so its file may have been deleted.
-                if let Ok(invitation) = engine::read_invitation(&self.invitation) {
-                    engine::confirm_join(&config, &invitation)?;
-                }
-                created
-            }
-            None => {
+        let interrupted = engine::already_created(&config, true)?;
+        let created = match (interrupted, engine::read_invitation(&self.invitation)) {
+            // The invitation is used up, so its file may have been deleted.
+            (Some(created), Err(_)) => created,
+            (_, invitation) => {
                 let mut inputs = Inputs::default();
-                let invitation = inputs.take(engine::read_invitation(&self.invitation));
+                let invitation = inputs.take(invitation);
                 let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
                 let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
                 inputs.check()?;
                 let (member, invitation) = member.zip(invitation).ok_or_else(secrets_not_read)?;
-                run_join(global, member.join(invitation))?
+                bring_up(global, member, Origin::Invitation(invitation))?.into()
             }
         };
         let text =
@@ -52,8 +48,16 @@ impl Action for Join {
     }
 }
 
+/// Gives the data directory its member.
+pub(crate) fn bring_up(global: &Global, member: NewMember, origin: Origin) -> Result<Ensured> {
+    match origin {
+        Origin::Invitation(_) | Origin::Peers(..) => run_join(global, member.ensure(origin)),
+        Origin::NewGroup(_) | Origin::Backup(_) => runtime(true)?.block_on(member.ensure(origin)),
+    }
+}
+
 /// Only an explicit `--timeout` limits a join, because testing a slow token takes longer than the default.
-pub(super) fn run_join<T>(global: &Global, join: impl Future<Output = Result<T>>) -> Result<T> {
+fn run_join<T>(global: &Global, join: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = runtime(true)?;
     if !global.has_explicit_deadline {
         return runtime.block_on(join);

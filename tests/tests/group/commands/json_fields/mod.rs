@@ -23,7 +23,7 @@ const WITHOUT_JSON: [(&str, &str); 5] = [
     ("kms-plugin", "it only writes its log"),
     ("manuals", "it only writes files"),
     ("serve", "it only writes its log"),
-    ("setup-restore", "it is a step of `setup`, which prints the result"),
+    ("setup-member", "it is a step of `setup`, which prints the result"),
     ("setup-token", "it is a step of `setup`, which prints the result"),
 ];
 
