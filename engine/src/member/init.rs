@@ -1,11 +1,11 @@
 //! Creates a group: its first member, its SMK, its CA, the first entries of its log.
 
 use super::data_dir::{self, Identity, LockedGeneration};
-use super::{FIRST_MEMBER, MemberConfig, StartError, member_info, open_token, random};
+use super::{FIRST_MEMBER, MemberConfig, StartError, member_info, open_token, random, unlock_stopped};
 use crate::access::authority_context;
 use crate::ceremony::examine_token;
 use crate::context::rejection_failure;
-use crate::raft::{Consensus, LinkFailure, RaftTransport};
+use crate::raft::{self, Consensus, LinkFailure, RaftTransport};
 use crate::transport::pki;
 use crate::virtual_slot::pin::PinVerifier;
 use futures::future::BoxFuture;
@@ -19,11 +19,12 @@ use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_state::{
-    Author, Authority, Bootstrap, Command, CommandResult, KmipAuthorityChange, LockChange, LockRejection,
-    PinChange, Smk, TaggedSmk,
+    Author, Authority, Bootstrap, Command, CommandResult, KmipAuthorityChange, Lock, LockChange,
+    LockRejection, PinChange, Smk, State, TaggedSmk,
 };
 use keyraft_token::{NewSmk, Token};
 use openraft::storage::RaftLogStorage;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -246,4 +247,64 @@ pub async fn init<L: RaftLogStorage<TypeConfig>>(
         }],
     };
     Ok(data_dir::save(&config.dir, &identity)?)
+}
+
+/// Checks an `init` that has created its group, but was interrupted before it could say so. Changes nothing.
+/// An error if that group has other settings than the `wanted` ones, because a success would not be true.
+pub async fn confirm_init<L: RaftLogStorage<TypeConfig>>(
+    config: &MemberConfig,
+    wanted: &InitGroup,
+    mut log: L,
+    store: Arc<dyn Store>,
+) -> Result<(), StartError> {
+    let identity = data_dir::load(&config.dir)?;
+    if identity.epoch != ClusterEpoch(1) {
+        // The interrupted command was a restore.
+        data_dir::check_vacant(&config.dir)?;
+    }
+    let state = raft::read_surviving_log(&mut log, &store).await?.state;
+    let differs = |setting| StartError::CreatedOtherwise { dir: config.dir.clone(), setting };
+    if let Some(setting) = differing_setting(&state, wanted, &config.name) {
+        return Err(differs(setting));
+    }
+    // Also without PINs to compare: the configuration may name another token by now.
+    let (keys, _) = unlock_stopped(config, &identity).await?;
+    for (role, pin, setting) in [
+        (Role::User, &wanted.user_pin, "the user PIN"),
+        (Role::SecurityOfficer, &wanted.so_pin, "the security officer's PIN"),
+    ] {
+        let is_same = match (pin, &state.pins().pin(role).hash) {
+            (Some(pin), Some(hash)) => {
+                let verifier = PinVerifier::open(&keys, (PartitionId::DEFAULT, role), hash)?;
+                verifier.accepts(&verifier.derive_key(pin)?)
+            }
+            (pin, hash) => pin.is_none() && hash.is_none(),
+        };
+        if !is_same {
+            return Err(differs(setting));
+        }
+    }
+    Ok(())
+}
+
+fn differing_setting(state: &State, wanted: &InitGroup, own_name: &str) -> Option<&'static str> {
+    [
+        (state.group().is_some_and(|group| group.label == wanted.label), "the label"),
+        (state.replication() == wanted.replication, "the replication"),
+        (state.recovery_keys() == wanted.recovery_key.as_slice(), "the recovery key"),
+        (state.is_locked() == wanted.locked, "the locking"),
+        (
+            !wanted.locked || accepts_same_tokens(state.lock(), &wanted.accepted_tokens, own_name),
+            "the accepted tokens",
+        ),
+    ]
+    .into_iter()
+    .find_map(|(is_same, setting)| (!is_same).then_some(setting))
+}
+
+/// The first member's token has used its acceptance up, whether it needed one or not.
+fn accepts_same_tokens(lock: &Lock, wanted: &[String], own_name: &str) -> bool {
+    let (own, others): (BTreeSet<_>, BTreeSet<_>) = wanted.iter().cloned().partition(|name| name == own_name);
+    let has_ways_out = lock.tokens.values().any(|token| !token.report.ways_out.is_empty());
+    others == lock.accepted_names && !(has_ways_out && own.is_empty())
 }

@@ -23,6 +23,7 @@ use keyraft_protocol::{
 use keyraft_state::raft::LogStorage;
 use keyraft_state::store::Store;
 use keyraft_token::Token;
+use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -74,6 +75,15 @@ pub async fn join_through(
     let joined = join_with(config, &invitation, connector, &token, tls_key).await;
     token.close().await;
     save_identity(config, joined?)
+}
+
+/// Checks that an interrupted `join` has made this directory a member of the `invited` group.
+pub fn confirm_join(dir: &Path, invited: GroupId) -> Result<(), StartError> {
+    let joined = data_dir::load(dir)?.group;
+    if joined != invited {
+        return Err(StartError::JoinedOtherGroup { dir: dir.into(), joined, invited });
+    }
+    Ok(())
 }
 
 /// The TLS key of an earlier attempt in this data directory, or a new one, which is stored. If the earlier

@@ -1,4 +1,15 @@
 //! A complete member: how it is created, recovered, checked and run.
+//!
+//! A member has three parts, and each is useless without the others. Its token has the SMKs and the keys. Its store has
+//! the Raft log and the envelopes. Its file `identity` has its TLS key, and the envelope keys, encrypted to the token.
+//! One [`MemberConfig`] says where they are, whether it comes from a configuration file or from a program.
+//!
+//! Creating a member and running it are separate. [`init()`], [`join()`], [`find_group()`] and a new epoch leave the
+//! three parts on disk, and nothing running. [`Engine::start`] is then the same at the first start as at every later one,
+//! so a crash in between is no special case. It refuses parts that do not belong together, and destroys nothing in a
+//! token that it does not recognize.
+//!
+//! The callers bring the store, and may bring the connections, so the simulator runs these same functions.
 
 mod assembly; // connects the features
 mod backup; // reads a backup with the recovery key
@@ -10,7 +21,6 @@ mod epoch; // continues a group with one member, after a majority or all tokens 
 mod find_group; // gets a group from the peers
 mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
-mod interrupted; // checks the group of an interrupted init or join
 mod join; // joins a group, or gives a new token the group's keys
 mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
@@ -35,9 +45,8 @@ pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use epoch::{RecoveryCheck, RecoveryPlan, RestoreReport};
 pub use find_group::{Found, find_group, is_removed};
-pub use init::{InitGroup, init};
-pub use interrupted::{confirm_init, confirm_join};
-pub use join::{JoinReport, join, join_through, rejoin_through, rejoin_with_new_token};
+pub use init::{InitGroup, confirm_init, init};
+pub use join::{JoinReport, confirm_join, join, join_through, rejoin_through, rejoin_with_new_token};
 use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
 use keyraft_custody::admission::Domain;
 use keyraft_state::State;

@@ -42,7 +42,6 @@
 //! the current envelope key. An operator can get that key only with the recovery key, so the request proves that its
 //! sender has it. Without this proof, any operator could submit a wrapped key with different attributes.
 
-mod fingerprints; // the fingerprints of its keys
 mod objects; // lists its objects, and wraps them for the running group
 
 use super::StartError;

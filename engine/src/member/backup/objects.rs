@@ -1,18 +1,22 @@
-//! Lists the objects of a backup, and wraps chosen ones for the running group. This runs where the recovery key is.
+//! Lists the objects of a backup with their fingerprints, and wraps chosen ones for the running group. This runs
+//! where the recovery key is.
 
 use super::VerifiedBackup;
 use crate::key_restore::is_lockable;
 use keyraft_core::domain::{
-    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, LockedSmk, Name,
-    ObjectClass, ObjectId, WrapAlgorithm, WrappedKey, list_recovery_keys,
+    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, KeyFingerprint,
+    LockedSmk, LockedSmkId, Name, NoFingerprint, ObjectClass, ObjectId, WrapAlgorithm, WrappedKey,
+    list_recovery_keys,
 };
+use keyraft_core::limits;
 use keyraft_custody::backup::BackupError;
 use keyraft_custody::ceremony::{AnswerError, envelope_key};
 use keyraft_custody::envelope::EnvelopeError;
 use keyraft_custody::key_restore::{RestoredObjects, TO_CREATE, TO_FIND};
 use keyraft_protocol::RestoreTarget;
 use keyraft_state::{Phase, State};
-use keyraft_token::{StoredSmk, Token, TokenError, TransferMode};
+use keyraft_token::{StoredSmk, Token, TokenError, TransferMode, fingerprint_without_token};
+use std::collections::BTreeMap;
 
 /// An object in a backup.
 #[derive(Clone)]
@@ -94,6 +98,61 @@ impl VerifiedBackup {
             });
             Ok(())
         })
+    }
+
+    /// The fingerprints of objects of this backup. Secret keys are unwrapped for it in the recovery key's own token, or
+    /// else in the temporary `token`.
+    pub async fn fingerprints(
+        &self,
+        token: &Token,
+        objects: &[BackupObject],
+    ) -> BTreeMap<ObjectId, KeyFingerprint> {
+        let (mut all, mut by_smk) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        for BackupObject { name, content, .. } in objects {
+            match fingerprint_without_token(content) {
+                Some(known) => all.extend([(name.object, known)]),
+                None => by_smk
+                    .entry((name.generation, content.locked_smk()))
+                    .or_default()
+                    .push((name.object, content)),
+            }
+        }
+        for (smk, keys) in by_smk {
+            for part in keys.chunks(limits::FINGERPRINTS_PER_REQUEST_MAX) {
+                let contents = part.iter().map(|(_, content)| (*content).clone()).collect();
+                let computed =
+                    self.compute_fingerprints(token, smk, contents).await.unwrap_or_else(|error| {
+                        vec![KeyFingerprint::Absent(NoFingerprint::Token(error.to_string())); part.len()]
+                    });
+                all.extend(part.iter().map(|(object, _)| *object).zip(computed));
+            }
+        }
+        all
+    }
+
+    async fn compute_fingerprints(
+        &self,
+        token: &Token,
+        (generation, locked): (Generation, Option<LockedSmkId>),
+        keys: Vec<EnvelopeContent>,
+    ) -> Result<Vec<KeyFingerprint>, TokenError> {
+        let smk = match locked {
+            Some(id) => self.state().lock().smks.get(&id).cloned().map(StoredSmk::Locked),
+            // A group that replicates by cloning has none.
+            None => self
+                .state()
+                .smks()
+                .find(|smk| smk.generation == generation && !smk.self_blob.is_empty())
+                .and_then(|smk| {
+                    let recovery = smk.copy_for(self.recovery.public())?.smk.clone();
+                    Some(StoredSmk::Ordinary { recovery, self_blob: smk.self_blob.clone() })
+                }),
+        };
+        token
+            .with_recovery_key(self.recovery.clone(), move |session| {
+                session.fingerprints(smk.as_ref(), &keys)
+            })
+            .await
     }
 
     /// Wraps objects of equal protection for `target` inside a temporary token, and seals them. `nonce` is random.
