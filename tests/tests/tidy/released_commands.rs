@@ -39,11 +39,16 @@ const WITHDRAWN_FLAGS: [(&str, &str); 11] = [
     ("token seal-pin", "--so-pin-file"),
 ];
 
+/// The beginnings of the hidden lines with which the `setup` of 0.3.0 ran its own program.
+const STEPS_OF_SETUP: [&str; 3] =
+    ["keyraft setup-restore:", "keyraft init: --again ", "keyraft init: --end-with-parent "];
+
 fn is_withdrawn(line: &str) -> bool {
     let (path, property) = line.split_once(':').expect("begins with a command");
     let (command, flag) =
         (path.trim_start_matches("keyraft").trim_start(), property.split_whitespace().next());
     WITHDRAWN_COMMANDS.contains(&command)
+        || STEPS_OF_SETUP.iter().any(|start| line.starts_with(start))
         || WITHDRAWN_FLAGS
             .iter()
             .any(|(of, flags)| *of == command && flags.split(' ').any(|it| Some(it) == flag))
