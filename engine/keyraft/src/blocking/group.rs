@@ -9,7 +9,7 @@ use crate::{ConnectOptions, Error, KeySpec};
 use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
 use keyraft_client::failover::ClientOptions;
 use keyraft_client::objects::{NewObject, ObjectRow, pair};
-use keyraft_client::protocol::{Condition, FailureKind, SecretBytes};
+use keyraft_client::protocol::{Condition, SecretBytes};
 use keyraft_client::{Sockets, limits, run_blocking};
 use std::fmt;
 use std::path::PathBuf;
@@ -172,13 +172,8 @@ impl Group {
             }
             let condition = Condition { unused: [(AttributeType::LABEL, label.into())].into(), except };
             let objects = self.0.creating(spec.is_protected)?;
-            match run_blocking(objects.create_together(&new, &condition)) {
-                Ok(Some(rows)) => return Self::only_key(label, self.keys_of(rows)),
-                Ok(None) => {}
-                Err(failure) if failure.kind == FailureKind::Unsupported => {
-                    return self.generate_and_keep_first(label, spec);
-                }
-                Err(failure) => return Err(failure.into()),
+            if let Some(rows) = run_blocking(objects.create_together(&new, &condition))? {
+                return Self::only_key(label, self.keys_of(rows));
             }
         }
         Err(Error::Refused(format!("other programs keep changing the objects with the label '{label}'")))
@@ -204,20 +199,6 @@ impl Group {
             "the existing key '{label}' is not the requested one: {}. Use another label, or a KeySpec that describes it",
             differences.join("; ")
         )))
-    }
-
-    /// For groups below feature level 5, which check no conditions.
-    fn generate_and_keep_first(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
-        let own = self.generate(spec.clone())?;
-        let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
-        let (mut rows, _) = run_blocking(self.0.objects()?.list(&template, usize::MAX))?;
-        let first = self.keys_of(rows.clone()).iter().map(|key| key.data.object).min();
-        if first.is_none_or(|first| first == own.data.object) {
-            return Ok(own);
-        }
-        own.discard(spec.is_protected)?;
-        rows.retain(|row| Some(row.object) == first || row.class == ObjectClass::PublicKey);
-        self.only_matching_key(label, rows, &spec)
     }
 
     fn with_label(&self, label: &str) -> Result<Vec<Key>, Error> {

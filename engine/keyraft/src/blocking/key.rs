@@ -128,20 +128,6 @@ impl Key {
         Ok(private.and_then(|private| pair::own_public_key(private, &rows)).map(|public| public.object))
     }
 
-    /// Deletes a key that was never handed out.
-    pub(super) fn discard(self, is_protected: bool) -> Result<(), Error> {
-        let objects = self.partition.objects()?;
-        for object in std::iter::once(self.data.object).chain(self.data.public) {
-            if is_protected {
-                run_blocking(objects.force_delete(object))?;
-            } else {
-                run_blocking(objects.delete(object))?;
-            }
-            run_blocking(objects.purge_if_kept(object))?;
-        }
-        Ok(())
-    }
-
     pub(super) fn mechanism(&self, purpose: Purpose) -> Result<NamedMechanism, Error> {
         let found = NamedMechanism::default_for(self.data.key_type, purpose);
         found.ok_or_else(|| Error::Refused(format!("a key of type {} cannot do this", self.data.key_type)))

@@ -10,7 +10,7 @@ use crate::{KeySpec, KeyVersion};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{AttributeType as A, AttributeValue, Name, ObjectId};
 use keyraft_client::objects::{NewObject, ObjectRow};
-use keyraft_client::protocol::{Condition, FailureKind};
+use keyraft_client::protocol::Condition;
 use keyraft_client::{limits, run_blocking};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -170,10 +170,7 @@ impl RingKeys {
         if !self.group.0.is_operator() {
             return Ok(None);
         }
-        let deleted = match run_blocking(self.group.0.objects()?.deleted()) {
-            Err(failure) if failure.kind == FailureKind::Unsupported => Vec::new(),
-            listed => listed?,
-        };
+        let deleted = run_blocking(self.group.0.objects()?.deleted())?;
         let versions =
             deleted.iter().filter_map(|kept| version_of(kept.record.algorithm, &kept.record.attributes));
         Ok(versions.filter(|(ring, _)| ring.to_string() == self.name).map(|(_, version)| version).max())

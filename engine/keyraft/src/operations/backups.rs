@@ -2,11 +2,11 @@
 
 use super::request;
 use super::requests::SendLimited;
-use keyraft_client::domain::{ClusterEpoch, ConflictReport, Feature};
+use keyraft_client::domain::{ClusterEpoch, ConflictReport};
 use keyraft_client::limits;
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::{
-    ApiError, BackupId, BackupRequest, ClientRequest, FailureKind, GroupStatus, OpenedBackup, typed,
+    ApiError, BackupId, BackupRequest, ClientRequest, FailureKind, OpenedBackup, typed,
 };
 
 /// A backup whose pages were all written.
@@ -27,23 +27,14 @@ pub async fn download<E: From<ApiError>>(
     write: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<Download, E> {
     let status = request(group, typed::status()).await?;
-    let opened = open(group, &status, has_failover).await?;
+    let opened = open(group, has_failover).await?;
     let copied = copy_pages(group, opened.id, write).await;
     // If this is lost, the member closes the backup by itself later.
     let _ = group.send_limited(limits::ATTEMPT, ClientRequest::Backup(BackupRequest::End(opened.id))).await;
     copied.map(|()| Download { opened, epoch: status.epoch, conflict: None })
 }
 
-async fn open(
-    group: &impl SendLimited,
-    status: &GroupStatus,
-    has_failover: bool,
-) -> Result<OpenedBackup, ApiError> {
-    if !status.supports(Feature::BackupRecords) {
-        let (id, summary) = request(group, typed::begin_backup()).await?;
-        let left_out = status.members.iter().map(|row| (row.member, None)).collect();
-        return Ok(OpenedBackup { id, summary, has_quorum: true, point: None, left_out });
-    }
+async fn open(group: &impl SendLimited, has_failover: bool) -> Result<OpenedBackup, ApiError> {
     // The first member that answers may be cut off while the others have a quorum.
     let (confirmed, limit) = (typed::open_backup(true), limits::QUORUM_WAIT + limits::ATTEMPT);
     if has_failover
@@ -74,8 +65,7 @@ async fn copy_pages<E: From<ApiError>>(
 impl Download {
     /// Finds out whether its member is in conflict. The backup is complete, so nothing here is an error.
     pub async fn check_conflict(&mut self, group: &impl SendRequest) {
-        // Below feature level 4, the answer does not say whether there is a quorum.
-        if !self.opened.has_quorum || self.opened.point.is_none() {
+        if !self.opened.has_quorum {
             self.conflict = match request(group, typed::conflict_report()).await {
                 Ok(report) => report.map(Ok),
                 Err(failure) => (failure.kind == FailureKind::Refused).then_some(Err(failure.message)),
@@ -89,7 +79,7 @@ impl Download {
             _ if self.conflict.is_some() => "it has another history than the group",
             Some(_) if !self.opened.has_quorum => "there is no quorum",
             Some(point) => return request(group, typed::change(ClientRequest::RecordBackup(point))).await,
-            None => "not all members are upgraded",
+            None => return Err(ApiError::unexpected_answer()),
         };
         Err(ApiError::new(FailureKind::Refused, why))
     }
@@ -131,12 +121,7 @@ impl Download {
                 warnings.push(format!("left out: '{}' ({}), which {why} of {member}", row.label, row.class));
             }
         }
-        if opened.point.is_none() {
-            warnings.push(format!(
-                "keys that exist only at one member are left out, and a group below feature level {} cannot name them",
-                Feature::BackupRecords.level()
-            ));
-        } else if !not_asked.is_empty() {
+        if !not_asked.is_empty() {
             warnings.push(format!(
                 "{} could not be asked: keys that exist only there are left out",
                 not_asked.join(", ")

@@ -6,7 +6,7 @@ use super::request;
 use keyraft_client::config::ClientFile;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE};
-use keyraft_client::protocol::{ApiError, FailureKind, KmipAuthorityRequest, PartitionRow, Topology, typed};
+use keyraft_client::protocol::{ApiError, KmipAuthorityRequest, PartitionRow, Topology, typed};
 use keyraft_client::text::to_pem;
 use keyraft_client::trust::KnownMembers;
 use std::path::Path;
@@ -46,12 +46,9 @@ impl FolderContents {
     }
 }
 
-/// The certificates (DER) that KMIP clients must trust, as a member knows them. Empty if its release has no KMIP CA.
+/// The certificates (DER) that KMIP clients must trust, as a member knows them.
 pub async fn kmip_authorities(group: &impl SendRequest) -> Result<Vec<Vec<u8>>, ApiError> {
-    match request(group, typed::kmip_authority(KmipAuthorityRequest::Show)).await {
-        Err(failure) if failure.kind == FailureKind::Unsupported => Ok(Vec::new()),
-        result => result,
-    }
+    request(group, typed::kmip_authority(KmipAuthorityRequest::Show)).await
 }
 
 /// The files certificate.pem and authority.pem.

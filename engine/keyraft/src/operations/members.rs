@@ -6,7 +6,7 @@ use super::status::{
 };
 use super::{clients, finality, request};
 use keyraft_client::clock::UnixMillis;
-use keyraft_client::domain::{Feature, LogIndex, MemberId, Name, Place, Places, ServingRole};
+use keyraft_client::domain::{Feature, LogIndex, MemberId, Name, Places, ServingRole};
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::typed::{self, TypedRequest};
 use keyraft_client::protocol::{ApiError, ClientRequest, ExpiryKind, GroupStatus, MemberHealth};
@@ -152,17 +152,11 @@ pub async fn remove(
     warnings.extend(has_locked_smk.then(|| {
         format!("the token of {member} keeps the locked SMK that it has, so a ceremony is due: run '{ROTATE_COMMAND}'")
     }));
-    let (left, mut vacated) = (places.of(member), Places::default());
-    if let Some(name) = name.filter(|_| group.supports(Feature::Places)) {
+    let mut vacated = Places::default();
+    if let Some(name) = name {
         places.vacate(member, &name);
         places.former.retain(|(former, _)| *former == member);
         vacated = places.clone();
-    } else if !left.is_empty() {
-        warnings.push(format!(
-            "below feature level {}, the places of {member} are not kept. Give them to its replacement yourself: {}",
-            Feature::Places.level(),
-            Place::list(&left)
-        ));
     }
     warnings.extend(SingleMember::find(&group, &addresses, &places).iter().map(SingleMember::warning));
     Ok(Removed { warnings, vacated, clients, lacking, member })
