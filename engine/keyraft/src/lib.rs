@@ -268,7 +268,6 @@ mod signing_key; // keys for rustls and rcgen
 mod status; // the status of a group
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
-pub mod unstable; // names for types of the inner crates
 mod value; // values, listings and changes as results
 mod values; // the async interface to values
 mod verdict; // how well a group is

@@ -1,12 +1,27 @@
 //! A program can name every type in the library's interface.
 
 use super::interface_listing::{EXHAUSTIVE, LIBRARY, items_in, listing};
-use super::source::assert_none;
+use super::source::{assert_none, text};
 use std::collections::BTreeSet;
 use syn::{Item, UseTree};
 
 /// Names that the standard library has too, and a type that exists only with test hooks.
 const NOT_CHECKED: [&str; 4] = ["Item", "Output", "Result", "ModelToken"];
+
+/// Types of inner crates in functions and variants that were released. A program passes their values on without a name.
+const RELEASED_WITHOUT_NAME: [&str; 11] = [
+    "A",
+    "ApiError",
+    "KeyAlgorithm",
+    "Name",
+    "OwnCertificate",
+    "ParameterSet",
+    "Purpose",
+    "SetupError",
+    "Subscription",
+    "TokenMechanism",
+    "Trust",
+];
 
 /// A name that a `use` brings into a file.
 struct Import {
@@ -43,8 +58,7 @@ pub fn exported(listing: &BTreeSet<String>) -> BTreeSet<String> {
     let name = |line: &String| {
         let (before, name) = line.split(" {").next()?.rsplit_once(' ')?;
         let keyword = before.rsplit(' ').next()?;
-        let is_in_public_module = line.starts_with("setup: ") && ["struct", "enum"].contains(&keyword);
-        (keyword == "use" || is_in_public_module).then(|| name.to_string())
+        (keyword == "use").then(|| name.to_string())
     };
     listing.iter().filter_map(name).collect()
 }
@@ -83,7 +97,7 @@ fn types_in(line: &str) -> Vec<&str> {
         // capitalised like a type.
         let is_field = |before: &str| {
             let name = words(before).last().unwrap_or_default();
-            !["blocking", "setup", "unstable"].contains(&name) && !is_type(name)
+            name != "blocking" && !is_type(name)
         };
         let colons = line.match_indices(": ").filter(|(at, _)| is_field(&line[..*at]));
         colons.map(|(at, _)| line[at..].split([')', '}']).next().unwrap_or_default()).collect()
@@ -104,10 +118,14 @@ fn library_exports_every_type_in_its_interface() {
     let listing = listing();
     let unnameable = unnameable(&exported(&listing));
     assert!(["GroupSettings", "Generation", "Link"].iter().all(|name| unnameable.contains(*name)));
+    let released = text("tests/releases/0.3.0/library.txt");
+    let is_excused = |name: &str, line: &str| {
+        RELEASED_WITHOUT_NAME.contains(&name) && released.lines().any(|it| it == line)
+    };
     let problems = listing.iter().flat_map(|line| {
         types_in(line)
             .into_iter()
-            .filter(|name| unnameable.contains(*name))
+            .filter(|name| unnameable.contains(*name) && !is_excused(name, line))
             .map(move |name| format!("{name} in {line}"))
     });
     assert_none(&problems.collect::<Vec<_>>(), "programs cannot name these types:");
@@ -117,7 +135,7 @@ fn library_exports_every_type_in_its_interface() {
 fn types_are_found_in_functions_fields_and_variants() {
     assert_eq!(types_in("blocking: Key: fn sign(self: &Self, Name) -> Vec<u8>"), ["Self", "Name", "Vec"]);
     assert_eq!(types_in("Error: impl From<ApiError>"), ["ApiError"]);
-    assert_eq!(types_in("setup: Error: Start(0: StartError)"), ["StartError"]);
+    assert_eq!(types_in("blocking: Error: Start(0: StartError)"), ["StartError"]);
     assert_eq!(types_in("Report: member: Option<MemberId>"), ["Option", "MemberId"]);
     assert_eq!(types_in(&format!("{EXHAUSTIVE}enum Slot {{ Label(0: String), Only }}")), ["String"]);
     assert!(types_in("Adaptation: UniqueIds").is_empty());
