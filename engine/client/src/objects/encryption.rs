@@ -1,12 +1,11 @@
 //! Encryption for callers that leave the IV to keyraft.
 
 use super::{ObjectClient, SendRequest};
-use crate::health::CallClass;
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID};
 use keyraft_core::domain::input_lengths::can_stream;
-use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, GENERATED_IV_BYTES, Mechanism, MemberId, ObjectId, UseKind};
+use keyraft_core::domain::{GENERATED_IV_BYTES, Mechanism, MemberId, ObjectId, UseKind};
 use keyraft_core::limits::OPERATION_DATA_MAX_BYTES;
-use keyraft_protocol::{ApiError, SecretBytes, SlotRequest};
+use keyraft_protocol::{ApiError, SecretBytes};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Encrypts with a mechanism that contains the random `iv`. If the tokens accept only their own IVs, `iv` is
@@ -34,7 +33,7 @@ impl<R: SendRequest> ObjectClient<R> {
             }
         }
         let result = self.try_encrypt(key, mechanism, &mut data).await;
-        let refusal = match result.inspect_err(|_| *self.generates_ivs.lock() = None) {
+        let refusal = match result.inspect_err(|_| self.info.lock().generates_ivs = None) {
             Err(refusal) if refusal.ckr() == CKR_MECHANISM_PARAM_INVALID && data.0.len() == bytes => refusal,
             result => return result,
         };
@@ -74,11 +73,9 @@ impl<R: SendRequest> ObjectClient<R> {
     }
 
     async fn has_generating_member(&self) -> Result<bool, ApiError> {
-        if let Some(known) = *self.generates_ivs.lock() {
-            return Ok(known);
+        if self.info.lock().generates_ivs.is_none() {
+            self.request_info().await?;
         }
-        let info = self.session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
-        let is_offered = info.mechanisms.iter().any(|info| info.number == CKM_KEYRAFT_AES_GCM);
-        Ok(*self.generates_ivs.lock().insert(is_offered))
+        Ok(self.info.lock().generates_ivs == Some(true))
     }
 }

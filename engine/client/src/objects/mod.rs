@@ -30,21 +30,22 @@ pub use values::ValueError;
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;
 use crate::session::{CallResult, Reply, Session, SharedMemory};
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::input_lengths::{can_stream, data_max_bytes};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, ClientId, GroupId, Mechanism, MemberId, ObjectClass,
-    ObjectId, PartitionId, Role, UseKind,
+    AttributeRecord, AttributeType, Attributes, CKM_KEYRAFT_AES_GCM, ClientId, GroupId, LogIndex, Mechanism,
+    MemberId, ObjectClass, ObjectId, PartitionId, Role, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, CallTarget, Change, ClientRequest, Condition, CreatedObject, FailureKind, InDoubt,
-    KeyRef, OperatorCall, Persistence, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
+    KeyRef, OperatorCall, Persistence, SecretBytes, SlotAnswer, SlotCall, SlotInfo, SlotRequest,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 impl<I: Io> SendRequest for GroupClient<I> {
     async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
@@ -95,13 +96,43 @@ pub struct ObjectClient<R> {
     /// Whether new objects are protected.
     protects: bool,
     nonce: u64,
-    session: Session,
+    session: Arc<Session>,
     /// Operators need no PIN.
     is_operator: bool,
-    /// Whether a member generates IVs, once that was asked. It decides only what is tried first.
-    generates_ivs: Mutex<Option<bool>>,
+    info: Arc<Mutex<KeptInfo>>,
     /// How much long data is kept, to be sent to another member after the loss of the first.
     replay_bytes_max: usize,
+}
+
+/// What a client keeps of the last answer to `Info`, so that its first call asks only once.
+#[derive(Default)]
+struct KeptInfo {
+    /// Whether a member generates IVs. It decides only what is tried first.
+    generates_ivs: Option<bool>,
+    /// The group's index, and when it was asked for. One client id can be born at it.
+    applied: Option<(LogIndex, Instant)>,
+}
+
+/// A client id that is born at an older index may have expired, or be later than the log after a restore.
+const KEPT_INDEX_AGE_MAX: Duration = Duration::from_secs(1);
+
+impl<R> ObjectClient<R> {
+    /// The same client, with its login and its request ids, whose requests take another way, such as one with a deadline.
+    pub fn through<S>(&self, requests: S) -> ObjectClient<S> {
+        let Self { at, partition, protects, nonce, is_operator, replay_bytes_max, .. } = *self;
+        let (session, info) = (self.session.clone(), self.info.clone());
+        ObjectClient {
+            requests,
+            at,
+            partition,
+            protects,
+            nonce,
+            session,
+            is_operator,
+            info,
+            replay_bytes_max,
+        }
+    }
 }
 
 impl<R: SendRequest> ObjectClient<R> {
@@ -113,9 +144,9 @@ impl<R: SendRequest> ObjectClient<R> {
             partition: PartitionId::DEFAULT,
             protects: false,
             nonce,
-            session: Session::default(),
+            session: Arc::default(),
             is_operator: true,
-            generates_ivs: None.into(),
+            info: Arc::default(),
             replay_bytes_max: limits::REPLAY_MAX_BYTES,
         }
     }
@@ -124,7 +155,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// operator.
     #[must_use]
     pub fn with_pin(self, pin: SecretBytes) -> Self {
-        Self { session: Session::with_pin(pin), is_operator: false, ..self }
+        Self { session: Session::with_pin(pin).into(), is_operator: false, ..self }
     }
 
     /// Logs in as the partition's security officer, as an application would.
@@ -132,7 +163,7 @@ impl<R: SendRequest> ObjectClient<R> {
     /// # Errors
     /// The PIN is wrong, the caller lacks the partition, or the group does not answer in time.
     pub async fn as_security_officer(self, pin: &[u8]) -> Result<Self, ApiError> {
-        let client = Self { session: Session::default(), is_operator: false, ..self };
+        let client = Self { session: Arc::default(), is_operator: false, ..self };
         client.session.log_in(&client, Role::SecurityOfficer, pin).await?;
         Ok(client)
     }
@@ -143,10 +174,18 @@ impl<R: SendRequest> ObjectClient<R> {
     /// The group refuses the client, or does not answer in time.
     pub async fn remembering_with_process(self) -> Result<Self, ApiError> {
         static MEMORIES: Mutex<BTreeMap<(GroupId, PartitionId), SharedMemory>> = Mutex::new(BTreeMap::new());
-        let info = self.session.send(&self, None, SlotRequest::Info, CallClass::Search).await;
-        let group = info.map_err(failure_of)?.info()?.group;
+        let group = self.request_info().await.map_err(failure_of)?.group;
         let memory = MEMORIES.lock().entry((group, self.partition)).or_default().clone();
-        Ok(Self { session: self.session.sharing(memory), ..self })
+        let session = Arc::into_inner(self.session).expect("a client is set up before it is shared");
+        Ok(Self { session: session.sharing(memory).into(), ..self })
+    }
+
+    async fn request_info(&self) -> CallResult<SlotInfo> {
+        let asked = Clock.now();
+        let info = self.session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
+        let generates_ivs = Some(info.mechanisms.iter().any(|info| info.number == CKM_KEYRAFT_AES_GCM));
+        *self.info.lock() = KeptInfo { generates_ivs, applied: Some((info.applied, asked)) };
+        Ok(info)
     }
 
     /// What sends its requests.
@@ -343,9 +382,15 @@ impl<R: SendRequest> SendRequest for ObjectClient<R> {
         Ok(Reply::try_from(answer.await?).map_err(ApiError::from)?)
     }
 
-    async fn new_client_id(&self, session: &Session) -> CallResult<ClientId> {
-        let info = session.send(self, None, SlotRequest::Info, CallClass::Search).await?.info()?;
-        Ok(ClientId { born: info.applied, nonce: self.nonce })
+    async fn new_client_id(&self, _: &Session) -> CallResult<ClientId> {
+        let kept = self.info.lock().applied.filter(|(_, asked)| Clock.now() < *asked + KEPT_INDEX_AGE_MAX);
+        let born = match kept {
+            Some((applied, _)) => applied,
+            None => self.request_info().await?.applied,
+        };
+        // If this id expires, the next one must be born later.
+        self.info.lock().applied = None;
+        Ok(ClientId { born, nonce: self.nonce })
     }
 }
 

@@ -153,7 +153,7 @@ fn read(client: &ObjectClient<Logins>) -> Result<(), FailureKind> {
 
 #[test]
 fn old_login_ticket_is_renewed_once() {
-    let like_module = ObjectClient { session: Session::default(), ..user(&[]) };
+    let like_module = ObjectClient { session: Arc::default(), ..user(&[]) };
     poll_once(like_module.session.log_in(&like_module, Role::User, b"1234")).expect("logs in");
     for (client, last) in
         [(like_module, "Read5"), (user(&[]), "Read5"), (user(&[(5, FailureKind::Busy)]), "Read2")]
@@ -214,4 +214,13 @@ fn id_of_a_deleted_object_works_again_once_a_quorum_has_found_it() {
     let client = user(&[(3, FailureKind::NotFound)]);
     assert_eq!([read(&client), read(&client), read(&client)], [Err(FailureKind::NotFound), Ok(()), Ok(())]);
     assert_eq!(*client.requests.calls.lock(), ["Info", "Login", "Read2", "Read2", "Find2", "Read2", "Read2"]);
+}
+
+#[test]
+fn one_answer_to_info_serves_the_first_calls_on_every_way() {
+    let client = poll_once(user(&[]).remembering_with_process()).expect("learns the group");
+    for _ in 0..2 {
+        poll_once(client.through(&client.requests).read(ObjectId(1))).expect("reads");
+    }
+    assert_eq!(*client.requests.calls.lock(), ["Info", "Login", "Read2", "Read2"]);
 }
