@@ -205,37 +205,49 @@
     allow(rustdoc::broken_intra_doc_links, reason = "the guide links to items of all features")
 )]
 
+#[path = "access/grants.rs"]
 mod access; // partitions, clients and quotas as results
 mod admin; // the async interface for operators
+#[path = "backups/summary.rs"]
 mod backup_summary; // backups as results
 mod backups; // the async interface to backups
 pub mod blocking; // the interface without async functions
 mod ciphers; // the async interface to encryption
 mod clients; // the async interface to clients and quotas
+#[path = "group/connect_options.rs"]
 mod connect_options; // members, login and timeout
 mod derivation; // the ways to derive a secret
 mod error; // why a call failed
 mod events; // the async interface to events
 mod group; // the async interface to the keys of a group
+#[path = "members/group_event.rs"]
 mod group_event; // what has changed in a group
 #[cfg(feature = "rustls")]
+#[path = "signers/handshake.rs"]
 mod handshake; // TLS handshakes outside the async workers
 mod host_config; // the async interface to host configurations
+#[path = "keys/jose.rs"]
 mod jose; // JOSE algorithms and JSON Web Keys
 mod key; // the async interface to a key
 mod key_ring; // the async interface to key rings
+#[path = "keys/key_spec.rs"]
 mod key_spec; // descriptions of new keys
+#[path = "keys/key_type.rs"]
 mod key_type; // the type of a key
+#[path = "key_rings/key_version.rs"]
 mod key_version; // the name of a key of a ring
 mod key_wrap; // the mechanisms that wrap keys
 #[cfg(feature = "hsm-member")]
 mod kmip_options; // the KMIP port of a member
+#[path = "calls/link.rs"]
 mod link; // how requests reach the group
 #[cfg(feature = "hsm-member")]
 mod local_member; // requests to the member in this process
 #[cfg(feature = "hsm-member")]
 mod log_filter; // keeps openraft's details out of the program's log
+#[path = "values/long_polls.rs"]
 mod long_polls; // the requests in which watches wait
+#[path = "keys/mechanism.rs"]
 mod mechanism; // mechanisms by name
 #[cfg(feature = "hsm-member")]
 mod member; // a member in this process
@@ -246,32 +258,43 @@ mod member_options; // creates and starts a member in this process
 mod member_runtime; // the threads of members
 mod members; // the async interface to the status and the members
 #[cfg(feature = "hsm-member")]
+#[path = "access/new_client.rs"]
 mod new_client; // the credentials of a new client
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod operators; // the async interface to the suspension of operators
+#[path = "calls/client.rs"]
 mod partition; // chooses the partition
 mod partitions; // the async interface to partitions and PINs
 #[cfg(feature = "hsm-member")]
 mod peers; // a group that forms itself
 #[cfg(feature = "hsm-member")]
 mod recovery_key; // the key for backups
+#[path = "calls/call.rs"]
 mod requests; // one timeout for the requests of a call
 #[cfg(feature = "hsm-member")]
 mod restore; // verifies and restores backups
+#[path = "values/revision.rs"]
 mod revision; // a moment in a group's history
+#[path = "calls/bridge.rs"]
 mod runtime; // async functions call blocking ones
+#[path = "host_configs/server.rs"]
 mod server; // the servers of host configurations
+#[path = "signers/signature_traits.rs"]
 mod signature_traits; // keys for x509-cert and its relatives
 mod signatures; // the async interface to signatures
+#[path = "signers/signing_key.rs"]
 mod signing_key; // keys for rustls and rcgen
 mod status; // the status of a group
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
+#[path = "values/value.rs"]
 mod value; // values, listings and changes as results
 mod values; // the async interface to values
 mod verdict; // how well a group is
+#[path = "values/watch_position.rs"]
 mod watch_position; // where a watch continues
+#[path = "calls/worker_pool.rs"]
 mod worker_pool; // the threads of async calls
 mod wrapping; // the async interface to wrapping and derivations
 
