@@ -1,11 +1,12 @@
 //! Why a call failed.
 
-use crate::Revision;
+use crate::values::revision::Revision;
 use cryptoki_sys::{
     CKR_AEAD_DECRYPT_FAILED, CKR_DATA_INVALID, CKR_ENCRYPTED_DATA_INVALID, CKR_ENCRYPTED_DATA_LEN_RANGE,
     CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE,
     CKR_USER_PIN_NOT_INITIALIZED, CKR_WRAPPED_KEY_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
 };
+use keyraft_client::domain::Name;
 use keyraft_client::protocol::{ApiError, FailureKind, RetryAdvice};
 
 /// Why a call failed. The message says what happened, why, and what helps. It never contains a secret.
@@ -143,4 +144,8 @@ pub(crate) fn file_error(error: keyraft_custody::FileError) -> Error {
 /// Fills the buffer with random bytes of the operating system.
 pub(crate) fn fill_random(bytes: &mut [u8]) -> Result<(), Error> {
     getrandom::fill(bytes).map_err(|error| Error::Unavailable(format!("no random bytes: {error}")))
+}
+
+pub(crate) fn parse_name(text: &str) -> Result<Name, Error> {
+    text.parse().map_err(|why| Error::Refused(format!("'{text}' is not valid: {why}")))
 }

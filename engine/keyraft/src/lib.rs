@@ -24,7 +24,7 @@
 //! let group = member.group();
 //! group.values().put("db/password", "first").await?;
 //! let key = group.find_or_generate("web", KeySpec::ec_p256()).await?;
-//! key.verify("message", key.sign("message").await?).await?;
+//! assert!(key.verify("message", key.sign("message").await?).await.is_ok());
 //! member.stop().await;
 //! # Ok(()) });
 //! ```
@@ -106,7 +106,7 @@
 //! # Ok(()) });
 //! ```
 //!
-//! Read [`blocking::KeyRing`] before you retire a version. For the formats of other systems, a single key has
+//! Read [`KeyRing`] before you retire a version. For the formats of other systems, a single key has
 //! [`Key::encrypt_with`], [`Key::wrap_key`], [`Key::derive_key`] and, for ML-KEM, [`Key::encapsulate`].
 //!
 //! # Signatures and other libraries
@@ -205,148 +205,95 @@
     allow(rustdoc::broken_intra_doc_links, reason = "the guide links to items of all features")
 )]
 
-#[path = "access/grants.rs"]
-mod access; // partitions, clients and quotas as results
-mod admin; // the async interface for operators
-#[path = "backups/summary.rs"]
-mod backup_summary; // backups as results
-mod backups; // the async interface to backups
+mod access; // clients, grants, quotas and operators
+mod backups;
 pub mod blocking; // the interface without async functions
-mod ciphers; // the async interface to encryption
-mod clients; // the async interface to clients and quotas
-#[path = "group/connect_options.rs"]
-mod connect_options; // members, login and timeout
-mod derivation; // the ways to derive a secret
-mod error; // why a call failed
-mod events; // the async interface to events
-mod group; // the async interface to the keys of a group
-#[path = "members/group_event.rs"]
-mod group_event; // what has changed in a group
-#[cfg(feature = "rustls")]
-#[path = "signers/handshake.rs"]
-mod handshake; // TLS handshakes outside the async workers
-mod host_config; // the async interface to host configurations
-#[path = "keys/jose.rs"]
-mod jose; // JOSE algorithms and JSON Web Keys
-mod key; // the async interface to a key
-mod key_ring; // the async interface to key rings
-#[path = "keys/key_spec.rs"]
-mod key_spec; // descriptions of new keys
-#[path = "keys/key_type.rs"]
-mod key_type; // the type of a key
-#[path = "key_rings/key_version.rs"]
-mod key_version; // the name of a key of a ring
-mod key_wrap; // the mechanisms that wrap keys
+mod calls; // how an operation runs, and reaches the group: read this first
+mod error;
+mod group; // the handles Group and Admin, and how they connect
+mod host_configs;
+mod key_rings;
+mod keys;
 #[cfg(feature = "hsm-member")]
 mod kmip_options; // the KMIP port of a member
-#[path = "calls/link.rs"]
-mod link; // how requests reach the group
 #[cfg(feature = "hsm-member")]
 mod local_member; // requests to the member in this process
 #[cfg(feature = "hsm-member")]
 mod log_filter; // keeps openraft's details out of the program's log
-#[path = "values/long_polls.rs"]
-mod long_polls; // the requests in which watches wait
-#[path = "keys/mechanism.rs"]
-mod mechanism; // mechanisms by name
 #[cfg(feature = "hsm-member")]
 mod member; // a member in this process
-mod member_changes; // the choices and results of invitations and removals
 #[cfg(feature = "hsm-member")]
 mod member_options; // creates and starts a member in this process
 #[cfg(feature = "hsm-member")]
 mod member_runtime; // the threads of members
-mod members; // the async interface to the status and the members
-#[cfg(feature = "hsm-member")]
-#[path = "access/new_client.rs"]
-mod new_client; // the credentials of a new client
+mod members; // the status, events, and changes of the members
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
-mod operators; // the async interface to the suspension of operators
-#[path = "calls/client.rs"]
-mod partition; // chooses the partition
-mod partitions; // the async interface to partitions and PINs
+mod partitions;
 #[cfg(feature = "hsm-member")]
 mod peers; // a group that forms itself
 #[cfg(feature = "hsm-member")]
 mod recovery_key; // the key for backups
-#[path = "calls/call.rs"]
-mod requests; // one timeout for the requests of a call
 #[cfg(feature = "hsm-member")]
 mod restore; // verifies and restores backups
-#[path = "values/revision.rs"]
-mod revision; // a moment in a group's history
-#[path = "calls/bridge.rs"]
-mod runtime; // async functions call blocking ones
-#[path = "host_configs/server.rs"]
-mod server; // the servers of host configurations
-#[path = "signers/signature_traits.rs"]
-mod signature_traits; // keys for x509-cert and its relatives
-mod signatures; // the async interface to signatures
-#[path = "signers/signing_key.rs"]
-mod signing_key; // keys for rustls and rcgen
+mod signers; // keys for rustls, rcgen and x509-cert
 mod status; // the status of a group
 #[cfg(feature = "hsm-member")]
 mod supervisor; // restarts the member in this process
-#[path = "values/value.rs"]
-mod value; // values, listings and changes as results
-mod values; // the async interface to values
+mod values;
 mod verdict; // how well a group is
-#[path = "values/watch_position.rs"]
-mod watch_position; // where a watch continues
-#[path = "calls/worker_pool.rs"]
-mod worker_pool; // the threads of async calls
-mod wrapping; // the async interface to wrapping and derivations
 
-pub use access::{ClientInfo, ClientRole, PartitionInfo, QuotaScope, Quotas, Resource};
-pub use admin::Admin;
-pub use backup_summary::{Backup, BackupSummary};
-pub use connect_options::ConnectOptions;
-pub use derivation::Derivation;
+pub use access::grants::{ClientInfo, ClientRole, QuotaScope, Quotas, Resource};
+#[cfg(feature = "hsm-member")]
+pub use access::new_client::NewClient;
+pub use backups::summary::{Backup, BackupSummary};
 pub use error::Error;
-pub use events::Events;
-pub use group::Group;
-pub use group_event::GroupEvent;
-#[cfg(feature = "rustls")]
-pub use handshake::offload_handshake;
-pub use host_config::{Cluster, HostConfig};
-pub use key::Key;
-pub use key_ring::KeyRing;
-pub use key_spec::KeySpec;
-pub use key_type::KeyType;
-pub use key_version::KeyVersion;
-pub use key_wrap::KeyWrap;
+pub use group::admin::asynchronous::Admin;
+pub use group::connect_options::ConnectOptions;
+pub use group::handle::asynchronous::Group;
+pub use host_configs::cluster::asynchronous::Cluster;
+pub use host_configs::host_config::asynchronous::HostConfig;
+pub use host_configs::server::Server;
+pub use key_rings::key_version::KeyVersion;
+pub use key_rings::ring::asynchronous::KeyRing;
 pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
 #[cfg(feature = "hsm-member")]
 pub use keyraft_token::{Adaptation, DialectOverrides, OaepHash, TokenSettings, TokenTimeouts};
+pub use keys::key::asynchronous::Key;
+pub use keys::key_spec::KeySpec;
+pub use keys::key_type::KeyType;
+pub use keys::mechanism::Mechanism;
+pub use keys::wrapping::{Derivation, KeyWrap};
 #[cfg(feature = "hsm-member")]
 pub use kmip_options::KmipOptions;
-pub use mechanism::Mechanism;
 #[cfg(feature = "hsm-member")]
 pub use member::Member;
-pub use member_changes::{InviteOptions, Removal};
 #[cfg(feature = "hsm-member")]
 pub use member_options::MemberOptions;
-#[cfg(feature = "hsm-member")]
-pub use new_client::NewClient;
+pub use members::changes::{InviteOptions, Removal};
+pub use members::events::asynchronous::Events;
+pub use members::group_event::GroupEvent;
+pub use partitions::PartitionInfo;
 #[cfg(feature = "hsm-member")]
 pub use peers::Peers;
 #[cfg(feature = "rcgen")]
 pub use rcgen;
 #[cfg(feature = "hsm-member")]
 pub use restore::{Restored, verify_backup};
-pub use revision::Revision;
 #[cfg(feature = "rustls")]
 pub use rustls;
-pub use server::Server;
 pub use signature;
-pub use signature_traits::{AsyncSigningKey, Signature, VerifyingKey};
-pub use signing_key::SigningKey;
+#[cfg(feature = "rustls")]
+pub use signers::handshake::offload_handshake;
+pub use signers::signature_traits::{AsyncSigningKey, Signature, VerifyingKey};
+pub use signers::signing_key::SigningKey;
 pub use spki;
 pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};
-pub use value::{Listing, Value, ValueChange};
-pub use values::{Values, Watch};
+pub use values::handle::asynchronous::Values;
+pub use values::revision::Revision;
+pub use values::value::{Listing, Value, ValueChange};
+pub use values::watch::asynchronous::Watch;
+pub use values::watch_position::WatchPosition;
 pub use verdict::Verdict;
-pub use watch_position::WatchPosition;
 pub use zeroize;

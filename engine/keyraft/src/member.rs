@@ -1,6 +1,6 @@
 //! A member in this process.
 
-use crate::link::Link;
+use crate::calls::Link;
 use crate::local_member::LocalMember;
 use crate::member_runtime::{spawn, spawn_cancellable};
 use crate::operations::ensure::SetupError;

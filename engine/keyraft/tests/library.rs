@@ -2,6 +2,8 @@
 
 #[path = "library/admin.rs"]
 mod admin;
+#[path = "library/choices.rs"]
+mod choices;
 #[path = "library/ciphers.rs"]
 mod ciphers;
 #[path = "library/examples.rs"]

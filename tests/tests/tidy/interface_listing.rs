@@ -1,39 +1,33 @@
 //! Lists the library's public interface from its source, with the types of other crates that it exports. Each line is
 //! one thing that a caller can rely on, so a compatible change only adds lines.
 
+#[path = "../../../engine/macros/src/twins.rs"]
+#[expect(dead_code, reason = "only the macro needs the source")]
+mod twins;
+
 use super::source::{files, text};
 use quote::ToTokens;
 use std::collections::BTreeSet;
 use syn::{Attribute, Fields, FnArg, ImplItem, Item, ItemImpl, Signature, Type, UseTree, Visibility};
+use twins::{HANDLES, Twins};
 
 /// Begins the line of a type that callers can build or match completely, so that it cannot grow.
 pub const EXHAUSTIVE: &str = "exhaustive ";
 
 pub const LIBRARY: &str = "engine/keyraft/src/";
 /// The hidden module that only the commands use. It is not promised.
-pub const FOR_COMMANDS: &str = "operations";
-/// The module of which only the names are promised.
-const UNSTABLE: &str = "unstable";
+const FOR_COMMANDS: &str = "operations";
+const BLOCKING: &str = "blocking";
 /// Where the types of each crate are defined. All of them also export some of `engine/core`.
-const CRATES: [(&str, &str); 5] = [
-    ("keyraft_client", "engine/client/src/"),
-    ("keyraft_custody", "engine/custody/src/"),
-    ("keyraft_engine", "engine/src/"),
-    ("keyraft_storage", "storage/src/"),
-    ("keyraft_token", "engine/token/src/"),
-];
+const CRATES: [(&str, &str); 2] =
+    [("keyraft_client", "engine/client/src/"), ("keyraft_token", "engine/token/src/")];
 
 pub fn listing() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     let mut exports = Vec::new();
-    for module in ["", "blocking", "setup", UNSTABLE] {
-        let is_in_module = |path: &str| {
-            let first = path[LIBRARY.len()..].split(['/', '.']).next().unwrap_or_default();
-            module == if ["blocking", "setup", UNSTABLE, FOR_COMMANDS].contains(&first) { first } else { "" }
-        };
-        let items = items_in(&[LIBRARY], is_in_module);
-        let exports = if module == UNSTABLE { &mut Vec::new() } else { &mut exports };
-        let mut own: Vec<String> = items.iter().flat_map(|item| describe_own(item, exports)).collect();
+    for module in ["", BLOCKING] {
+        let items = items_of_module(module);
+        let mut own: Vec<String> = items.iter().flat_map(|item| describe_own(item, &mut exports)).collect();
         let types: BTreeSet<String> = items.iter().filter_map(type_name).collect();
         own.extend(types.iter().flat_map(|name| describe_type(name, &items)));
         let prefix = if module.is_empty() { String::new() } else { format!("{module}: ") };
@@ -50,6 +44,48 @@ pub fn listing() -> BTreeSet<String> {
     let is_known = |from: &str| !from.starts_with("keyraft_") || CRATES.iter().any(|(name, _)| *name == from);
     assert!(exports.iter().all(|(from, _)| is_known(from)), "add the crate to CRATES: {exports:?}");
     lines
+}
+
+/// The items that programs find at the crate's root or in `blocking`, as `#[interface]` generates them.
+pub fn items_of_module(module: &str) -> Vec<Item> {
+    let mut items = Vec::new();
+    for path in library_files() {
+        let home = if path[LIBRARY.len()..].starts_with(BLOCKING) { BLOCKING } else { "" };
+        for item in syn::parse_file(&text(&path)).expect(&path).items {
+            if let Some(Twins { blocking, asynchronous, .. }) = twins_of(&item) {
+                let form = if module == BLOCKING { blocking } else { asynchronous };
+                items.extend(syn::parse2::<syn::File>(form).expect(&path).items);
+            } else if module_of(&item, home) == Some(module) {
+                items.push(item);
+            }
+        }
+    }
+    items
+}
+
+/// The files of what is promised.
+pub fn library_files() -> Vec<String> {
+    let is_promised =
+        |path: &String| path.strip_prefix(LIBRARY).is_some_and(|it| !it.starts_with(FOR_COMMANDS));
+    files(&[".rs"]).into_iter().filter(is_promised).collect()
+}
+
+fn twins_of(item: &Item) -> Option<Twins> {
+    let (Item::Struct(syn::ItemStruct { attrs, .. }) | Item::Impl(ItemImpl { attrs, .. })) = item else {
+        return None;
+    };
+    attrs.iter().any(|attr| attr.path().is_ident("interface")).then(|| Twins::of(item).expect("is valid"))
+}
+
+/// An `impl` names the public form of a handle by its path. None for the private handle itself.
+fn module_of<'a>(item: &Item, home: &'a str) -> Option<&'a str> {
+    match item {
+        Item::Impl(item) if implemented_for(item).is_some_and(|name| HANDLES.contains(&name.as_str())) => {
+            let path = item.self_ty.to_token_stream().to_string();
+            path.starts_with("crate").then_some(if path.contains(BLOCKING) { BLOCKING } else { "" })
+        }
+        _ => Some(home),
+    }
 }
 
 pub fn items_in(dirs: &[&str], is_wanted: impl Fn(&str) -> bool) -> Vec<Item> {
@@ -215,9 +251,10 @@ pub fn is_public(visibility: &Visibility) -> bool {
     matches!(visibility, Visibility::Public(_))
 }
 
-/// Source text, with spaces about where rustfmt puts them.
+/// Source text, with spaces about where rustfmt puts them, and with paths as programs write them.
 pub fn code(tokens: &impl ToTokens) -> String {
     let spaced = [" :: ", " <", "< ", " >", " ,", "& ", " (", " !", " ;"];
     let text = tokens.to_token_stream().to_string();
-    spaced.iter().fold(text, |text, spaced| text.replace(spaced, spaced.trim())).replace("->(", "-> (")
+    let text = spaced.iter().fold(text, |text, spaced| text.replace(spaced, spaced.trim()));
+    text.replace("->(", "-> (").replace("crate::", "")
 }

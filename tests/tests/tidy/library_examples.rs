@@ -1,64 +1,54 @@
-//! Every function in the library's documentation has an example that runs.
+//! The examples in the library's documentation run and assert something, and no public function is left untried.
 
-use super::interface_listing::{FOR_COMMANDS, LIBRARY, code, implemented_for, is_public, items_in, listing};
-use super::library_types::exported;
-use super::source::{assert_none, files};
-use std::collections::BTreeSet;
-use syn::{Attribute, Expr, ExprLit, ImplItem, Item, Lit, Meta};
+use super::interface_listing::{library_files, listing};
+use super::source::{assert_none, files, split_fences, text};
 
-/// The name and the attributes of each function of an item that programs can call.
-fn functions<'a>(item: &'a Item, exported: &BTreeSet<String>) -> Vec<(String, &'a [Attribute])> {
-    match item {
-        Item::Fn(item) if is_public(&item.vis) => vec![(item.sig.ident.to_string(), &item.attrs[..])],
-        Item::Impl(item) => {
-            let Some(owner) = implemented_for(item).filter(|name| exported.contains(name)) else {
-                return Vec::new();
-            };
-            let method = |part: &'a ImplItem| match part {
-                ImplItem::Fn(part) if is_public(&part.vis) => {
-                    Some((format!("{owner}::{}", part.sig.ident), &part.attrs[..]))
-                }
-                _ => None,
-            };
-            item.items.iter().filter_map(method).collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
-fn comment(attrs: &[Attribute]) -> String {
-    let line = |attr: &Attribute| match &attr.meta {
-        Meta::NameValue(pair) if pair.path.is_ident("doc") => match &pair.value {
-            Expr::Lit(ExprLit { lit: Lit::Str(line), .. }) => Some(line.value() + "\n"),
-            _ => None,
-        },
-        _ => None,
-    };
-    attrs.iter().filter_map(line).collect()
-}
-
-fn has_running_example(comment: &str) -> bool {
-    comment.split("```").skip(1).step_by(2).any(|block| matches!(block.lines().next(), Some("" | "rust")))
+/// The code blocks in the doc comments of a file. The first line of each is its language.
+fn examples(path: &str) -> Vec<String> {
+    let source = text(path);
+    let lines = source.lines().map(str::trim_start);
+    let comments = lines.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+    let page: String = comments.flat_map(|line| [line, "\n"]).collect();
+    split_fences(&page).1.into_iter().map(String::from).collect()
 }
 
 #[test]
-fn every_public_function_has_an_example_that_runs() {
-    let (exported, mut problems, mut checked) = (exported(&listing()), Vec::new(), 0);
-    let for_commands = format!("{LIBRARY}{FOR_COMMANDS}");
-    for path in
-        files(&[".rs"]).iter().filter(|path| path.starts_with(LIBRARY) && !path.starts_with(&for_commands))
-    {
-        for item in items_in(&[path], |_| true) {
-            for (name, attrs) in functions(&item, &exported) {
-                let is_hidden = attrs.iter().any(|attr| code(&attr.meta) == "doc(hidden)");
-                if !is_hidden && !has_running_example(&comment(attrs)) {
-                    problems.push(format!("{path}: {name}"));
-                }
-                checked += 1;
+fn every_example_runs_and_asserts_something() {
+    let (mut problems, mut checked) = (Vec::new(), 0);
+    for path in library_files() {
+        for example in examples(&path) {
+            if !example.starts_with('\n') || !example.contains("assert") {
+                problems.push(format!("{path}:{example}"));
             }
+            checked += 1;
         }
     }
-    assert!(checked > 150, "only {checked} functions were found");
-    assert_none(&problems, "these functions have no example, or one that does not run:");
-    assert!(has_running_example(" ```\n f();\n ```\n") && !has_running_example(" ```no_run\n f();\n ```\n"));
+    assert!(checked > 30, "only {checked} examples were found");
+    assert_none(&problems, "these examples do not run, or assert nothing:");
+}
+
+/// Both forms of a function have one source, so a call of either counts. Functions are told apart only by their names.
+#[test]
+fn every_public_function_is_called_by_an_example_or_a_test() {
+    let tests = files(&[".rs"]).into_iter().filter(|path| path.starts_with("engine/keyraft/tests/"));
+    let callers: String =
+        library_files().iter().flat_map(|path| examples(path)).chain(tests.map(|path| text(&path))).collect();
+    let sources: String = library_files().iter().map(|path| text(path)).collect();
+    let (mut problems, mut checked) = (Vec::new(), 0);
+    for line in listing() {
+        let Some(name) = line.split("fn ").nth(1).and_then(|rest| rest.split(['(', '<']).next()) else {
+            continue;
+        };
+        let is_own = [" ", " async "].iter().any(|kind| sources.contains(&format!("pub{kind}fn {name}(")));
+        let is_hidden = sources.contains(&format!("#[doc(hidden)]\n    pub fn {name}("));
+        if is_own
+            && !is_hidden
+            && ![".", "::"].iter().any(|before| callers.contains(&format!("{before}{name}(")))
+        {
+            problems.push(line.clone());
+        }
+        checked += 1;
+    }
+    assert!(checked > 300, "only {checked} functions were found");
+    assert_none(&problems, "call these in the example of their topic, or in a test of the library:");
 }

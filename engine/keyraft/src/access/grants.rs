@@ -1,54 +1,8 @@
-//! Partitions, clients and quotas, as the functions of `Admin` describe them.
+//! Clients, roles and quotas, as the functions of `Admin` describe them.
 
-use crate::operations::partitions::token_uri;
 use keyraft_client::domain::{self, LoginMethod, QuotaUsage, UNLIMITED};
-use keyraft_client::protocol::{ClientRow, PartitionRow};
+use keyraft_client::protocol::ClientRow;
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// A partition: a token of its own, with its keys, PINs and clients.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct PartitionInfo {
-    /// Its name.
-    pub name: String,
-    /// The PKCS#11 URI of its token.
-    pub uri: String,
-    /// False until [`crate::Admin::set_user_pin`] is called. Until then, no client can log in with a PIN.
-    pub has_user_pin: bool,
-    /// True if it has a security officer's PIN.
-    pub has_so_pin: bool,
-    /// How long a deleted key can be restored. Zero if it is not kept.
-    pub keep_deleted: Duration,
-    /// The number of deleted objects that are kept.
-    pub deleted_objects: u64,
-    /// What all of its clients may use together, and what they use.
-    pub quotas: Quotas,
-    /// The role of each client, by its name or `uid:N`. Users of the members' sockets whose grants were never changed
-    /// are officers of `default`, and are not listed.
-    pub grants: BTreeMap<String, ClientRole>,
-}
-
-impl PartitionInfo {
-    pub(crate) fn new(row: &PartitionRow) -> Self {
-        let grants = row.grants.iter().map(|(client, role)| {
-            (
-                client.application_name().map_or_else(|| client.to_string(), String::from),
-                ClientRole::new(*role),
-            )
-        });
-        Self {
-            name: row.name.to_string(),
-            uri: token_uri(row),
-            has_user_pin: row.user_pin,
-            has_so_pin: row.so_pin,
-            keep_deleted: Duration::from_secs(row.keep_deleted_seconds),
-            deleted_objects: row.deleted,
-            quotas: Quotas::new(&row.quotas, row.usage),
-            grants: grants.collect(),
-        }
-    }
-}
 
 /// An application that has a certificate of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +40,7 @@ pub enum ClientRole {
 }
 
 impl ClientRole {
-    fn new(role: domain::ClientRole) -> Self {
+    pub(crate) fn new(role: domain::ClientRole) -> Self {
         match role {
             domain::ClientRole::User => Self::User,
             domain::ClientRole::Officer => Self::Officer,

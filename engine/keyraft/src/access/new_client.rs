@@ -1,14 +1,13 @@
 //! The credentials of a client that was just added.
 
+use crate::calls::Objects;
 use crate::error::file_error;
 use crate::operations::client_folder::{CONFIG, FolderContents, certificate_files};
 use crate::operations::files::{NewFile, prepare_folder};
-use crate::partition::Objects;
 use crate::{ConnectOptions, Credentials, Error};
 use keyraft_client::domain::{Certification, Name};
 use keyraft_client::operator_folder::KEY;
 use keyraft_client::protocol::{ApiError, FailureKind, PartitionRow, typed};
-use keyraft_client::run_blocking;
 use keyraft_client::text::to_pem;
 use keyraft_engine::transport::pki::{self, PkiError};
 use std::fmt;
@@ -16,6 +15,17 @@ use std::path::Path;
 
 /// The private key and the certificate of an application, from [`Admin::add_client`](crate::Admin::add_client). The group
 /// has no copy of the key, so keep it, and keep it secret.
+///
+/// ```
+/// # doc_group::blocking(|group| {
+/// let web = group.admin().add_client("web", "default", keyraft::ClientRole::User)?;
+/// let names: Vec<&str> = web.files().map(|(name, _)| name).collect();
+/// assert_eq!(names, ["certificate.pem", "authority.pem", "client.toml", "key.pem"]);
+///
+/// web.write_folder("web")?;
+/// assert!(std::fs::read_to_string("web/client.toml")?.contains("key.pem"));
+/// # Ok(()) });
+/// ```
 #[derive(Clone)]
 pub struct NewClient {
     credentials: Credentials,
@@ -33,20 +43,19 @@ impl fmt::Debug for NewClient {
 
 impl NewClient {
     /// Creates a key, and has the group sign and list it.
-    pub(crate) fn certify(
-        group: &Objects,
+    pub(crate) async fn certify(
+        group: &Objects<'_>,
         name: &Name,
         partitions: &[PartitionRow],
         purpose: &Certification,
     ) -> Result<Self, Error> {
-        let contents = run_blocking(FolderContents::read(group, partitions))?;
+        let contents = FolderContents::read(group, partitions).await?;
         let no_key = |error: PkiError| Error::Unavailable(format!("no key for the client '{name}': {error}"));
         let key = pki::new_tls_key().map_err(no_key)?;
-        let certified =
-            run_blocking(group.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose));
+        let certified = group.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose).await;
         // No repetition would have the same key.
         if let Err(ApiError { approval: Some(id), .. }) = certified {
-            run_blocking(crate::operations::request(group, typed::cancel_approval(id)))?;
+            crate::operations::request(group, typed::cancel_approval(id)).await?;
             let text = format!(
                 "a key for the client '{name}' needs approval: use 'keyraft client add', which can wait for that"
             );
@@ -64,57 +73,23 @@ impl NewClient {
     }
 
     /// The options with which it connects to all members. They still need a [PIN](ConnectOptions::pin).
-    ///
-    /// ```
-    /// # use keyraft::{ClientRole, blocking::Group};
-    /// # doc_group::blocking(|group| {
-    /// let web = group.admin().add_client("web", "default", ClientRole::User)?;
-    /// group.admin().set_certificate_login("web", true)?;
-    /// assert!(Group::connect_with(web.connect_options().pin(""))?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     pub fn connect_options(&self) -> ConnectOptions {
         let add = |options: ConnectOptions, address| options.remote_member(address, &self.credentials);
         self.members.iter().fold(ConnectOptions::new(), add)
     }
 
     /// Its key and certificate, for other addresses than those that the members advertise.
-    ///
-    /// ```
-    /// # use keyraft::{ClientRole, ConnectOptions};
-    /// # doc_group::blocking(|group| {
-    /// let web = group.admin().add_client("web", "default", ClientRole::User)?;
-    /// let options = ConnectOptions::new().remote_member("keyraft.internal:7400", web.credentials());
-    /// println!("{options:?}");
-    /// # Ok(()) });
-    /// ```
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
     /// The names and contents of the files of its folder, for example for a store of secrets. `key.pem` is secret.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let web = group.admin().add_client("web", "default", keyraft::ClientRole::User)?;
-    /// let names: Vec<&str> = web.files().map(|(name, _)| name).collect();
-    /// assert_eq!(names, ["certificate.pem", "authority.pem", "client.toml", "key.pem"]);
-    /// # Ok(()) });
-    /// ```
     pub fn files(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.files.iter().map(|file| (file.name, file.content.as_slice()))
     }
 
     /// Writes the folder that `keyraft client add` writes, and waits until it is on disk. The PKCS#11 module and
     /// [`ConnectOptions::from_file`] read its `client.toml`. A missing folder is created with mode 700.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let web = group.admin().add_client("web", "default", keyraft::ClientRole::User)?;
-    /// web.write_folder("web")?;
-    /// assert!(std::fs::read_to_string("web/client.toml")?.contains("key.pem"));
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// [`Error::Io`] if the folder has one of the files already, or cannot be written. Another folder can be tried.

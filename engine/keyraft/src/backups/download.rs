@@ -1,19 +1,38 @@
 //! Writes backups.
 
-use super::Admin;
+use super::summary::Backup;
+use crate::Error;
+use crate::calls::{Call, offload};
 #[cfg(feature = "hsm-member")]
 use crate::error::file_error;
+use crate::group::Admin;
 #[cfg(feature = "hsm-member")]
 use crate::operations::files::BackupFile;
 use crate::operations::{backups, request};
-use crate::requests::Call;
-use crate::{Backup, Error};
 use keyraft_client::protocol::{ApiError, typed};
-use keyraft_client::run_blocking;
+use keyraft_macros::interface;
 use std::io::Write;
 #[cfg(feature = "hsm-member")]
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+/// # Backups
+///
+/// ```
+/// # doc_group::run(async |group| {
+/// let admin = group.admin();
+/// let backup = admin.backup_to_file("keys.backup").await?;
+/// assert!(backup.is_recorded && backup.warnings.is_empty());
+/// let summary = keyraft::verify_backup("keys.backup", std::fs::read("recovery.key")?).await?;
+/// assert_eq!(summary, backup.summary);
+///
+/// let (mut backup, file) = admin.backup(std::fs::File::create_new("second.backup")?).await?;
+/// assert!(file.metadata()?.len() > 0 && !backup.is_recorded);
+/// file.sync_all()?;
+/// admin.record_backup(&mut backup).await?;
+/// assert!(backup.is_recorded);
+/// # Ok(()) });
+/// ```
+#[interface]
 impl Admin {
     /// Writes a backup of the whole group to a new file, and records it as the last backup. It has all objects and
     /// settings, and only the private [recovery key](crate::MemberOptions::recovery_key) decrypts it.
@@ -23,27 +42,18 @@ impl Admin {
     ///
     /// This needs the feature `member` or `hsm-member`.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let admin = group.admin();
-    /// let backup = admin.backup_to_file("keys.backup")?;
-    /// assert!(backup.is_recorded && backup.warnings.is_empty());
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::Io`] if the file exists or cannot be written, [`Error::Refused`] if the group has no recovery key, or
     /// see [`Error`]. After [`Error::UnconfirmedBackup`], the file exists, and has what a member without a quorum knows.
     #[cfg(feature = "hsm-member")]
-    pub fn backup_to_file(&self, path: impl AsRef<Path>) -> Result<Backup, Error> {
-        let group = self.operator()?;
-        let mut file = BackupFile::create(path.as_ref()).map_err(file_error)?;
-        let mut download = run_blocking(backups::download(&**group.requests(), true, |page| {
-            file.append(page).map_err(file_error)
-        }))?;
+    pub async fn backup_to_file(&self, call: &Call, path: &Path) -> Result<Backup, Error> {
+        let group = call.of_operator()?;
+        let mut file = BackupFile::create(path).map_err(file_error)?;
+        let mut download =
+            backups::download(group, true, |page| file.append(page).map_err(file_error)).await?;
         file.finish().map_err(file_error)?;
-        run_blocking(download.check_conflict(group));
-        let recorded = run_blocking(download.record(group)).map_err(|failure| failure.message);
+        download.check_conflict(group).await;
+        let recorded = download.record(group).await.map_err(|failure| failure.message);
         Backup::new(download, Some(recorded))
     }
 
@@ -52,57 +62,63 @@ impl Admin {
     ///
     /// Only the caller knows when the bytes are safe, so the group counts this backup after [`Admin::record_backup`].
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let admin = group.admin();
-    /// let mut bytes = Vec::new();
-    /// let backup = admin.backup(&mut bytes)?;
-    /// assert!(!bytes.is_empty() && !backup.is_recorded);
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::Io`] if the writer fails, [`Error::Refused`] if the group has no recovery key, or see [`Error`]. What
     /// was written until then is no backup, except after [`Error::UnconfirmedBackup`].
-    pub fn backup(&self, mut writer: impl Write) -> Result<Backup, Error> {
-        let (group, failed) = (self.operator()?, |error| Error::Io(format!("writing the backup: {error}")));
-        let mut download = run_blocking(backups::download(&**group.requests(), true, |page| {
-            writer.write_all(page).map_err(failed)
-        }))?;
+    #[blocking_only]
+    pub async fn backup(&self, call: &Call, writer: &mut dyn Write) -> Result<Backup, Error> {
+        let (group, failed) =
+            (call.of_operator()?, |error| Error::Io(format!("writing the backup: {error}")));
+        let mut download =
+            backups::download(group, true, |page| writer.write_all(page).map_err(failed)).await?;
         writer.flush().map_err(failed)?;
-        run_blocking(download.check_conflict(group));
+        download.check_conflict(group).await;
         Backup::new(download, None)
     }
 
     /// Tells the group that a backup is stored safely. The status then shows its age, and the number of newer keys.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let admin = group.admin();
-    /// let mut file = std::fs::File::create_new("keys.backup")?;
-    /// let mut backup = admin.backup(&mut file)?;
-    /// file.sync_all()?;
-    /// admin.record_backup(&mut backup)?;
-    /// assert!(backup.is_recorded);
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// The backup is of another group or older than a restore, or see [`Error`].
-    pub fn record_backup(&self, backup: &mut Backup) -> Result<(), Error> {
-        let _call = Call::begin();
-        let (group, download) = (self.operator()?, &backup.download);
-        let status = run_blocking(request(group, typed::status()))?;
+    #[blocking_only]
+    pub async fn record_backup(&self, call: &Call, backup: &mut Backup) -> Result<(), Error> {
+        let (group, download) = (call.of_operator()?, &backup.download);
+        let status = request(group, typed::status()).await?;
         if (status.group, status.epoch) != (download.opened.summary.group, download.epoch) {
             return Err(Error::Refused(
                 "the backup is of another group, or from before a restore: create a new one".into(),
             ));
         }
-        run_blocking(download.record(group)).map_err(|failure| ApiError {
+        download.record(group).await.map_err(|failure| ApiError {
             message: format!("the backup is not recorded: {failure}"),
             ..failure
         })?;
         backup.is_recorded = true;
+        Ok(())
+    }
+}
+
+// A call may outlive its future, so these cannot borrow the writer or the backup.
+impl crate::Admin {
+    /// Writes a backup of the whole group to a writer, which may block, and returns that writer. The group counts it
+    /// after [`record_backup`](Self::record_backup).
+    ///
+    /// # Errors
+    /// Those of the [blocking form](crate::blocking::Admin::backup). An error drops the writer, so use a file to keep an
+    /// unconfirmed backup.
+    pub async fn backup<W: Write + Send + 'static>(&self, mut writer: W) -> Result<(Backup, W), Error> {
+        offload(&self.0.0, move |admin, call| Ok((admin.run_backup(call, &mut writer)?, writer))).await
+    }
+
+    /// Tells the group that a backup is stored safely.
+    ///
+    /// # Errors
+    /// Those of the [blocking form](crate::blocking::Admin::record_backup).
+    pub async fn record_backup(&self, backup: &mut Backup) -> Result<(), Error> {
+        let mut copy = backup.clone();
+        *backup =
+            offload(&self.0.0, move |admin, call| admin.run_record_backup(call, &mut copy).map(|()| copy))
+                .await?;
         Ok(())
     }
 }

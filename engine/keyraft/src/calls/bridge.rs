@@ -1,28 +1,33 @@
-//! How async functions call blocking ones, in any async runtime.
+//! The one place where the callers' code, async or blocking, meets the futures of the operations.
 
+use super::call::Call;
+use super::client::PartitionClient;
 use crate::Error;
-use crate::partition::PartitionClient;
-use crate::requests::Call;
-use keyraft_client::clock::Clock;
+use std::sync::Arc;
 
-/// A blocking type that belongs to a group.
-#[diagnostic::on_unimplemented(note = "implement `runtime::Handle` beside `{Self}`, as for `blocking::Key`")]
+/// What belongs to a group, and has operations.
 pub(crate) trait Handle: Clone + Send + Sync + 'static {
     /// The client whose threads and timeout its calls use.
-    fn client(&self) -> &PartitionClient;
+    fn client(&self) -> &Arc<PartitionClient>;
 }
 
-/// Runs a method of a blocking handle on a thread of its group. The timeout begins here.
-pub(crate) async fn call<H: Handle, T: Send + 'static>(
+/// Begins the timeout of a call.
+pub(crate) fn begin(handle: &impl Handle) -> Call {
+    Call::new(handle.client().clone())
+}
+
+/// Completes an operation on this thread, which it blocks.
+pub(crate) fn run<T>(operation: impl Future<Output = T>) -> T {
+    keyraft_client::run_blocking(operation)
+}
+
+/// Gives a function that [runs](run) an operation to a thread of the handle's group. Works in any async runtime.
+pub(crate) async fn offload<H: Handle, T: Send + 'static>(
     handle: &H,
-    method: impl FnOnce(H) -> Result<T, Error> + Send + 'static,
+    function: impl FnOnce(H, &Call) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let (requests, handle, began) = (handle.client().requests(), handle.clone(), Clock.now());
+    let (client, call, handle) = (handle.client(), begin(handle), handle.clone());
     // Under overload, every call would otherwise be sent at its last moment, and end undecided.
-    let wait_max = requests.timeout() * 9 / 10;
-    let function = move || {
-        let _call = Call::since(began);
-        method(handle)
-    };
-    requests.workers.run(wait_max, function).await
+    let wait_max = client.timeout() * 9 / 10;
+    client.workers.run(wait_max, move || function(handle, &call)).await
 }

@@ -1,181 +1,230 @@
-//! Sends the requests of a library call, which share one timeout.
+//! One call of the library: its deadline, and the requests that it sends until then.
 
-use crate::link::Link;
+use super::client::{PartitionClient, Session, TIMEOUT_MAX};
+use crate::Error;
 use crate::operations::requests::SendLimited;
-use crate::worker_pool::WorkerPool;
+use crate::operations::{finality, request};
 use cryptoki_sys::CKR_PIN_INCORRECT;
 use keyraft_client::clock::Clock;
-use keyraft_client::failover::{ClientOptions, GroupClient};
-use keyraft_client::objects::SendRequest;
+use keyraft_client::domain::LogIndex;
+use keyraft_client::limits;
+use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_client::protocol::{
     Answer, ApiError, ClientRequest, FailureKind, InDoubt, RetryAdvice, SlotRequest, typed,
 };
-use keyraft_client::{limits, run_blocking};
 use parking_lot::Mutex;
-use std::cell::Cell;
-use std::marker::PhantomData;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A longer timeout, such as `Duration::MAX`, could not be added to the present time.
-const TIMEOUT_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// A session whose requests end at the deadline of a call.
+pub(crate) type Objects<'a> = ObjectClient<&'a Call>;
 
-thread_local! {
-    /// The library call that this thread executes. None if each request has a timeout of its own.
-    static CURRENT: Cell<Option<Progress>> = const { Cell::new(None) };
+/// Its futures block the thread.
+pub(crate) struct Call {
+    client: Arc<PartitionClient>,
+    /// None once each request has a timeout of its own.
+    deadline: Mutex<Option<Deadline>>,
 }
 
+/// The client's timeout after the beginning of a call. A host configuration can change that timeout meanwhile.
 #[derive(Clone, Copy)]
-struct Progress {
+struct Deadline {
     began: Instant,
+    /// Whether a change has succeeded since then.
     has_changed: bool,
 }
 
-/// While it exists, the requests of this thread share one timeout. Within another call, it changes nothing.
-#[must_use]
-pub(crate) struct Call {
-    is_outermost: bool,
-    _stays_on_thread: PhantomData<*const ()>,
-}
-
+/// What operations use.
 impl Call {
-    /// The first line of a blocking function that may send several requests.
-    pub fn begin() -> Self {
-        Self::since(Clock.now())
+    pub(super) fn new(client: Arc<PartitionClient>) -> Self {
+        Self { client, deadline: Mutex::new(Some(Deadline { began: Clock.now(), has_changed: false })) }
     }
 
-    /// The same for a call that has waited in a queue.
-    pub fn since(began: Instant) -> Self {
-        let outer = CURRENT.get();
-        CURRENT.set(outer.or(Some(Progress { began, has_changed: false })));
-        Self { is_outermost: outer.is_none(), _stays_on_thread: PhantomData }
+    /// The objects of the partition.
+    pub async fn objects(&self) -> Result<Objects<'_>, Error> {
+        let session = match self.client.in_partition.get() {
+            Some(session) => session,
+            // Boxed, so that the future of every later call stays small.
+            None => Box::pin(self.choose_partition()).await?,
+        };
+        Ok(session.through(self))
     }
 
-    /// Sleeps, without using up the timeout of the present call.
-    pub fn pause(time: Duration) {
+    async fn choose_partition(&self) -> Result<&Session, Error> {
+        let client = &self.client;
+        let mut objects = client.new_session(self)?;
+        if client.name.is_some() || client.pin.is_some() {
+            // The oldest grant is the first, so a later one changes nothing, also after a restart.
+            let chosen = objects.find_partition(client.name.as_ref()).await?;
+            objects = objects.in_partition(chosen.ok_or_else(|| client.not_granted())?);
+        }
+        let objects = objects.remembering_with_process().await?;
+        Ok(client.in_partition.get_or_init(|| objects.through(())))
+    }
+
+    /// The same, to create or check protected keys.
+    pub async fn protecting(&self) -> Result<Objects<'_>, Error> {
+        if !self.is_operator() {
+            let text = "only operators create or check protected keys: connect without a PIN, or use 'keyraft key protect'";
+            return Err(Error::Refused(text.into()));
+        }
+        Ok(self.objects().await?.protecting(true))
+    }
+
+    /// The same, to create a key with or without protection.
+    pub async fn creating(&self, is_protected: bool) -> Result<Objects<'_>, Error> {
+        if is_protected { self.protecting().await } else { self.objects().await }
+    }
+
+    /// Manages the whole group. It works even if the partition does not exist.
+    pub fn operator(&self) -> Result<Objects<'_>, Error> {
+        if let Some(session) = self.of_operator()?.client.as_operator.get() {
+            return Ok(session.through(self));
+        }
+        let new = self.client.new_session(self)?;
+        Ok(self.client.as_operator.get_or_init(|| new.through(())).through(self))
+    }
+
+    /// This call, for an operator's requests that need no session.
+    pub fn of_operator(&self) -> Result<&Self, Error> {
+        if !self.is_operator() {
+            let text = "a user PIN does not permit managing the group: connect without a PIN, as root or the members' \
+                        user at a socket, or with ConnectOptions::operator";
+            return Err(Error::Refused(text.into()));
+        }
+        Ok(self)
+    }
+
+    /// False for a client that logs in with a PIN.
+    pub fn is_operator(&self) -> bool {
+        self.client.pin.is_none()
+    }
+
+    /// Makes an operator's change, and fails if it has taken access away and is not final.
+    pub async fn revoking<T>(&self, change: impl Future<Output = Result<T, ApiError>>) -> Result<(), Error> {
+        let before = request(self, typed::status()).await?.applied;
+        change.await?;
+        Ok(finality::confirm(self, before).await?)
+    }
+
+    /// Tells an operator if a deletion or a restriction is not final. Applications must not notice a member that is away.
+    pub async fn confirm_revocation(&self) -> Result<(), Error> {
+        if self.is_operator() {
+            finality::confirm(self, LogIndex(0)).await?;
+        }
+        Ok(())
+    }
+
+    /// Sleeps, and moves the deadline by that time.
+    pub fn pause(&self, time: Duration) {
         std::thread::sleep(time);
-        CURRENT.set(CURRENT.get().map(|progress| Progress { began: progress.began + time, ..progress }));
-    }
-
-    /// Gives each further request of the present call a timeout of its own.
-    pub fn end_shared_timeout() {
-        CURRENT.set(None);
-    }
-}
-
-impl Drop for Call {
-    fn drop(&mut self) {
-        if self.is_outermost {
-            CURRENT.set(None);
+        if let Some(deadline) = &mut *self.deadline.lock() {
+            deadline.began += time;
         }
     }
+
+    /// Gives each further request a timeout of its own.
+    pub fn end_shared_timeout(&self) {
+        *self.deadline.lock() = None;
+    }
 }
 
-/// The way to a group. Its futures block the thread.
-pub(crate) struct Requests {
-    group: GroupClient<Link>,
-    pub workers: Arc<WorkerPool>,
-    /// Held during a login, and keeps the refusal of a wrong PIN. Simultaneous first calls would each try that PIN, and
-    /// lock the client out.
-    login: Mutex<Option<ApiError>>,
+impl SendRequest for Call {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = Result<Answer, ApiError>> + Send {
+        self.send_limited(Duration::MAX, request)
+    }
 }
 
-impl Requests {
-    pub fn new(link: Link, options: ClientOptions) -> Self {
-        Self { workers: link.workers(), group: GroupClient::new(link, options), login: Mutex::default() }
+impl SendLimited for Call {
+    fn send_limited(
+        &self,
+        limit: Duration,
+        request: ClientRequest,
+    ) -> impl Future<Output = Result<Answer, ApiError>> + Send {
+        // Erases the large future of the failover, which each operation would otherwise contain.
+        let answer: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(self.send_within(limit, request));
+        answer
     }
+}
 
-    /// The timeout of a library call.
-    pub fn timeout(&self) -> Duration {
-        self.group.timeout().min(TIMEOUT_MAX)
-    }
-
-    /// [`SendRequest::send`] with a further limit.
-    pub async fn send_within(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+/// How a request is sent.
+impl Call {
+    async fn send_within(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
         let has_own_timeout = match &request {
             // A backup takes as long as its size and its writer need.
             ClientRequest::Backup(_) => true,
             // The default timeout is extended for the generation of a large key.
-            _ => self.timeout() == limits::OVERALL && request.timeout(limits::OVERALL) > limits::OVERALL,
+            _ => {
+                self.client.timeout() == limits::OVERALL && request.timeout(limits::OVERALL) > limits::OVERALL
+            }
         };
         if has_own_timeout {
-            CURRENT.set(None);
+            self.end_shared_timeout();
         }
-        let (progress, is_change) = (CURRENT.get(), request.in_doubt() != InDoubt::Nothing);
-        let began = progress.map_or_else(|| Clock.now(), |progress| progress.began);
-        let left = || match progress {
-            Some(_) => limit.min(self.timeout().saturating_sub(Clock.now().saturating_duration_since(began))),
-            None => limit.min(TIMEOUT_MAX),
-        };
+        let is_change = request.in_doubt() != InDoubt::Nothing;
         let is_without_pin = matches!(request, ClientRequest::Operator(_));
         let result = match &request {
-            _ if request.needs_id() => self.send_with_id(left, request),
+            _ if request.needs_id() => self.send_with_id(limit, request).await,
             ClientRequest::Slot(call) if matches!(call.request, SlotRequest::Login { .. }) => {
-                self.log_in(left, request)
+                self.log_in(limit, request).await
             }
-            _ => self.send_in_time(left(), request),
+            _ => self.send_in_time(limit, request).await,
         };
-        if is_change && result.is_ok() {
-            CURRENT.set(progress.map(|progress| Progress { has_changed: true, ..progress }));
-        }
-        result.map_err(|error| match progress {
-            // `Unavailable` would promise that nothing was changed.
-            Some(Progress { has_changed: true, .. }) if error.retry_advice() != RetryAdvice::Fail => {
+        let has_changed = self.deadline.lock().as_mut().is_some_and(|deadline| {
+            deadline.has_changed |= is_change && result.is_ok();
+            deadline.has_changed
+        });
+        result.map_err(|error| {
+            if has_changed && error.retry_advice() != RetryAdvice::Fail {
+                // `Unavailable` would promise that nothing was changed.
                 ApiError::new(FailureKind::Deadline, format!("only a part of the call was executed: {error}"))
-            }
-            _ if is_without_pin && error.kind == FailureKind::Forbidden => {
+            } else if is_without_pin && error.kind == FailureKind::Forbidden {
                 let help = "An application logs in with ConnectOptions::pin. Without a PIN, the caller must be an operator";
                 ApiError { message: format!("{error}. {help}"), ..error }
+            } else {
+                error
             }
-            _ => error,
         })
     }
 
     /// The failover may repeat a request, which must not be executed again.
-    fn send_with_id(&self, left: impl Fn() -> Duration, request: ClientRequest) -> Result<Answer, ApiError> {
-        let status = self.send_in_time(left(), ClientRequest::Status).and_then(typed::status().read)?;
+    async fn send_with_id(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+        let status = self.send_in_time(limit, ClientRequest::Status).await.and_then(typed::status().read)?;
         let nonce = getrandom::u64().map_err(|error| ApiError::new(FailureKind::Internal, error))?;
-        self.send_in_time(left(), request.with_new_id(status.applied, nonce))
+        self.send_in_time(limit, request.with_new_id(status.applied, nonce)).await
     }
 
-    fn log_in(&self, left: impl Fn() -> Duration, request: ClientRequest) -> Result<Answer, ApiError> {
-        let mut refusal =
-            self.login.try_lock_for(left().min(self.timeout())).ok_or_else(|| self.too_late())?;
-        if let Some(refusal) = &*refusal {
+    async fn log_in(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+        let (logins, wait_max) = (&self.client.logins, self.time_left(limit).min(self.client.timeout()));
+        let _turn = logins.wait_for_turn(wait_max).ok_or_else(|| self.too_late())?;
+        if let Some(refusal) = logins.refusal.get() {
             return Err(refusal.clone());
         }
-        let result = self.send_in_time(left(), request);
-        *refusal = result
-            .as_ref()
-            .err()
-            .filter(|error| error.ckr() == CKR_PIN_INCORRECT && !error.is_unconfirmed())
-            .cloned();
-        result
+        self.send_in_time(limit, request).await.inspect_err(|error| {
+            if error.ckr() == CKR_PIN_INCORRECT && !error.is_unconfirmed() {
+                logins.refusal.get_or_init(|| error.clone());
+            }
+        })
     }
 
-    fn send_in_time(&self, left: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
-        if left.is_zero() {
-            return Err(self.too_late());
+    async fn send_in_time(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+        match self.time_left(limit) {
+            Duration::ZERO => Err(self.too_late()),
+            left => self.client.group.send_within(left, request).await,
         }
-        run_blocking(self.group.send_within(left, request))
+    }
+
+    /// Without a deadline, the failover applies the client's timeout to the request.
+    fn time_left(&self, limit: Duration) -> Duration {
+        let used = self.deadline.lock().map(|deadline| Clock.now().saturating_duration_since(deadline.began));
+        limit.min(used.map_or(TIMEOUT_MAX, |used| self.client.timeout().saturating_sub(used)))
     }
 
     fn too_late(&self) -> ApiError {
-        let millis = self.timeout().as_millis();
+        let millis = self.client.timeout().as_millis();
         let text =
             format!("the call has used up its timeout of {millis} ms: try again, or set a longer timeout");
         ApiError::new(FailureKind::Busy, text)
-    }
-}
-
-impl SendRequest for Requests {
-    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        self.send_within(Duration::MAX, request).await
-    }
-}
-
-impl SendLimited for Requests {
-    async fn send_limited(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
-        self.send_within(limit, request).await
     }
 }

@@ -1,29 +1,37 @@
-//! Chooses the partition of a group's keys with the first call, and keeps it.
+//! What the calls of a `Group`, its clones and its keys share.
 
+use super::link::Link;
+use super::worker_pool::WorkerPool;
 use crate::error::{Error, fill_random};
-use crate::long_polls::LongPolls;
-use crate::operations::finality;
-use crate::requests::Requests;
-use keyraft_client::domain::{LogIndex, Name};
-use keyraft_client::objects::ObjectClient;
-use keyraft_client::protocol::SecretBytes;
-use keyraft_client::run_blocking;
+use crate::values::long_polls::LongPolls;
+use keyraft_client::domain::Name;
+use keyraft_client::failover::{ClientOptions, GroupClient};
+use keyraft_client::objects::{ObjectClient, SendRequest};
+use keyraft_client::protocol::{ApiError, SecretBytes};
+use parking_lot::{Condvar, Mutex};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use zeroize::Zeroizing;
 
-pub(crate) type Objects = ObjectClient<Arc<Requests>>;
+/// A longer timeout, such as `Duration::MAX`, could not be added to the present time.
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// A login and its request ids. It sends nothing until a call lends it a way to the group.
+pub(super) type Session = ObjectClient<()>;
 
 /// A client of one partition.
 pub(crate) struct PartitionClient {
-    group: Arc<Requests>,
+    pub(super) group: GroupClient<Link>,
+    pub(super) workers: Arc<WorkerPool>,
     /// None for an operator.
-    pin: Option<Zeroizing<String>>,
-    name: Option<Name>,
-    objects: OnceLock<Objects>,
-    protecting: OnceLock<Objects>,
-    operator: OnceLock<Objects>,
-    /// Where its watches wait.
+    pub(super) pin: Option<Zeroizing<String>>,
+    pub(super) name: Option<Name>,
+    /// The first call chooses the partition.
+    pub(super) in_partition: OnceLock<Session>,
+    /// Manages the whole group, even if the partition does not exist.
+    pub(super) as_operator: OnceLock<Session>,
+    pub(super) logins: Logins,
     pub long_polls: LongPolls,
 }
 
@@ -36,89 +44,33 @@ impl fmt::Debug for PartitionClient {
 
 impl PartitionClient {
     pub fn new(
-        group: Arc<Requests>,
+        link: Link,
+        options: ClientOptions,
         pin: Option<Zeroizing<String>>,
         name: Option<&str>,
     ) -> Result<Self, Error> {
         let name = name.map(str::parse::<Name>).transpose();
         let name = name.map_err(|why| Error::Refused(format!("the partition's name is invalid: {why}")))?;
         Ok(Self {
-            group,
+            workers: link.workers(),
+            group: GroupClient::new(link, options),
             pin,
             name,
-            objects: OnceLock::new(),
-            protecting: OnceLock::new(),
-            operator: OnceLock::new(),
+            in_partition: OnceLock::new(),
+            as_operator: OnceLock::new(),
+            logins: Logins::default(),
             long_polls: LongPolls::default(),
         })
     }
 
-    /// Its way to the group.
-    pub fn requests(&self) -> &Requests {
-        &self.group
+    pub(super) fn timeout(&self) -> Duration {
+        self.group.timeout().min(TIMEOUT_MAX)
     }
 
-    /// The partition's objects. No lock is held while the group is asked, so each caller has its own timeout.
-    pub fn objects(&self) -> Result<&Objects, Error> {
-        if let Some(objects) = self.objects.get() {
-            return Ok(objects);
-        }
-        let mut objects = self.new_client()?;
-        if self.name.is_some() || self.pin.is_some() {
-            // The oldest grant is the first, so a later one changes nothing, also after a restart.
-            let chosen = run_blocking(objects.find_partition(self.name.as_ref()))?;
-            objects = objects.in_partition(chosen.ok_or_else(|| self.not_granted())?);
-        }
-        let objects = run_blocking(objects.remembering_with_process())?;
-        Ok(self.objects.get_or_init(|| objects))
-    }
-
-    /// The same for the creation of protected keys.
-    pub fn protecting(&self) -> Result<&Objects, Error> {
-        if self.pin.is_some() {
-            let text = "only operators create or check protected keys: connect without a PIN, or use 'keyraft key protect'";
-            return Err(Error::Refused(text.into()));
-        }
-        let objects = self.new_client()?.in_partition(self.objects()?.partition()).protecting(true);
-        Ok(self.protecting.get_or_init(|| objects))
-    }
-
-    /// The client that creates a key with or without protection.
-    pub fn creating(&self, is_protected: bool) -> Result<&Objects, Error> {
-        if is_protected { self.protecting() } else { self.objects() }
-    }
-
-    /// A client for the management of the whole group. It works even if the partition does not exist.
-    pub fn operator(&self) -> Result<&Objects, Error> {
-        if self.pin.is_some() {
-            let text = "a user PIN does not permit managing the group: connect without a PIN, as root or the members' \
-                        user at a socket, or with ConnectOptions::operator";
-            return Err(Error::Refused(text.into()));
-        }
-        if let Some(objects) = self.operator.get() {
-            return Ok(objects);
-        }
-        let objects = self.new_client()?;
-        Ok(self.operator.get_or_init(|| objects))
-    }
-
-    /// Tells an operator if a deletion or a restriction is not final. Applications must not notice a member that is away.
-    pub fn confirm_revocation(&self) -> Result<(), Error> {
-        if self.is_operator() {
-            run_blocking(finality::confirm(self.requests(), LogIndex(0)))?;
-        }
-        Ok(())
-    }
-
-    /// False for a client that logs in with a PIN.
-    pub fn is_operator(&self) -> bool {
-        self.pin.is_none()
-    }
-
-    fn new_client(&self) -> Result<Objects, Error> {
+    pub(super) fn new_session<R: SendRequest>(&self, requests: R) -> Result<ObjectClient<R>, Error> {
         let mut nonce = [0; 8];
         fill_random(&mut nonce)?;
-        let objects = ObjectClient::new(self.group.clone(), u64::from_ne_bytes(nonce));
+        let objects = ObjectClient::new(requests, u64::from_ne_bytes(nonce));
         Ok(match &self.pin {
             Some(pin) => objects.with_pin(SecretBytes(Zeroizing::new(pin.as_bytes().to_vec()))),
             None => objects,
@@ -126,10 +78,38 @@ impl PartitionClient {
     }
 
     /// Not [`Error::NotFound`], which callers take for a missing key.
-    fn not_granted(&self) -> Error {
+    pub(super) fn not_granted(&self) -> Error {
         let name = self.name.as_ref().map(|name| format!(" '{name}'")).unwrap_or_default();
         Error::Refused(format!(
             "this client has no partition{name}: see 'keyraft partition list' and 'keyraft client grant'"
         ))
+    }
+}
+
+/// Lets one call log in at a time, and keeps the refusal of a wrong PIN. Simultaneous first calls would each try that
+/// PIN, and lock the client out.
+#[derive(Default)]
+pub(super) struct Logins {
+    is_busy: Mutex<bool>,
+    is_free: Condvar,
+    pub refusal: OnceLock<ApiError>,
+}
+
+/// Unlike the guard of a mutex, it may be held by a future that is `Send`.
+pub(super) struct LoginTurn<'a>(&'a Logins);
+
+impl Logins {
+    /// None if another login takes longer than `limit`.
+    pub fn wait_for_turn(&self, limit: Duration) -> Option<LoginTurn<'_>> {
+        let mut is_busy = self.is_busy.lock();
+        self.is_free.wait_while_for(&mut is_busy, |is_busy| *is_busy, limit);
+        if std::mem::replace(&mut *is_busy, true) { None } else { Some(LoginTurn(self)) }
+    }
+}
+
+impl Drop for LoginTurn<'_> {
+    fn drop(&mut self) {
+        *self.0.is_busy.lock() = false;
+        self.0.is_free.notify_all();
     }
 }

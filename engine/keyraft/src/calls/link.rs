@@ -1,8 +1,8 @@
 //! How requests reach the group: over sockets, or directly if a member runs in this process.
 
+use super::worker_pool::WorkerPool;
 #[cfg(feature = "hsm-member")]
 use crate::local_member::LocalMember;
-use crate::worker_pool::WorkerPool;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_client::topology::ServerList;
 use keyraft_client::{CallError, Sockets};

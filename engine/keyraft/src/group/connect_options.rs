@@ -13,6 +13,22 @@ use zeroize::Zeroizing;
 
 /// The members that a program connects to, its login, and its timeout. A program with a certificate follows
 /// the host configuration that it is bound to, except for what is set here: sites, threshold and timeout.
+///
+/// ```
+/// # doc_group::blocking(|group| {
+/// use keyraft::{ConnectOptions, Error, KeySpec, blocking::Group};
+///
+/// # group.admin().create_partition("billing")?;
+/// // The second site serves while less than 60 % of the first are available.
+/// let first_site = ConnectOptions::new().member("b/keyraft.sock").member("c/keyraft.sock");
+/// let options = first_site.next_site().member("a/keyraft.sock").failover_threshold(60);
+/// Group::connect_with(options.partition("billing"))?.generate(KeySpec::aes(256).label("invoices"))?;
+/// assert!(group.find("invoices").is_err(), "it is not in the partition 'default'");
+///
+/// let options = ConnectOptions::new().member("b/keyraft.sock").timeout(std::time::Duration::from_millis(200));
+/// assert!(matches!(Group::connect_with(options)?.find("invoices"), Err(Error::Unavailable(_))));
+/// # Ok(()) });
+/// ```
 #[derive(Clone, Default)]
 pub struct ConnectOptions {
     pub(crate) members: Vec<MemberAddress>,
@@ -41,14 +57,6 @@ impl fmt::Debug for ConnectOptions {
 
 impl ConnectOptions {
     /// No members yet, no login, and a timeout of 20 seconds.
-    ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, blocking::Group};
-    /// # doc_group::blocking(|_| {
-    /// let options = ConnectOptions::new().member("a/keyraft.sock");
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     pub fn new() -> Self {
         Self::default()
     }
@@ -56,16 +64,6 @@ impl ConnectOptions {
     /// The members, credentials and settings of the only group in a `client.toml`, the file of the PKCS#11 module.
     /// Its settings can be changed afterwards, but no members can be added. A client with a certificate needs
     /// [`ConnectOptions::pin`], with an empty PIN if it logs in by certificate.
-    ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, blocking::Group};
-    /// # doc_group::blocking(|_| {
-    /// # let table = format!("[[group]]\nsockets = [{:?}]\n", std::path::absolute("a/keyraft.sock")?);
-    /// # std::fs::write("client.toml", table)?;
-    /// let options = ConnectOptions::from_file("client.toml")?;
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// The file or its credentials are missing or invalid, every user may read the key, or it has several groups.
@@ -79,17 +77,6 @@ impl ConnectOptions {
 
     /// Like [`ConnectOptions::from_file`], for each group in the order of the file.
     ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, blocking::Group};
-    /// # doc_group::blocking(|_| {
-    /// # let table = format!("[[group]]\nsockets = [{:?}]\n", std::path::absolute("a/keyraft.sock")?);
-    /// # std::fs::write("client.toml", table.repeat(2))?;
-    /// for options in ConnectOptions::all_from_file("client.toml")? {
-    ///     assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// }
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// The file or its credentials are missing or invalid, or every user may read a key.
     pub fn all_from_file(path: impl AsRef<Path>) -> Result<Vec<Self>, Error> {
@@ -102,52 +89,18 @@ impl ConnectOptions {
     }
 
     /// Adds the member at this Unix socket.
-    ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, blocking::Group};
-    /// # doc_group::blocking(|_| {
-    /// // While the member b is down, a answers.
-    /// let options = ConnectOptions::new().member("b/keyraft.sock").member("a/keyraft.sock");
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn member(self, socket: impl Into<PathBuf>) -> Self {
         self.add(MemberAddress::Socket(socket.into()))
     }
 
     /// Adds a member on another machine, `host:port`, with the credentials that `keyraft client add` created. Needs a PIN.
-    ///
-    /// ```
-    /// # use keyraft::{ClientRole, ConnectOptions, HostSettings, blocking::Group};
-    /// # doc_group::blocking(|group| {
-    /// # group.admin().set_user_pin("default", "a long random PIN")?;
-    /// # let client = group.admin().add_client("web", "default", ClientRole::User)?;
-    /// # client.write_folder("web")?;
-    /// # let members = group.create_host_config("members", HostSettings::default())?;
-    /// # members.add_member("a")?;
-    /// # let address = format!("127.0.0.1:{}", members.servers()?[0].ports().az);
-    /// let [certificate, key, authority] =
-    ///     ["certificate", "key", "authority"].map(|name| std::fs::read(format!("web/{name}.pem")));
-    /// let credentials = keyraft::Credentials::from_pem(&certificate?, &key?, &authority?)?;
-    /// let options = ConnectOptions::new().remote_member(address, &credentials).pin("a long random PIN");
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn remote_member(self, address: impl Into<String>, credentials: &Credentials) -> Self {
         self.add(MemberAddress::HostPort(address.into(), credentials.clone()))
     }
 
     /// Adds the members in a folder that `keyraft operator add` wrote, with its credentials. Needs no PIN.
-    ///
-    /// ```
-    /// # use keyraft::ConnectOptions;
-    /// match ConnectOptions::new().operator("operators/alice") {
-    ///     Ok(options) => println!("connects with {options:?}"),
-    ///     Err(why) => assert!(why.to_string().contains("keyraft operator add")),
-    /// }
-    /// ```
     ///
     /// # Errors
     /// A file in the folder is missing or invalid, or other users may read the key.
@@ -159,47 +112,18 @@ impl ConnectOptions {
 
     /// The members that are added from now on belong to another site. They are used while too few members of the earlier
     /// sites are available.
-    ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, blocking::Group};
-    /// # doc_group::blocking(|_| {
-    /// let options = ConnectOptions::new().member("b/keyraft.sock").next_site().member("a/keyraft.sock");
-    /// // The first site is down, so the second one answers.
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn next_site(self) -> Self {
         Self { next_cluster: self.next_cluster + 1, ..self }
     }
 
     /// Sets the percentage of a site's members that must be available. By default, one member is enough.
-    ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, blocking::Group};
-    /// # doc_group::blocking(|_| {
-    /// let first_site = ConnectOptions::new().member("b/keyraft.sock").member("c/keyraft.sock");
-    /// // The second site serves while less than 60 % of the first are available.
-    /// let options = first_site.next_site().member("a/keyraft.sock").failover_threshold(60);
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn failover_threshold(self, percent: u8) -> Self {
         Self { failover_threshold: Some(percent), ..self }
     }
 
     /// Uses only the members that are added here, and no others that the group lists.
-    ///
-    /// ```
-    /// # use keyraft::{ClientRole, blocking::Group};
-    /// # doc_group::blocking(|group| {
-    /// # group.admin().set_user_pin("default", "a long random PIN")?;
-    /// # let client = group.admin().add_client("web", "default", ClientRole::User)?;
-    /// let options = client.connect_options().pin("a long random PIN").fixed_members();
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn fixed_members(self) -> Self {
         Self { is_fixed: true, ..self }
@@ -213,32 +137,12 @@ impl ConnectOptions {
 
     /// Uses the keys of this partition. Without it, an operator uses `default`, and a client with a PIN the partition of its
     /// oldest grant. The first call decides: if that grant is revoked, calls fail until the program connects anew.
-    ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, KeySpec, blocking::Group};
-    /// # doc_group::blocking(|group| {
-    /// # group.admin().create_partition("billing")?;
-    /// let billing = Group::connect_with(ConnectOptions::new().member("a/keyraft.sock").partition("billing"))?;
-    /// billing.generate(KeySpec::aes(256).label("invoices"))?;
-    /// assert!(group.find("invoices").is_err()); // not in the partition `default`
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn partition(self, name: impl Into<String>) -> Self {
         Self { partition: Some(name.into()), ..self }
     }
 
     /// Logs in with the partition's user PIN. Without it, the program has to run as root or as the members' user.
-    ///
-    /// ```
-    /// # use keyraft::{ClientRole, blocking::Group};
-    /// # doc_group::blocking(|group| {
-    /// # group.admin().set_user_pin("default", "a long random PIN")?;
-    /// # let client = group.admin().add_client("web", "default", ClientRole::User)?;
-    /// let options = client.connect_options().pin("a long random PIN");
-    /// assert!(Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn pin(self, pin: impl Into<String>) -> Self {
         Self { pin: Some(Zeroizing::new(pin.into())), ..self }
@@ -246,15 +150,6 @@ impl ConnectOptions {
 
     /// Sets the time after which a call fails. It includes all its requests, all attempts at other members, and the
     /// [wait behind other async calls](crate::Group#simultaneous-calls). In a backup, it applies to each page.
-    ///
-    /// ```
-    /// # use keyraft::{ConnectOptions, Error, blocking::Group};
-    /// # use std::time::Duration;
-    /// # doc_group::blocking(|_| {
-    /// let options = ConnectOptions::new().member("absent.sock").timeout(Duration::from_millis(200));
-    /// assert!(matches!(Group::connect_with(options)?.find("web"), Err(Error::Unavailable(_))));
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }

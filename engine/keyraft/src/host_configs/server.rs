@@ -15,43 +15,16 @@ pub struct Server {
 
 impl Server {
     /// Its host name or IP address. For a member, the one that it advertises.
-    ///
-    /// ```
-    /// # use keyraft::{HostSettings, Ports};
-    /// # doc_group::blocking(|group| {
-    /// # let web = group.create_host_config("web", HostSettings::default())?;
-    /// web.add_server("192.0.2.1", Ports::single(7400))?;
-    /// assert_eq!(web.servers()?[0].address(), "192.0.2.1");
-    /// # Ok(()) });
-    /// ```
     pub fn address(&self) -> &str {
         &self.host
     }
 
     /// Its ports. All three are equal if it has one.
-    ///
-    /// ```
-    /// # use keyraft::{HostSettings, Ports};
-    /// # doc_group::blocking(|group| {
-    /// # let web = group.create_host_config("web", HostSettings::default())?;
-    /// web.add_server("192.0.2.1", Ports::single(7400))?;
-    /// assert_eq!(web.servers()?[0].ports().auth, 7400);
-    /// # Ok(()) });
-    /// ```
     pub fn ports(&self) -> Ports {
         self.ports
     }
 
     /// Its name, if it is a member.
-    ///
-    /// ```
-    /// # use keyraft::HostSettings;
-    /// # doc_group::blocking(|group| {
-    /// # let web = group.create_host_config("web", HostSettings::default())?;
-    /// web.add_member("a")?;
-    /// assert_eq!(web.servers()?[0].member(), Some("a"));
-    /// # Ok(()) });
-    /// ```
     pub fn member(&self) -> Option<&str> {
         self.member.as_deref()
     }

@@ -2,6 +2,7 @@
 //! formats.
 
 use crate::Error;
+use keyraft_client::domain::{Attributes, KeyAlgorithm, Name, RingVersion};
 use std::fmt;
 
 /// The first bytes of a ciphertext. The last of them is the number of the format.
@@ -24,14 +25,6 @@ pub struct KeyVersion {
 impl KeyVersion {
     /// The version that a ciphertext of a key ring names. This needs no group, and does not check the ciphertext.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
-    /// assert_eq!(keyraft::KeyVersion::of(&ciphertext)?, orders.current()?);
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::InvalidCiphertext`] if it is no ciphertext of a key ring.
     pub fn of(ciphertext: &[u8]) -> Result<Self, Error> {
@@ -46,13 +39,6 @@ impl KeyVersion {
     }
 
     /// Its number. A ring begins with 1, and each rotation adds one.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// assert_eq!(orders.current()?.number(), 1);
-    /// # Ok(()) });
-    /// ```
     pub fn number(self) -> u32 {
         self.number
     }
@@ -81,4 +67,10 @@ impl fmt::Debug for KeyVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
+}
+
+/// The ring of a key, and its version there. None for any other object.
+pub fn version_of(algorithm: Option<KeyAlgorithm>, attributes: &Attributes) -> Option<(Name, KeyVersion)> {
+    let RingVersion { ring, number, random } = RingVersion::of(algorithm, attributes)?;
+    Some((ring, KeyVersion::new(number, random)))
 }

@@ -1,18 +1,17 @@
 //! A named key with versions, for envelope encryption.
 
-use super::Group;
-use super::ciphers::check_associated_data;
+use super::key_version::{HEADER_BYTES, KeyVersion};
 use super::ring_keys::{self, Listing, RingKeys, Version};
+use crate::calls::{Call, Handle, PartitionClient};
 use crate::error::{Error, fill_random};
-use crate::key_version::HEADER_BYTES;
-use crate::partition::PartitionClient;
-use crate::requests::Call;
-use crate::runtime::Handle;
-use crate::{KeySpec, KeyVersion, Mechanism};
+use crate::group::Group;
+use crate::keys::check_associated_data;
+use crate::{KeySpec, Mechanism};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, KeyAlgorithm};
+use keyraft_client::limits;
 use keyraft_client::protocol::{ApiError, SlotRequest};
-use keyraft_client::{limits, run_blocking};
+use keyraft_macros::interface;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +27,28 @@ const ASSOCIATED_DATA_MAX_BYTES: usize = limits::PARAMETER_MAX_BYTES - HEADER_BY
 /// Each version is an ordinary key of the partition, with a label such as `key-ring/orders/v3-5f0c9a1e7b2d4c68`. So it
 /// is in backups, and can be protected and restored. Do not change its label or its CKA_ID.
 /// `docs/reference/ciphertexts.md` has the format of the ciphertexts.
+///
+/// ```
+/// # doc_group::run(async |group| {
+/// use keyraft::{KeySpec, KeyVersion};
+///
+/// let orders = group.key_ring("orders", KeySpec::aes(256)).await?;
+/// let ciphertext = orders.encrypt("2 apples", "order 1").await?;
+/// let (data_key, wrapped) = orders.data_key("invoice.pdf").await?;
+/// assert_eq!((ciphertext.len(), wrapped.len()), (8 + 44, 76));
+///
+/// let (first, second) = (orders.current().await?, orders.rotate().await?);
+/// assert_eq!(orders.versions().await?, [first, second]);
+/// assert_eq!(orders.decrypt(wrapped, "invoice.pdf").await?, data_key);
+///
+/// let ciphertext = orders.rewrap(ciphertext, "order 1").await?;
+/// assert_eq!(KeyVersion::of(&ciphertext)?, second);
+/// assert_eq!(orders.retire_below(second.number()).await?, [first]);
+///
+/// let again = group.find_key_ring(orders.name()).await?;
+/// assert_eq!(*again.blocking().decrypt(&ciphertext, b"order 1")?, b"2 apples");
+/// # Ok(()) });
+/// ```
 ///
 /// # Rotate
 ///
@@ -49,8 +70,9 @@ const ASSOCIATED_DATA_MAX_BYTES: usize = limits::PARAMETER_MAX_BYTES - HEADER_BY
 /// 3. [Rewrap](KeyRing::rewrap) each ciphertext for which [`KeyVersion::of`] is older. Remember the backups of your
 ///    data.
 /// 4. Call [`KeyRing::retire_below`], which waits until nobody can still encrypt with these versions.
+#[interface]
 #[derive(Clone)]
-pub struct KeyRing {
+pub(crate) struct KeyRing {
     keys: Arc<RingKeys>,
     /// Describes new versions.
     spec: KeySpec,
@@ -63,11 +85,13 @@ impl fmt::Debug for KeyRing {
 }
 
 impl Handle for KeyRing {
-    fn client(&self) -> &PartitionClient {
+    fn client(&self) -> &Arc<PartitionClient> {
         &self.keys.group.0
     }
 }
 
+/// # Key rings
+#[interface]
 impl Group {
     /// The key ring with this name, or a new one if there is none. If several programs do this at the same time, they
     /// receive the same ring. A name has up to 64 lowercase letters, digits and hyphens.
@@ -75,31 +99,22 @@ impl Group {
     /// `spec` describes the versions: an AES key without a label or an id, which may be
     /// [protected](KeySpec::protected) or [extractable](KeySpec::extractable). They only encrypt and decrypt.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
-    /// assert_eq!(*orders.decrypt(&ciphertext, b"order 1")?, b"2 apples");
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::Refused`] if the name or `spec` is unsuitable, or if the newest version differs from `spec` as in
     /// [`Group::find_or_generate`]. An operator or a member is also refused while the ring is deleted and can be restored.
-    pub fn key_ring(&self, name: &str, spec: KeySpec) -> Result<KeyRing, Error> {
-        let _call = Call::begin();
+    pub async fn key_ring(&self, call: &Call, name: &str, spec: KeySpec) -> Result<KeyRing, Error> {
         check_spec(&spec)?;
         let keys = RingKeys::new(self, name)?;
         for _ in 0..limits::CONDITION_TRIES {
-            let listing = keys.search()?;
+            let listing = keys.search(call).await?;
             if let Some(newest) = listing.versions.last() {
                 // A ring whose newest version was deleted still decrypts, and can be rotated.
                 let mut row = newest.row.clone();
                 row.attributes.insert(AttributeType::ENCRYPT, AttributeValue::Bool(true));
-                self.only_matching_key(newest.key.label(), vec![row], &spec)?;
+                self.only_matching_key(call, newest.key.label(), vec![row], &spec).await?;
                 return Ok(KeyRing { keys: Arc::new(keys), spec });
             }
-            keys.add(&listing, spec.clone())?;
+            keys.add(call, &listing, spec.clone()).await?;
         }
         Err(keys.contended())
     }
@@ -107,20 +122,13 @@ impl Group {
     /// The existing key ring with this name. If this handle rotates it, the new version has the size of the newest one at
     /// this moment, and is not extractable.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// assert!(matches!(group.find_key_ring("orders"), Err(keyraft::Error::NotFound(_))));
-    /// group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// assert_eq!(group.find_key_ring("orders")?.name(), "orders");
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::NotFound`] if there is none.
-    pub fn find_key_ring(&self, name: &str) -> Result<KeyRing, Error> {
-        let _call = Call::begin();
+    pub async fn find_key_ring(&self, call: &Call, name: &str) -> Result<KeyRing, Error> {
         let keys = RingKeys::new(self, name)?;
-        let key_type = keys.with_retry(keys.last(), |listing| Ok(keys.newest(listing)?.key.data.key_type))?;
+        let key_type = keys
+            .with_retry(call, keys.last(), async |listing| Ok(keys.newest(listing)?.key.data.key_type))
+            .await?;
         Ok(KeyRing { keys: Arc::new(keys), spec: KeySpec { key_type, ..KeySpec::aes(256) } })
     }
 }
@@ -135,18 +143,12 @@ fn check_spec(spec: &KeySpec) -> Result<(), Error> {
     Err(Error::Refused(text.into()))
 }
 
+#[interface]
 impl KeyRing {
     /// The time after a rotation in which other handles of the ring may still encrypt with an earlier version.
     pub const REFRESH: Duration = ring_keys::REFRESH;
 
     /// Its name.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// assert_eq!(orders.name(), "orders");
-    /// # Ok(()) });
-    /// ```
     pub fn name(&self) -> &str {
         &self.keys.name
     }
@@ -157,103 +159,89 @@ impl KeyRing {
     /// The associated data says what the ciphertext belongs to, such as a row's primary key. It is neither secret nor
     /// stored, and decryption needs the same bytes. It may be empty, and has at most 65,520 bytes.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
-    /// assert_eq!(ciphertext.len(), 8 + 44);
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::NotFound`] while the newest version is deleted.
-    pub fn encrypt(&self, data: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, Error> {
-        let _call = Call::begin();
+    pub async fn encrypt(
+        &self,
+        call: &Call,
+        #[copied] data: &[u8],
+        #[copied] associated_data: &[u8],
+    ) -> Result<Vec<u8>, Error> {
         check_associated_data(associated_data, ASSOCIATED_DATA_MAX_BYTES)?;
-        self.encrypt_with_newest(self.keys.recent()?, data, associated_data)
+        self.encrypt_with_newest(call, self.keys.recent(call).await?, data, associated_data).await
     }
 
-    fn encrypt_with_newest(
+    async fn encrypt_with_newest(
         &self,
+        call: &Call,
         listing: Listing,
         data: &[u8],
         associated_data: &[u8],
     ) -> Result<Vec<u8>, Error> {
-        self.keys.with_retry(listing, |listing| {
-            let newest = self.keys.encrypting(listing)?;
-            let header = newest.name.header();
-            let body =
-                newest.key.encrypt_with(Mechanism::AesGcm, data, &[&header, associated_data].concat())?;
-            Ok([header, body].concat())
-        })
+        self.keys
+            .with_retry(call, listing, async |listing| {
+                let newest = self.keys.encrypting(listing)?;
+                let header = newest.name.header();
+                let body = newest
+                    .key
+                    .encrypt_with(call, Mechanism::AesGcm, data, &[&header, associated_data].concat())
+                    .await?;
+                Ok([header, body].concat())
+            })
+            .await
     }
 
     /// Decrypts data or a data key with the version that encrypted it. The result is wiped from memory when it is
     /// dropped.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
-    /// orders.rotate()?;
-    /// assert_eq!(*orders.decrypt(&ciphertext, b"order 1")?, b"2 apples");
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::InvalidCiphertext`] if it was changed, or has other associated data. [`Error::NotFound`] if the ring
     /// lacks the key that it names: the message says how to restore a retired one.
-    pub fn decrypt(&self, ciphertext: &[u8], associated_data: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let _call = Call::begin();
+    pub async fn decrypt(
+        &self,
+        call: &Call,
+        #[copied] ciphertext: &[u8],
+        #[copied] associated_data: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, Error> {
         check_associated_data(associated_data, ASSOCIATED_DATA_MAX_BYTES)?;
         let name = KeyVersion::of(ciphertext)?;
         let (header, body) = ciphertext.split_at(HEADER_BYTES);
-        self.keys.with_retry(self.keys.last(), |listing| {
-            let version = listing.versions.iter().rfind(|version| version.name == name);
-            let key = &version.ok_or_else(|| self.missing(name))?.key;
-            key.decrypt_with(Mechanism::AesGcm, body, &[header, associated_data].concat())
-        })
+        self.keys
+            .with_retry(call, self.keys.last(), async |listing| {
+                let version = listing.versions.iter().rfind(|version| version.name == name);
+                let key = &version.ok_or_else(|| self.missing(name))?.key;
+                key.decrypt_with(call, Mechanism::AesGcm, body, &[header, associated_data].concat()).await
+            })
+            .await
     }
 
     /// Returns a random key of 32 bytes, and its ciphertext of 76 bytes. Encrypt your data with the key in your own
     /// process, store the ciphertext beside the result, and drop the key. [`KeyRing::decrypt`] returns it again. The key
     /// comes from the operating system, and the group does not store it.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let (data_key, wrapped) = orders.data_key(b"invoice.pdf")?;
-    /// assert_eq!(orders.decrypt(&wrapped, b"invoice.pdf")?, data_key);
-    /// # Ok(()) });
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn data_key(&self, associated_data: &[u8]) -> Result<(Zeroizing<Vec<u8>>, Vec<u8>), Error> {
+    pub async fn data_key(
+        &self,
+        call: &Call,
+        #[copied] associated_data: &[u8],
+    ) -> Result<(Zeroizing<Vec<u8>>, Vec<u8>), Error> {
         let mut key = Zeroizing::new(vec![0; DATA_KEY_BYTES]);
         fill_random(&mut key)?;
-        let wrapped = self.encrypt(&key, associated_data)?;
+        let wrapped = self.encrypt(call, &key, associated_data).await?;
         Ok((key, wrapped))
     }
 
     /// Encrypts the content of a ciphertext again, with the version that the group names as the newest now. Data that a
     /// rewrapped data key has encrypted stays as it is. The content passes through this program's memory, and is wiped there.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let ciphertext = orders.encrypt(b"2 apples", b"order 1")?;
-    /// let newest = orders.rotate()?;
-    /// assert_eq!(keyraft::KeyVersion::of(&orders.rewrap(&ciphertext, b"order 1")?)?, newest);
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// Like [`KeyRing::decrypt`] and [`KeyRing::encrypt`]. [`Error::Unavailable`] without a quorum.
-    pub fn rewrap(&self, ciphertext: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, Error> {
-        let _call = Call::begin();
-        let content = self.decrypt(ciphertext, associated_data)?;
-        self.encrypt_with_newest(self.keys.confirmed()?, &content, associated_data)
+    pub async fn rewrap(
+        &self,
+        call: &Call,
+        #[copied] ciphertext: &[u8],
+        #[copied] associated_data: &[u8],
+    ) -> Result<Vec<u8>, Error> {
+        let content = self.decrypt(call, ciphertext, associated_data).await?;
+        self.encrypt_with_newest(call, self.keys.confirmed(call).await?, &content, associated_data).await
     }
 
     /// Adds a version, which encrypts from then on. Programs that rotate at the same time may share one new version. It is
@@ -261,21 +249,13 @@ impl KeyRing {
     ///
     /// After a protected version, an operator or a member creates a protected one. A client with a PIN is refused.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// assert_eq!(orders.rotate()?.number(), 2);
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::Refused`] if the ring has 10,000 versions that are not retired.
-    pub fn rotate(&self) -> Result<KeyVersion, Error> {
-        let _call = Call::begin();
+    pub async fn rotate(&self, call: &Call) -> Result<KeyVersion, Error> {
         // Only a version after one that a quorum has confirmed as the newest is known to be later than this call.
         let mut confirmed = None;
         for _ in 0..limits::CONDITION_TRIES {
-            let listing = self.keys.search()?;
+            let listing = self.keys.search(call).await?;
             let newest = match self.keys.newest(&listing) {
                 Err(_) if !listing.is_confirmed => return Err(self.keys.unconfirmed()),
                 newest => newest?,
@@ -284,8 +264,10 @@ impl KeyRing {
                 return Ok(newest.name);
             }
             confirmed = confirmed.or(listing.is_confirmed.then_some(newest.name.number()));
-            let is_protected = self.spec.is_protected || self.is_protected(newest)?;
-            if let Some(added) = self.keys.add(&listing, KeySpec { is_protected, ..self.spec.clone() })? {
+            let is_protected = self.spec.is_protected || self.is_protected(call, newest).await?;
+            if let Some(added) =
+                self.keys.add(call, &listing, KeySpec { is_protected, ..self.spec.clone() }).await?
+            {
                 return Ok(added);
             }
         }
@@ -294,67 +276,46 @@ impl KeyRing {
 
     /// Asks the group for the newest version. A member without a quorum names the newest one that it knows.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let rotated = orders.rotate()?;
-    /// assert_eq!(orders.current()?, rotated);
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::NotFound`] while the newest version is deleted.
-    pub fn current(&self) -> Result<KeyVersion, Error> {
-        let _call = Call::begin();
-        self.keys.with_retry(self.keys.search()?, |listing| Ok(self.keys.encrypting(listing)?.name))
+    pub async fn current(&self, call: &Call) -> Result<KeyVersion, Error> {
+        self.keys
+            .with_retry(call, self.keys.search(call).await?, async |listing| {
+                Ok(self.keys.encrypting(listing)?.name)
+            })
+            .await
     }
 
     /// Asks the group for the versions that decrypt, the oldest first. A member without a quorum names those that it
     /// knows.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let (first, second) = (orders.current()?, orders.rotate()?);
-    /// assert_eq!(orders.versions()?, [first, second]);
-    /// # Ok(()) });
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn versions(&self) -> Result<Vec<KeyVersion>, Error> {
-        let _call = Call::begin();
-        let mut names: Vec<_> = self.keys.search()?.versions.iter().map(|version| version.name).collect();
+    pub async fn versions(&self, call: &Call) -> Result<Vec<KeyVersion>, Error> {
+        let mut names: Vec<_> =
+            self.keys.search(call).await?.versions.iter().map(|version| version.name).collect();
         names.dedup();
         Ok(names)
     }
 
     /// Deletes the versions whose number is lower than this one, and returns them. **Their ciphertexts cannot be decrypted
-    /// afterwards**, so follow the [steps](KeyRing#retire-old-versions). The newest version always remains.
+    /// afterwards**, so follow the [steps](crate::KeyRing#retire-old-versions). The newest version always remains.
     ///
     /// It first waits until every member knows the newer version, and then for [`KeyRing::REFRESH`], which does not count
     /// against the timeout. `keyraft key restore` brings a version back for as long as the partition keeps deleted keys.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// # let orders = group.key_ring("orders", keyraft::KeySpec::aes(256))?;
-    /// let (first, second) = (orders.current()?, orders.rotate()?);
-    /// assert_eq!(orders.retire_below(second.number())?, [first]);
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// [`Error::Refused`] if the ring has not reached this number, or a version is protected.
     /// [`Error::Unavailable`] names a member that is down or cut off, and could still encrypt with these versions. Versions
     /// are deleted one by one, the oldest first, so after another error some may be gone. The call can be repeated.
-    pub fn retire_below(&self, number: u32) -> Result<Vec<KeyVersion>, Error> {
-        Ok(self.try_to_retire(number)??)
+    pub async fn retire_below(&self, call: &Call, number: u32) -> Result<Vec<KeyVersion>, Error> {
+        Ok(self.try_to_retire(call, number).await??)
     }
 
     /// The inner error is that of a deletion, which can name a request for approval.
-    pub(crate) fn try_to_retire(&self, number: u32) -> Result<Result<Vec<KeyVersion>, ApiError>, Error> {
-        let _call = Call::begin();
-        let listing = self.keys.confirmed()?;
+    pub(crate) async fn try_to_retire(
+        &self,
+        call: &Call,
+        number: u32,
+    ) -> Result<Result<Vec<KeyVersion>, ApiError>, Error> {
+        let listing = self.keys.confirmed(call).await?;
         let (name, newest) = (self.name(), self.keys.newest(&listing)?.name.number());
         if number > newest {
             return Err(Error::Refused(format!(
@@ -362,16 +323,16 @@ impl KeyRing {
             )));
         }
         if listing.versions.iter().any(|version| version.name.number() < number) {
-            self.wait_for_other_programs()?;
+            self.wait_for_other_programs(call).await?;
         }
         let (mut retired, mut unapproved) = (Vec::new(), None);
         for version in listing.versions.iter().filter(|version| version.name.number() < number) {
-            let (partition, object) = (&self.keys.group.0, version.row.object);
+            let object = version.row.object;
             // What an operator deletes in this way stays kept, however much else is deleted later.
-            let deleted = if partition.is_operator() {
-                run_blocking(partition.objects()?.delete_manually(object))
+            let deleted = if call.is_operator() {
+                call.objects().await?.delete_manually(object).await
             } else {
-                run_blocking(partition.objects()?.delete(object))
+                call.objects().await?.delete(object).await
             };
             match deleted {
                 // The deletions that follow join its request.
@@ -385,30 +346,30 @@ impl KeyRing {
         }
         retired.dedup();
         if !retired.is_empty() {
-            self.keys.group.0.confirm_revocation()?;
+            call.confirm_revocation().await?;
         }
         Ok(unapproved.map_or(Ok(retired), Err))
     }
 
     /// Waits until nobody takes an earlier version for the newest. A member that is behind may start without the others,
     /// and a program relies on the last search that it has made there.
-    fn wait_for_other_programs(&self) -> Result<(), Error> {
-        run_blocking(self.keys.group.0.objects()?.call(SlotRequest::AwaitMembers)).map_err(|failure| {
+    async fn wait_for_other_programs(&self, call: &Call) -> Result<(), Error> {
+        call.objects().await?.call(SlotRequest::AwaitMembers).await.map_err(|failure| {
             let message =
                 format!("no version of the key ring '{}' can be retired yet: {failure}", self.name());
             ApiError { message, ..failure }
         })?;
-        Call::pause(Self::REFRESH);
+        call.pause(Self::REFRESH);
         Ok(())
     }
 
-    fn is_protected(&self, version: &Version) -> Result<bool, Error> {
-        let (partition, object) = (&self.keys.group.0, version.row.object);
-        if partition.is_operator() {
-            return Ok(run_blocking(partition.objects()?.protected())?.contains(&object));
+    async fn is_protected(&self, call: &Call, version: &Version) -> Result<bool, Error> {
+        let object = version.row.object;
+        if call.is_operator() {
+            return Ok(call.objects().await?.protected().await?.contains(&object));
         }
         // Only operators may list the protected keys. Others learn of it when a change of no attribute is refused.
-        match run_blocking(partition.objects()?.set_attributes(object, &Attributes::new())) {
+        match call.objects().await?.set_attributes(object, &Attributes::new()).await {
             Err(failure) if failure.ckr() == CKR_ACTION_PROHIBITED => Err(Error::Refused(format!(
                 "'{}' is protected or not modifiable, so only an operator rotates its key ring: connect without a PIN",
                 version.key.label()
@@ -426,5 +387,12 @@ impl KeyRing {
              use 'keyraft backup restore' with a backup that has this label. If none has, the ciphertext belongs to \
              another ring, or its header was changed"
         ))
+    }
+}
+
+impl crate::KeyRing {
+    /// The same ring for blocking code.
+    pub fn blocking(&self) -> &crate::blocking::KeyRing {
+        &self.0
     }
 }

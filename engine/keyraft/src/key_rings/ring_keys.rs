@@ -3,15 +3,17 @@
 //! Searches compare whole values, so the keys of a ring share a CKA_ID. Their labels differ, as the commands and Java's
 //! key store require.
 
-use super::{Group, Key};
+use super::key_version::{KeyVersion, version_of};
+use crate::KeySpec;
+use crate::calls::Call;
 use crate::error::{Error, fill_random};
-use crate::operations::key_rings::{ID_PREFIX, version_of};
-use crate::{KeySpec, KeyVersion};
+use crate::group::Group;
+use crate::keys::Key;
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::{AttributeType as A, AttributeValue, Name, ObjectId};
+use keyraft_client::domain::{AttributeType as A, AttributeValue, Name, ObjectId, RING_ID_PREFIX};
+use keyraft_client::limits;
 use keyraft_client::objects::{NewObject, ObjectRow};
 use keyraft_client::protocol::Condition;
-use keyraft_client::{limits, run_blocking};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -75,7 +77,7 @@ impl RingKeys {
     pub fn new(group: &Group, name: &str) -> Result<Self, Error> {
         name.parse::<Name>()
             .map_err(|why| Error::Refused(format!("the key ring's name is invalid: {why}")))?;
-        let (id, now) = (format!("{ID_PREFIX}{name}"), Clock.now());
+        let (id, now) = (format!("{RING_ID_PREFIX}{name}"), Clock.now());
         let known = Mutex::new(Known { listing: Listing::default(), since: now, until: now });
         Ok(Self { group: group.clone(), name: name.into(), id, known })
     }
@@ -86,19 +88,19 @@ impl RingKeys {
     }
 
     /// A listing that is no older than [`REFRESH`].
-    pub fn recent(&self) -> Result<Listing, Error> {
+    pub async fn recent(&self, call: &Call) -> Result<Listing, Error> {
         let last = match &*self.known.lock() {
             known if Clock.now() < known.until => return Ok(known.listing.clone()),
             known => known.listing.clone(),
         };
-        self.search_after(&last)
+        self.search_after(call, &last).await
     }
 
     /// A listing with all versions that were acknowledged before this call.
-    pub fn confirmed(&self) -> Result<Listing, Error> {
+    pub async fn confirmed(&self, call: &Call) -> Result<Listing, Error> {
         // A member waits only briefly for a primary, which an election can outlast.
         for _ in 0..limits::SEARCH_TRIES {
-            let listing = self.search_after(&self.last())?;
+            let listing = self.search_after(call, &self.last()).await?;
             if listing.is_confirmed {
                 return Ok(listing);
             }
@@ -107,13 +109,13 @@ impl RingKeys {
     }
 
     /// Asks the group, and reads all labels again.
-    pub fn search(&self) -> Result<Listing, Error> {
-        self.search_after(&Listing::default())
+    pub async fn search(&self, call: &Call) -> Result<Listing, Error> {
+        self.search_after(call, &Listing::default()).await
     }
 
-    fn search_after(&self, last: &Listing) -> Result<Listing, Error> {
+    async fn search_after(&self, call: &Call, last: &Listing) -> Result<Listing, Error> {
         let began = Clock.now();
-        let mut listing = self.list(last)?;
+        let mut listing = self.list(call, last).await?;
         let newest = listing.versions.last();
         let lowest =
             newest.map_or(0, |newest| newest.name.number().saturating_add((!newest.encrypts()).into()));
@@ -129,12 +131,12 @@ impl RingKeys {
     }
 
     /// Reads only the newest version if the objects are still those of `last`.
-    fn list(&self, last: &Listing) -> Result<Listing, Error> {
-        let client = self.group.0.objects()?;
+    async fn list(&self, call: &Call, last: &Listing) -> Result<Listing, Error> {
+        let client = &call.objects().await?;
         let template = [(A::ID, AttributeValue::Bytes(self.id.clone().into()))].into();
-        let mut found = run_blocking(client.search(&template, None))?;
+        let mut found = client.search(&template, None).await?;
         while found.more {
-            let page = run_blocking(client.search(&template, found.objects.last().copied()))?;
+            let page = client.search(&template, found.objects.last().copied()).await?;
             found.objects.extend(page.objects);
             found.more = page.more;
             found.is_confirmed &= page.is_confirmed;
@@ -142,13 +144,13 @@ impl RingKeys {
         if found.objects[..] == last.objects[..] {
             // A new group at the same address gives the same ids to other keys.
             let newest = Vec::from_iter(last.versions.last().map(|newest| newest.row.object));
-            let now = run_blocking(client.read_all(&newest))?.pop().and_then(|row| self.version_of(row));
+            let now = client.read_all(&newest).await?.pop().and_then(|row| self.version_of(row));
             let identity = |newest: &Version| (newest.name, newest.encrypts());
             if now.as_ref().map(identity) == last.versions.last().map(identity) {
                 return Ok(Listing { is_confirmed: found.is_confirmed, ..last.clone() });
             }
         }
-        let rows = run_blocking(client.read_all(&found.objects))?;
+        let rows = client.read_all(&found.objects).await?;
         let mut versions: Vec<Version> = rows.into_iter().filter_map(|row| self.version_of(row)).collect();
         versions.sort_by_key(|version| version.name);
         Ok(Listing {
@@ -166,11 +168,11 @@ impl RingKeys {
     }
 
     /// The newest version that was deleted and can be restored. Only operators may list deleted keys.
-    fn newest_deleted(&self) -> Result<Option<KeyVersion>, Error> {
-        if !self.group.0.is_operator() {
+    async fn newest_deleted(&self, call: &Call) -> Result<Option<KeyVersion>, Error> {
+        if !call.is_operator() {
             return Ok(None);
         }
-        let deleted = run_blocking(self.group.0.objects()?.deleted())?;
+        let deleted = call.objects().await?.deleted().await?;
         let versions =
             deleted.iter().filter_map(|kept| version_of(kept.record.algorithm, &kept.record.attributes));
         Ok(versions.filter(|(ring, _)| ring.to_string() == self.name).map(|(_, version)| version).max())
@@ -178,17 +180,18 @@ impl RingKeys {
 
     /// Works with a listing, and with a new one as long as a key is not found or refuses, and the ring has changed. A key
     /// can have been added, retired, kept from encrypting, or restored under another object id.
-    pub fn with_retry<T>(
+    pub async fn with_retry<T>(
         &self,
+        call: &Call,
         mut listing: Listing,
-        work: impl Fn(&Listing) -> Result<T, Error>,
+        work: impl AsyncFn(&Listing) -> Result<T, Error>,
     ) -> Result<T, Error> {
         for _ in 0..limits::CONDITION_TRIES {
-            let error = match work(&listing) {
+            let error = match work(&listing).await {
                 Err(error @ (Error::NotFound(_) | Error::Refused(_))) => error,
                 result => return result,
             };
-            let next = self.search()?;
+            let next = self.search(call).await?;
             if next.has_same_versions(&listing) && next.lowest_number == listing.lowest_number {
                 let is_certain = next.is_confirmed || matches!(error, Error::Refused(_));
                 return Err(if is_certain { error } else { self.unconfirmed() });
@@ -220,9 +223,15 @@ impl RingKeys {
 
     /// Generates the version after those of the listing. None if the ring has got another key since then, which the
     /// primary checks.
-    pub fn add(&self, listing: &Listing, spec: KeySpec) -> Result<Option<KeyVersion>, Error> {
+    pub async fn add(
+        &self,
+        call: &Call,
+        listing: &Listing,
+        spec: KeySpec,
+    ) -> Result<Option<KeyVersion>, Error> {
         // A deleted version keeps its number, or it could be taken for the newest once it is restored.
-        let (deleted, newest) = (self.newest_deleted()?, listing.versions.last().map(|newest| newest.name));
+        let (deleted, newest) =
+            (self.newest_deleted(call).await?, listing.versions.last().map(|newest| newest.name));
         // A client with a PIN sees no deleted keys, but a newest version that only decrypts has had a successor.
         let number = newest.max(deleted).map_or(Some(1), |highest| highest.number().checked_add(1));
         let after_successor = listing.lowest_number.saturating_add(1);
@@ -234,7 +243,7 @@ impl RingKeys {
             )));
         };
         if let (Some(deleted), None) = (deleted, newest) {
-            if !self.search()?.has_same_versions(listing) {
+            if !self.search(call).await?.has_same_versions(listing) {
                 return Ok(None);
             }
             return Err(Error::Refused(format!(
@@ -249,9 +258,9 @@ impl RingKeys {
         let spec = spec.encrypt_only().label(version.label(&self.id)).id(self.id.as_str());
         let except = listing.objects.iter().copied().collect();
         let condition = Condition { unused: [(A::ID, self.id.clone().into())].into(), except };
-        let client = self.group.0.creating(spec.is_protected)?;
+        let client = &call.creating(spec.is_protected).await?;
         let new = [(NewObject::Generated(spec.key_type), spec.attributes)];
-        let created = run_blocking(client.create_together(&new, &condition));
+        let created = client.create_together(&new, &condition).await;
         let (mut known, now) = (self.known.lock(), Clock.now());
         (known.since, known.until) = (now, now);
         if matches!(created, Ok(Some(_))) {

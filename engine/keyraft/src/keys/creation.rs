@@ -1,136 +1,60 @@
 //! Creates and finds the keys of a group.
 
 use super::key::{Key, KeyData};
-use crate::link::Link;
-use crate::partition::PartitionClient;
-use crate::requests::{Call, Requests};
-use crate::runtime::Handle;
-use crate::{ConnectOptions, Error, KeySpec};
-use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, ObjectClass};
-use keyraft_client::failover::ClientOptions;
+use crate::calls::Call;
+use crate::group::Group;
+use crate::{Error, KeySpec};
+use keyraft_client::domain::{AttributeType, AttributeValue, ObjectClass};
+use keyraft_client::limits;
 use keyraft_client::objects::{NewObject, ObjectRow, pair};
 use keyraft_client::protocol::{Condition, SecretBytes};
-use keyraft_client::{Sockets, limits, run_blocking};
-use std::fmt;
-use std::path::PathBuf;
+use keyraft_macros::interface;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// The keys of a group. Clones share the connections, and may be used by several threads.
-#[derive(Clone)]
-pub struct Group(pub(super) Arc<PartitionClient>);
-
-impl Handle for Group {
-    fn client(&self) -> &PartitionClient {
-        &self.0
-    }
-}
-
-/// Without connections and credentials.
-impl fmt::Debug for Group {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Group(..)")
-    }
-}
-
+/// # Keys
+///
+/// ```
+/// # doc_group::run(async |group| {
+/// use keyraft::{Error, KeySpec};
+///
+/// let web = group.generate(KeySpec::ec_p256().label("web")).await?;
+/// assert_eq!(group.find("web").await?.public_key(), web.public_key());
+/// assert_eq!(group.find_or_generate("web", KeySpec::ec_p256()).await?.public_key(), web.public_key());
+/// assert!(matches!(group.find("mail").await, Err(Error::NotFound(_))));
+///
+/// group.import(KeySpec::aes(256).label("old"), vec![7; 32]).await?;
+/// let keys = group.keys().await?;
+/// assert_eq!(keys.iter().map(|key| key.algorithm()).collect::<Vec<_>>(), ["ec:p256", "aes:256"]);
+/// # Ok(()) });
+/// ```
+#[interface]
 impl Group {
-    /// Uses the members at these Unix sockets. Connects when a key is used. The program has to run as root or as the
-    /// members' user. For other users and remote members, see [`ConnectOptions`].
-    ///
-    /// ```
-    /// # doc_group::blocking(|_| {
-    /// let group = keyraft::blocking::Group::connect(["a/keyraft.sock", "b/keyraft.sock"])?;
-    /// assert!(group.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
-    ///
-    /// # Errors
-    /// No member is named.
-    pub fn connect(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Result<Self, Error> {
-        Self::connect_with(sockets.into_iter().fold(ConnectOptions::new(), ConnectOptions::member))
-    }
-
-    /// The same with a login, a timeout, or members on other machines.
-    ///
-    /// ```
-    /// # doc_group::blocking(|_| {
-    /// let options = keyraft::ConnectOptions::new().member("a/keyraft.sock").pin("1234-user");
-    /// assert!(keyraft::blocking::Group::connect_with(options)?.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
-    ///
-    /// # Errors
-    /// Like [`Group::connect`]. A wrong PIN is reported when a key is used.
-    pub fn connect_with(options: ConnectOptions) -> Result<Self, Error> {
-        options.check()?;
-        let client_options = options.client_options();
-        let sockets = Sockets::new(options.members, |problem| tracing::debug!("{problem}"));
-        Self::new(Link::Sockets(sockets), client_options, options.pin, options.partition.as_deref())
-    }
-
-    pub(crate) fn new(
-        link: Link,
-        options: ClientOptions,
-        pin: Option<Zeroizing<String>>,
-        partition: Option<&str>,
-    ) -> Result<Self, Error> {
-        Ok(Self(Arc::new(PartitionClient::new(Arc::new(Requests::new(link, options)), pin, partition)?)))
-    }
-
     /// Generates a key in the tokens of all members. Once this returns, the key survives the loss of any minority of the
     /// members.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
-    /// assert!(key.public_key().is_some());
-    /// # Ok(()) });
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn generate(&self, spec: KeySpec) -> Result<Key, Error> {
-        self.create(&NewObject::Generated(spec.key_type), &spec)
+    pub async fn generate(&self, call: &Call, spec: KeySpec) -> Result<Key, Error> {
+        self.create(call, &NewObject::Generated(spec.key_type), &spec).await
     }
 
     /// Imports a key: the value of a secret key, or a private key in PKCS#8 (DER).
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.import(keyraft::KeySpec::aes(256).label("old"), &[7; 32])?;
-    /// assert_eq!(key.algorithm(), "aes:256");
-    /// # Ok(()) });
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn import(&self, spec: KeySpec, value: &[u8]) -> Result<Key, Error> {
+    pub async fn import(&self, call: &Call, spec: KeySpec, #[secret] value: &[u8]) -> Result<Key, Error> {
         let value = SecretBytes(Zeroizing::new(value.to_vec()));
-        self.create(&NewObject::Key(spec.key_type, value), &spec)
+        self.create(call, &NewObject::Key(spec.key_type, value), &spec).await
     }
 
-    fn create(&self, object: &NewObject, spec: &KeySpec) -> Result<Key, Error> {
-        let _call = Call::begin();
-        let objects = self.0.creating(spec.is_protected)?;
-        let rows = run_blocking(objects.create(object, &spec.attributes))?;
+    async fn create(&self, call: &Call, object: &NewObject, spec: &KeySpec) -> Result<Key, Error> {
+        let objects = &call.creating(spec.is_protected).await?;
+        let rows = objects.create(object, &spec.attributes).await?;
         let mut keys = self.keys_of(rows);
         keys.pop().ok_or_else(|| Error::Refused("the group created no key".into()))
     }
 
     /// The key with this label.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
-    /// assert_eq!(group.find("web")?.public_key(), key.public_key());
-    /// assert!(matches!(group.find("mail"), Err(keyraft::Error::NotFound(_))));
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// There is none, or there are several.
-    pub fn find(&self, label: &str) -> Result<Key, Error> {
-        Self::only_key(label, self.with_label(label)?)
+    pub async fn find(&self, call: &Call, label: &str) -> Result<Key, Error> {
+        Self::only_key(label, self.keys_of(with_label(call, label).await?))
     }
 
     fn only_key(label: &str, mut found: Vec<Key>) -> Result<Key, Error> {
@@ -148,31 +72,21 @@ impl Group {
     /// if it says so. It must permit the functions of [`Key`] for its type, unless `spec` excludes them. It may be
     /// protected although `spec` is not. [`Group::find`] accepts any key.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let first = group.find_or_generate("web", keyraft::KeySpec::ec_p256())?;
-    /// let again = group.find_or_generate("web", keyraft::KeySpec::ec_p256())?;
-    /// assert_eq!(first.public_key(), again.public_key());
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// [`Error::Refused`] names how the existing key differs. There are several keys with this label, or see [`Error`].
-    pub fn find_or_generate(&self, label: &str, spec: KeySpec) -> Result<Key, Error> {
-        let _call = Call::begin();
+    pub async fn find_or_generate(&self, call: &Call, label: &str, spec: KeySpec) -> Result<Key, Error> {
         let spec = spec.label(label);
-        let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
         let new = [(NewObject::Generated(spec.key_type), spec.attributes.clone())];
         for _ in 0..limits::CONDITION_TRIES {
-            let (rows, _) = run_blocking(self.0.objects()?.list(&template, usize::MAX))?;
+            let rows = with_label(call, label).await?;
             let except = rows.iter().map(|row| row.object).collect();
-            match self.only_matching_key(label, rows, &spec) {
+            match self.only_matching_key(call, label, rows, &spec).await {
                 Err(Error::NotFound(_)) => {}
                 found => return found,
             }
             let condition = Condition { unused: [(AttributeType::LABEL, label.into())].into(), except };
-            let objects = self.0.creating(spec.is_protected)?;
-            if let Some(rows) = run_blocking(objects.create_together(&new, &condition))? {
+            let objects = &call.creating(spec.is_protected).await?;
+            if let Some(rows) = objects.create_together(&new, &condition).await? {
                 return Self::only_key(label, self.keys_of(rows));
             }
         }
@@ -180,8 +94,9 @@ impl Group {
     }
 
     /// The only key among the objects with a label, if it is what `spec` describes.
-    pub(super) fn only_matching_key(
+    pub(crate) async fn only_matching_key(
         &self,
+        call: &Call,
         label: &str,
         rows: Vec<ObjectRow>,
         spec: &KeySpec,
@@ -189,7 +104,7 @@ impl Group {
         let key = Self::only_key(label, self.keys_of(rows.clone()))?;
         let own = rows.iter().filter(|row| row.object == key.data.object);
         let mut differences: Vec<String> = own.flat_map(|row| spec.differences(row)).collect();
-        if spec.is_protected && !run_blocking(self.0.protecting()?.protected())?.contains(&key.data.object) {
+        if spec.is_protected && !call.protecting().await?.protected().await?.contains(&key.data.object) {
             differences.push("it is not protected (see 'keyraft key protect')".into());
         }
         if differences.is_empty() {
@@ -201,41 +116,20 @@ impl Group {
         )))
     }
 
-    fn with_label(&self, label: &str) -> Result<Vec<Key>, Error> {
-        let label = AttributeValue::Bytes(label.as_bytes().to_vec());
-        self.list(&Attributes::from([(AttributeType::LABEL, label)]))
-    }
-
     /// All secret and private keys.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
-    /// let keys = group.keys()?;
-    /// assert_eq!(keys.iter().map(|key| key.label()).collect::<Vec<_>>(), ["web"]);
-    /// # Ok(()) });
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub fn keys(&self) -> Result<Vec<Key>, Error> {
-        let (_call, mut rows) = (Call::begin(), Vec::new());
+    pub async fn keys(&self, call: &Call) -> Result<Vec<Key>, Error> {
+        let mut rows = Vec::new();
         // A search for all objects would also read the content of every value.
         for class in [ObjectClass::SecretKey, ObjectClass::PrivateKey, ObjectClass::PublicKey] {
             let template = [(AttributeType::CLASS, AttributeValue::Number(class.number()))].into();
-            rows.extend(run_blocking(self.0.objects()?.list(&template, usize::MAX))?.0);
+            rows.extend(call.objects().await?.list(&template, usize::MAX).await?.0);
         }
         rows.sort_by_key(|row| row.object);
         Ok(self.keys_of(rows))
     }
 
-    fn list(&self, template: &Attributes) -> Result<Vec<Key>, Error> {
-        let _call = Call::begin();
-        Ok(self.keys_of(run_blocking(self.0.objects()?.list(template, usize::MAX))?.0))
-    }
-
     /// The secret and private keys among these objects, with the public keys that belong to them.
-    pub(super) fn keys_of(&self, rows: Vec<ObjectRow>) -> Vec<Key> {
+    pub(crate) fn keys_of(&self, rows: Vec<ObjectRow>) -> Vec<Key> {
         let (public, rest): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| row.class == ObjectClass::PublicKey);
         let key = |row: ObjectRow| {
@@ -249,4 +143,9 @@ impl Group {
         };
         rest.into_iter().filter_map(key).collect()
     }
+}
+
+async fn with_label(call: &Call, label: &str) -> Result<Vec<ObjectRow>, Error> {
+    let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
+    Ok(call.objects().await?.list(&template, usize::MAX).await?.0)
 }

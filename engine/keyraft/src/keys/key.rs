@@ -1,27 +1,38 @@
 //! A key of a group: its names, its deletion, and the call that uses it.
 
 use crate::Error;
-use crate::partition::PartitionClient;
-use crate::requests::Call;
-use crate::runtime::Handle;
+use crate::calls::{Call, Handle, PartitionClient};
 use keyraft_client::domain::{
     AttributeType, AttributeValue, KeyAlgorithm, Mechanism as TokenMechanism, ObjectId, UseKind,
 };
 use keyraft_client::objects::{NamedMechanism, Purpose, pair};
 use keyraft_client::protocol::{SecretBytes, unextractable};
-use keyraft_client::run_blocking;
+use keyraft_macros::interface;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// A secret key or a key pair of a group. It stays in the tokens.
+///
+/// ```
+/// # doc_group::run(async |group| {
+/// let key = group.generate(keyraft::KeySpec::aes(256).label("orders").id([1, 2]).extractable()).await?;
+/// assert_eq!((key.label(), key.id()), ("orders", &[1, 2][..]));
+/// assert_eq!(key.blocking().algorithm(), "aes:256");
+///
+/// key.restrict().await?;
+/// key.delete().await?;
+/// assert!(group.keys().await?.is_empty());
+/// # Ok(()) });
+/// ```
+#[interface]
 #[derive(Clone, Debug)]
-pub struct Key {
+pub(crate) struct Key {
     pub(super) partition: Arc<PartitionClient>,
-    pub(super) data: Arc<KeyData>,
+    pub(crate) data: Arc<KeyData>,
 }
 
 #[derive(Debug)]
-pub(super) struct KeyData {
+pub(crate) struct KeyData {
     pub object: ObjectId,
     pub public: Option<ObjectId>,
     pub key_type: KeyAlgorithm,
@@ -31,44 +42,24 @@ pub(super) struct KeyData {
 }
 
 impl Handle for Key {
-    fn client(&self) -> &PartitionClient {
+    fn client(&self) -> &Arc<PartitionClient> {
         &self.partition
     }
 }
 
+#[interface]
 impl Key {
     /// Its CKA_ID.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(keyraft::KeySpec::aes(256).id([1, 2]))?;
-    /// assert_eq!(key.id(), [1, 2]);
-    /// # Ok(()) });
-    /// ```
     pub fn id(&self) -> &[u8] {
         &self.data.id
     }
 
     /// Its label.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(keyraft::KeySpec::ec_p256().label("web"))?;
-    /// assert_eq!(key.label(), "web");
-    /// # Ok(()) });
-    /// ```
     pub fn label(&self) -> &str {
         &self.data.label
     }
 
     /// Its type and size, by the name that [`KeySpec`](crate::KeySpec) parses, such as `ec:p256` or `aes:256`.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(keyraft::KeySpec::ec_p256())?;
-    /// assert_eq!(key.algorithm(), "ec:p256");
-    /// # Ok(()) });
-    /// ```
     pub fn algorithm(&self) -> String {
         self.data.key_type.to_string()
     }
@@ -76,54 +67,37 @@ impl Key {
     /// Deletes the key in all tokens. A public key is deleted with it if it has the key's id or label, and belongs to no
     /// other key.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(keyraft::KeySpec::aes(256))?;
-    /// key.delete()?;
-    /// assert!(group.keys()?.is_empty());
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// See [`Error`]. An operator gets [`Error::NotFinal`] if the key is deleted, but a member that is away may still use it.
-    pub fn delete(self) -> Result<(), Error> {
-        let _call = Call::begin();
+    pub async fn delete(self, call: &Call) -> Result<(), Error> {
         let mut last = Ok(());
-        for object in std::iter::once(self.data.object).chain(self.own_public_key()?) {
-            match run_blocking(self.partition.objects()?.delete(object)) {
+        for object in std::iter::once(self.data.object).chain(self.own_public_key(call).await?) {
+            match call.objects().await?.delete(object).await {
                 // The public key joins the same request for approval.
                 Err(waits) if waits.approval.is_some() => last = Err(waits),
                 deleted => deleted?,
             }
         }
         last?;
-        self.partition.confirm_revocation()
+        call.confirm_revocation().await
     }
 
     /// Makes the key sensitive and not extractable for good, so that no caller can read or wrap it. An operator can do
     /// that to a protected key too.
     ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(keyraft::KeySpec::aes(256).extractable())?;
-    /// key.restrict()?;
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// The key is not modifiable, a KMIP client owns it, or see [`Error`]. An operator gets [`Error::NotFinal`] if the key
     /// is changed, but a member that is away may still give it out.
-    pub fn restrict(&self) -> Result<(), Error> {
-        let _call = Call::begin();
-        run_blocking(self.partition.objects()?.set_attributes(self.data.object, &unextractable()))?;
-        self.partition.confirm_revocation()
+    pub async fn restrict(&self, call: &Call) -> Result<(), Error> {
+        call.objects().await?.set_attributes(self.data.object, &unextractable()).await?;
+        call.confirm_revocation().await
     }
 
     /// Asks the group, because the search that found this key may have left out other keys with its value.
-    fn own_public_key(&self) -> Result<Option<ObjectId>, Error> {
+    async fn own_public_key(&self, call: &Call) -> Result<Option<ObjectId>, Error> {
         let Some(spki) = self.data.spki.clone() else { return Ok(None) };
         let template = [(AttributeType::PUBLIC_KEY_INFO, AttributeValue::Bytes(spki))].into();
-        let (rows, _) = run_blocking(self.partition.objects()?.list(&template, usize::MAX))?;
+        let (rows, _) = call.objects().await?.list(&template, usize::MAX).await?;
         let private = rows.iter().find(|row| row.object == self.data.object);
         Ok(private.and_then(|private| pair::own_public_key(private, &rows)).map(|public| public.object))
     }
@@ -142,15 +116,22 @@ impl Key {
         self.data.public.ok_or_else(gone)
     }
 
-    pub(super) fn operate(
+    pub(super) async fn operate(
         &self,
+        call: &Call,
         object: ObjectId,
         kind: UseKind,
         mechanism: TokenMechanism,
         data: Vec<u8>,
     ) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let _call = Call::begin();
         let data = SecretBytes(Zeroizing::new(data));
-        Ok(run_blocking(self.partition.objects()?.use_key(object, kind, mechanism, data))?.0.0)
+        Ok(call.objects().await?.use_key(object, kind, mechanism, data).await?.0.0)
+    }
+}
+
+impl crate::Key {
+    /// The same key for blocking code, which [`SigningKey`](crate::SigningKey) needs.
+    pub fn blocking(&self) -> &crate::blocking::Key {
+        &self.0
     }
 }

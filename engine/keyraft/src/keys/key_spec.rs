@@ -11,11 +11,19 @@ use std::str::FromStr;
 /// its type supports.
 ///
 /// ```
+/// # doc_group::blocking(|group| {
 /// use keyraft::KeySpec;
 ///
-/// let tls = KeySpec::ec_p256().label("www.example.com");
-/// let backup = KeySpec::aes(256).label("backup").id([1]);
-/// # let _ = (tls, backup);
+/// let wallet = group.generate("ec:secp256k1".parse::<KeySpec>()?.label("wallet").id([1]))?;
+/// assert_eq!(wallet.algorithm(), "ec:secp256k1");
+///
+/// let root = group.generate(KeySpec::ec_p384().label("root").sign_only().protected())?;
+/// assert!(root.delete().is_err());
+///
+/// // A program that relies on a key that cannot leave is refused one that can.
+/// group.find_or_generate("export", KeySpec::aes(256).extractable())?;
+/// assert!(group.find_or_generate("export", KeySpec::aes(256)).is_err());
+/// # Ok(()) });
 /// ```
 #[derive(Clone, Debug)]
 pub struct KeySpec {
@@ -26,12 +34,6 @@ pub struct KeySpec {
 
 /// Every key type by its name in `keyraft key create`, such as `ec:secp256k1`, `ec:brainpoolp256r1`, `ed448`, `x25519`
 /// or `hmac-sha384`.
-///
-/// ```
-/// let wallet = "ec:secp256k1".parse::<keyraft::KeySpec>()?.label("wallet");
-/// # let _ = wallet;
-/// # Ok::<(), keyraft::Error>(())
-/// ```
 impl FromStr for KeySpec {
     type Err = Error;
 
@@ -46,215 +48,84 @@ impl KeySpec {
     }
 
     /// An ECDSA key pair on the curve P-256.
-    ///
-    /// ```
-    /// # use keyraft::{KeySpec, Mechanism};
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ec_p256())?;
-    /// key.verify_with(Mechanism::EcdsaSha256, b"message", &key.sign(b"message")?)?;
-    /// # Ok(()) });
-    /// ```
     pub fn ec_p256() -> Self {
         Self::new(KeyAlgorithm::Ec(Curve::P256))
     }
 
     /// An ECDSA key pair on the curve P-384.
-    ///
-    /// ```
-    /// # use keyraft::{KeySpec, Mechanism};
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ec_p384())?;
-    /// key.verify_with(Mechanism::EcdsaSha384, b"message", &key.sign(b"message")?)?;
-    /// # Ok(()) });
-    /// ```
     pub fn ec_p384() -> Self {
         Self::new(KeyAlgorithm::Ec(Curve::P384))
     }
 
     /// An ECDSA key pair on the curve P-521.
-    ///
-    /// ```
-    /// # use keyraft::{KeySpec, Mechanism};
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ec_p521())?;
-    /// key.verify_with(Mechanism::EcdsaSha512, b"message", &key.sign(b"message")?)?;
-    /// # Ok(()) });
-    /// ```
     pub fn ec_p521() -> Self {
         Self::new(KeyAlgorithm::Ec(Curve::P521))
     }
 
     /// An Ed25519 key pair.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ed25519())?;
-    /// assert_eq!(key.sign(b"message")?.len(), 64);
-    /// # Ok(()) });
-    /// ```
     pub fn ed25519() -> Self {
         Self::new(KeyAlgorithm::Ed25519)
     }
 
     /// An RSA key pair of 2048 to 8192 bits. Generating more than 4096 can take minutes, and is given five
     /// unless [`ConnectOptions::timeout`](crate::ConnectOptions::timeout) is set.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::rsa(2048))?;
-    /// assert_eq!(key.sign(b"message")?.len(), 256);
-    /// # Ok(()) });
-    /// ```
     pub fn rsa(bits: u16) -> Self {
         Self::new(KeyAlgorithm::Rsa { bits })
     }
 
     /// An ML-DSA-44 key pair, for post-quantum signatures (FIPS 204).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ml_dsa_44())?;
-    /// assert_eq!(key.sign(b"message")?.len(), 2420);
-    /// # Ok(()) });
-    /// ```
     pub fn ml_dsa_44() -> Self {
         Self::new(KeyAlgorithm::MlDsa(MlDsa::MlDsa44))
     }
 
     /// An ML-DSA-65 key pair, for post-quantum signatures (FIPS 204).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ml_dsa_65())?;
-    /// assert_eq!(key.sign(b"message")?.len(), 3309);
-    /// # Ok(()) });
-    /// ```
     pub fn ml_dsa_65() -> Self {
         Self::new(KeyAlgorithm::MlDsa(MlDsa::MlDsa65))
     }
 
     /// An ML-DSA-87 key pair, for post-quantum signatures (FIPS 204).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ml_dsa_87())?;
-    /// assert_eq!(key.sign(b"message")?.len(), 4627);
-    /// # Ok(()) });
-    /// ```
     pub fn ml_dsa_87() -> Self {
         Self::new(KeyAlgorithm::MlDsa(MlDsa::MlDsa87))
     }
 
     /// An ML-KEM-512 key pair, for post-quantum key encapsulation (FIPS 203).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ml_kem_512())?;
-    /// let (ciphertext, secret) = key.encapsulate()?;
-    /// assert!(key.decapsulate(&ciphertext)? == secret);
-    /// # Ok(()) });
-    /// ```
     pub fn ml_kem_512() -> Self {
         Self::new(KeyAlgorithm::MlKem(MlKem::MlKem512))
     }
 
     /// An ML-KEM-768 key pair, for post-quantum key encapsulation (FIPS 203).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ml_kem_768())?;
-    /// let (ciphertext, secret) = key.encapsulate()?;
-    /// assert!(key.decapsulate(&ciphertext)? == secret);
-    /// # Ok(()) });
-    /// ```
     pub fn ml_kem_768() -> Self {
         Self::new(KeyAlgorithm::MlKem(MlKem::MlKem768))
     }
 
     /// An ML-KEM-1024 key pair, for post-quantum key encapsulation (FIPS 203).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ml_kem_1024())?;
-    /// let (ciphertext, secret) = key.encapsulate()?;
-    /// assert!(key.decapsulate(&ciphertext)? == secret);
-    /// # Ok(()) });
-    /// ```
     pub fn ml_kem_1024() -> Self {
         Self::new(KeyAlgorithm::MlKem(MlKem::MlKem1024))
     }
 
     /// An SLH-DSA key pair, for post-quantum signatures that rely only on a hash function (FIPS 205). With a parameter
     /// set that ends in `s`, a signature can take seconds.
-    ///
-    /// ```
-    /// # use keyraft::{KeySpec, SlhDsa};
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::slh_dsa(SlhDsa::Sha2_128f))?;
-    /// assert_eq!(key.sign(b"message")?.len(), 17088);
-    /// # Ok(()) });
-    /// ```
     pub fn slh_dsa(parameter_set: SlhDsa) -> Self {
         Self::new(KeyAlgorithm::SlhDsa(parameter_set))
     }
 
     /// An AES key of 128, 192 or 256 bits.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::aes(256))?;
-    /// assert_eq!(*key.decrypt(&key.encrypt(b"order 1")?)?, b"order 1");
-    /// # Ok(()) });
-    /// ```
     pub fn aes(bits: u16) -> Self {
         Self::new(KeyAlgorithm::Aes { bits })
     }
 
     /// A secret for HMAC, of this many bytes.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::hmac(32))?;
-    /// key.verify(b"message", &key.sign(b"message")?)?;
-    /// # Ok(()) });
-    /// ```
     pub fn hmac(bytes: u16) -> Self {
         Self::new(KeyAlgorithm::GenericSecret { bytes })
     }
 
     /// Sets the label (CKA_LABEL), by which [`Group::find`](crate::Group::find) finds the key.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// group.generate(KeySpec::aes(256).label("orders"))?;
-    /// assert_eq!(group.find("orders")?.label(), "orders");
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
         self.with(A::LABEL, AttributeValue::Bytes(label.into().into_bytes()))
     }
 
     /// Sets CKA_ID.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::aes(256).id([1, 2]))?;
-    /// assert_eq!(key.id(), [1, 2]);
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn id(self, id: impl Into<Vec<u8>>) -> Self {
         self.with(A::ID, AttributeValue::Bytes(id.into()))
@@ -262,29 +133,12 @@ impl KeySpec {
 
     /// The key also derives, for example by ECDH. In a locked group it does not by default, because such a key is not
     /// locked.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// group.find_or_generate("exchange", KeySpec::ec_p256().derives())?;
-    /// assert!(group.find_or_generate("exchange", KeySpec::ec_p256().sign_only()).is_err());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn derives(self) -> Self {
         self.with(A::DERIVE, AttributeValue::Bool(true))
     }
 
     /// Allows other keys to wrap this one (CKA_EXTRACTABLE).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// group.find_or_generate("export", KeySpec::aes(256).extractable())?;
-    /// // A program that relies on a key that cannot leave is refused this one.
-    /// assert!(group.find_or_generate("export", KeySpec::aes(256)).is_err());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn extractable(self) -> Self {
         self.with(A::EXTRACTABLE, AttributeValue::Bool(true))
@@ -292,44 +146,18 @@ impl KeySpec {
 
     /// Protects the new key against changes and deletion, until `keyraft key unprotect`. Only operators and members can
     /// create such a key: it is refused with [`ConnectOptions::pin`](crate::ConnectOptions::pin).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::ec_p256().label("root").protected())?;
-    /// assert!(key.delete().is_err());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn protected(self) -> Self {
         Self { is_protected: true, ..self }
     }
 
     /// The key only signs and verifies. By default, an RSA key also decrypts, and an EC key also agrees on secrets (ECDH).
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::rsa(2048).sign_only())?;
-    /// key.sign(b"message")?;
-    /// assert!(key.encrypt(b"order 1").and_then(|encrypted| key.decrypt(&encrypted)).is_err());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn sign_only(self) -> Self {
         self.without(&[A::ENCRYPT, A::DECRYPT, A::WRAP, A::UNWRAP, A::DERIVE, A::DECAPSULATE])
     }
 
     /// The key only encrypts and decrypts. By default, an RSA key also signs, and every key also wraps other keys.
-    ///
-    /// ```
-    /// # use keyraft::KeySpec;
-    /// # doc_group::blocking(|group| {
-    /// let key = group.generate(KeySpec::rsa(2048).encrypt_only())?;
-    /// key.encrypt(b"order 1")?;
-    /// assert!(key.sign(b"message").is_err());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn encrypt_only(self) -> Self {
         self.without(&[A::SIGN, A::VERIFY, A::WRAP, A::UNWRAP, A::DERIVE, A::DECAPSULATE])

@@ -49,11 +49,6 @@ impl Mechanism {
     }
 
     /// Its name.
-    ///
-    /// ```
-    /// # use keyraft::Mechanism;
-    /// assert_eq!(Mechanism::RsaPssSha256.name(), "rsa-pss-sha256");
-    /// ```
     pub fn name(self) -> &'static str {
         self.named().name()
     }
@@ -65,51 +60,26 @@ impl Mechanism {
     }
 
     /// True if it signs, and false if it encrypts.
-    ///
-    /// ```
-    /// # use keyraft::Mechanism;
-    /// assert!(Mechanism::Eddsa.signs() && !Mechanism::AesGcm.signs());
-    /// ```
     pub fn signs(self) -> bool {
         self.purpose() == Purpose::Sign
     }
 
     /// The supported key types.
-    ///
-    /// ```
-    /// # use keyraft::Mechanism;
-    /// assert_eq!(Mechanism::Eddsa.keys(), "Ed25519, Ed448");
-    /// ```
     pub fn keys(self) -> &'static str {
         self.named().keys()
     }
 
     /// True for ECDSA.
-    ///
-    /// ```
-    /// # use keyraft::Mechanism;
-    /// assert!(Mechanism::EcdsaSha256.is_ecdsa() && !Mechanism::Eddsa.is_ecdsa());
-    /// ```
     pub fn is_ecdsa(self) -> bool {
         self.named().is_ecdsa()
     }
 
     /// Length of the nonce or IV before the ciphertext, bytes.
-    ///
-    /// ```
-    /// # use keyraft::Mechanism;
-    /// assert_eq!(Mechanism::AesGcm.prefix_bytes(), 12);
-    /// ```
     pub fn prefix_bytes(self) -> usize {
         self.named().prefix_bytes()
     }
 
     /// The data for the token: a hash for ECDSA, otherwise the data itself.
-    ///
-    /// ```
-    /// # use keyraft::Mechanism;
-    /// assert_eq!(Mechanism::EcdsaSha384.token_input(b"message".to_vec()).len(), 48);
-    /// ```
     pub fn token_input(self, data: Vec<u8>) -> Vec<u8> {
         self.named().token_input(data)
     }

@@ -1,19 +1,44 @@
 //! The status of a group, and the changes of its members.
 
-use super::Admin;
-use crate::operations::requests::SendLimited;
+use crate::calls::Call;
+use crate::group::Admin;
 use crate::operations::status::Vacancy;
 use crate::operations::status::gather::gather;
 use crate::operations::{members, request};
-use crate::requests::Call;
 use crate::status::member_name;
-use crate::{Error, InviteOptions, MemberStatus, Removal, Status};
+use crate::{Error, MemberStatus, Status};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{MachineState, ManagementChange, MemberId, ServingRole};
+use keyraft_client::limits::INVITE_LIFE_SECONDS;
 use keyraft_client::protocol::{GroupStatus, typed};
-use keyraft_client::run_blocking;
+use keyraft_macros::interface;
+use std::time::Duration;
 use zeroize::Zeroizing;
 
+/// # Status and members
+///
+/// ```
+/// # doc_group::with_member(async |a| {
+/// # let (admin, options) = (a.group().admin(), doc_group::options("b"));
+/// let invitation = admin.invite(keyraft::InviteOptions::new().standby()).await?;
+/// let b = options.join(&invitation).await?;
+/// b.ready().await?;
+/// assert!(admin.members().await?[1].is_standby);
+///
+/// admin.activate_member("b").await?;
+/// let status = admin.status().await?;
+/// println!("{}", status.summary);
+/// assert!(status.answered_by == "a" && !status.members[1].is_standby);
+///
+/// let removal = admin.remove_member("b").await?;
+/// removal.warnings.iter().for_each(|warning| println!("{warning}"));
+/// assert_eq!(admin.members().await?.len(), 1);
+/// b.stop().await;
+/// admin.declare_wiped("b").await?;
+/// admin.confirm_final().await?;
+/// # Ok(()) });
+/// ```
+#[interface]
 impl Admin {
     /// The verdict of `keyraft status`, with the problems, the warnings and the members.
     ///
@@ -23,21 +48,12 @@ impl Admin {
     ///
     /// # Errors
     /// No member answers, or the caller is no operator.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let status = group.admin().status()?;
-    /// println!("{}", status.summary);
-    /// status.problems.iter().for_each(|problem| println!("{}", problem.message));
-    /// assert_eq!(status.answered_by, "a");
-    /// # Ok(()) });
-    /// ```
-    pub fn status(&self) -> Result<Status, Error> {
-        let client = self.limited()?;
-        let group = run_blocking(request(client, typed::status()))?;
+    pub async fn status(&self, call: &Call) -> Result<Status, Error> {
+        let client = call.of_operator()?;
+        let group = request(client, typed::status()).await?;
         // Each request waits for silent members. Together they would exceed a short timeout just when the status matters.
-        Call::end_shared_timeout();
-        let answers = run_blocking(gather(client, group))?;
+        call.end_shared_timeout();
+        let answers = gather(client, group).await?;
         // A verdict without the members' reports could be OK although all their tokens have failed.
         if answers.reports.is_none() {
             let text = "only operators get the status: connect as root or the members' user at a socket, or with \
@@ -51,15 +67,8 @@ impl Admin {
     ///
     /// # Errors
     /// Like [`Admin::status`].
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let members = group.admin().members()?;
-    /// assert_eq!(members[0].name, "a");
-    /// # Ok(()) });
-    /// ```
-    pub fn members(&self) -> Result<Vec<MemberStatus>, Error> {
-        Ok(self.status()?.members)
+    pub async fn members(&self, call: &Call) -> Result<Vec<MemberStatus>, Error> {
+        Ok(self.status(call).await?.members)
     }
 
     /// An invitation for one new member, for `MemberOptions::join` or `keyraft join`. It is a secret. The removal of any
@@ -67,23 +76,15 @@ impl Admin {
     ///
     /// # Errors
     /// There is no quorum, or the group refuses an option.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let invitation = group.admin().invite(keyraft::InviteOptions::new())?;
-    /// assert!(invitation.starts_with("kr1"));
-    /// # Ok(()) });
-    /// ```
-    pub fn invite(&self, options: InviteOptions) -> Result<Zeroizing<String>, Error> {
-        let _call = Call::begin();
-        let (client, InviteOptions { life, is_standby, accept_token }) = (self.operator()?, options);
+    pub async fn invite(&self, call: &Call, options: InviteOptions) -> Result<Zeroizing<String>, Error> {
+        let (client, InviteOptions { life, is_standby, accept_token }) = (&call.operator()?, options);
         if !members::INVITATION_LIFE_SECONDS.contains(&life.as_secs()) {
             let text =
                 format!("an invitation cannot be valid for {life:?}: choose between a second and 30 days");
             return Err(Error::Refused(text));
         }
         let invite = members::prepare_invitation(client, life.as_secs(), is_standby, accept_token.as_deref());
-        Ok(run_blocking(request(client, run_blocking(invite)?))?.into())
+        Ok(request(client, invite.await?).await?.into())
     }
 
     /// Removes the member with this name permanently, and begins a rotation of the SMK. It does not have to run. A member
@@ -96,28 +97,16 @@ impl Admin {
     /// group's keys or mechanisms that it has, or if the other voters that answer would be no quorum.
     /// [`Error::NotFound`] if there is no such member. [`Error::NotFinal`] if it was removed, but did not answer, so that it
     /// may still serve: see [`Admin::declare_off`].
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let group = a.group().blocking();
-    /// let removal = group.admin().remove_member("b")?;
-    /// removal.warnings.iter().for_each(|warning| println!("{warning}"));
-    /// assert_eq!(group.admin().members()?.len(), 1);
-    /// # Ok(()) });
-    /// ```
-    pub fn remove_member(&self, name: &str) -> Result<Removal, Error> {
-        let _call = Call::begin();
-        let (client, (group, member)) = (self.operator()?, self.find_member(name)?);
+    pub async fn remove_member(&self, call: &Call, name: &str) -> Result<Removal, Error> {
+        let (client, (group, member)) = (&call.operator()?, self.find_member(call, name).await?);
         // The group refuses this too, but the role may pass on before it is asked.
         if group.primary == Some(member) {
             return Err(Error::Refused(format!(
                 "{member} ('{name}') is the primary, and cannot be removed: call Admin::step_down first"
             )));
         }
-        let mut losses = run_blocking(members::lost_with(client, &group, member))?;
-        losses.extend(run_blocking(members::quorum_lost_with(client, &group, member))?);
+        let mut losses = members::lost_with(client, &group, member).await?;
+        losses.extend(members::quorum_lost_with(client, &group, member).await?);
         if !losses.is_empty() {
             return Err(Error::Refused(format!(
                 "{member} ('{name}') was not removed, because {}. Start or add other members first, or accept the loss \
@@ -125,7 +114,7 @@ impl Admin {
                 losses.join("; ")
             )));
         }
-        self.remove(group, member, Vec::new())
+        self.remove(call, group, member, Vec::new()).await
     }
 
     /// Like [`Admin::remove_member`], **even if the group loses keys or its quorum**, as `keyraft member remove --yes`
@@ -133,31 +122,21 @@ impl Admin {
     ///
     /// # Errors
     /// It is the primary, there is no such member, or there is no quorum.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let group = a.group().blocking();
-    /// group.admin().force_remove_member("b")?;
-    /// assert_eq!(group.admin().members()?.len(), 1);
-    /// # Ok(()) });
-    /// ```
-    pub fn force_remove_member(&self, name: &str) -> Result<Removal, Error> {
-        let _call = Call::begin();
-        let (group, member) = self.find_member(name)?;
-        let losses = run_blocking(members::lost_with(self.operator()?, &group, member)).unwrap_or_default();
-        self.remove(group, member, losses)
+    pub async fn force_remove_member(&self, call: &Call, name: &str) -> Result<Removal, Error> {
+        let (group, member) = self.find_member(call, name).await?;
+        let losses = members::lost_with(&call.operator()?, &group, member).await.unwrap_or_default();
+        self.remove(call, group, member, losses).await
     }
 
-    fn remove(
+    async fn remove(
         &self,
+        call: &Call,
         group: GroupStatus,
         member: MemberId,
         mut warnings: Vec<String>,
     ) -> Result<Removal, Error> {
-        let removed = run_blocking(members::remove(self.limited()?, group, member))?;
-        let verdict = run_blocking(removed.confirm(self.operator()?));
+        let removed = members::remove(call.of_operator()?, group, member).await?;
+        let verdict = removed.confirm(&call.operator()?).await;
         warnings.extend(removed.warnings);
         warnings.extend(Vacancy::find(&removed.vacated, |_| true).iter().map(Vacancy::note));
         if let Err(mut failure) = verdict {
@@ -172,19 +151,8 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::NotFound`] if no removed member had this name, or a member has it now.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let admin = a.group().blocking().admin();
-    /// # admin.force_remove_member("b")?;
-    /// admin.declare_off("b")?;
-    /// admin.confirm_final()?;
-    /// # Ok(()) });
-    /// ```
-    pub fn declare_off(&self, name: &str) -> Result<(), Error> {
-        self.declare_machine(name, MachineState::Off)
+    pub async fn declare_off(&self, call: &Call, name: &str) -> Result<(), Error> {
+        self.declare_machine(call, name, MachineState::Off).await
     }
 
     /// Like [`Admin::declare_off`], and states that the machine's files are erased. The status then stops naming the
@@ -192,70 +160,37 @@ impl Admin {
     ///
     /// # Errors
     /// Like [`Admin::declare_off`].
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let admin = a.group().blocking().admin();
-    /// # admin.force_remove_member("b")?;
-    /// admin.declare_wiped("b")?;
-    /// # Ok(()) });
-    /// ```
-    pub fn declare_wiped(&self, name: &str) -> Result<(), Error> {
-        self.declare_machine(name, MachineState::Wiped)
+    pub async fn declare_wiped(&self, call: &Call, name: &str) -> Result<(), Error> {
+        self.declare_machine(call, name, MachineState::Wiped).await
     }
 
-    fn declare_machine(&self, name: &str, machine: MachineState) -> Result<(), Error> {
-        let _call = Call::begin();
-        let group = run_blocking(request(self.operator()?, typed::status_at_read_index()))?;
+    async fn declare_machine(&self, call: &Call, name: &str, machine: MachineState) -> Result<(), Error> {
+        let group = request(&call.operator()?, typed::status_at_read_index()).await?;
         let missing = || {
             Error::NotFound(format!("there is no removed member '{name}': call Admin::remove_member first"))
         };
         let member = members::removed_named(&group, name).ok_or_else(missing)?;
-        Ok(run_blocking(self.operator()?.manage(ManagementChange::DeclareMachine(member, machine)))?)
+        Ok(call.operator()?.manage(ManagementChange::DeclareMachine(member, machine)).await?)
     }
 
     /// Makes the member with this name a standby member, which has all keys but serves only while no active member does.
     ///
     /// # Errors
     /// It is the last active member, there is no such member, or there is no quorum.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let group = a.group().blocking();
-    /// group.admin().standby_member("b")?;
-    /// assert!(group.admin().members()?[1].is_standby);
-    /// # Ok(()) });
-    /// ```
-    pub fn standby_member(&self, name: &str) -> Result<(), Error> {
-        self.set_serving_role(name, ServingRole::Standby)
+    pub async fn standby_member(&self, call: &Call, name: &str) -> Result<(), Error> {
+        self.set_serving_role(call, name, ServingRole::Standby).await
     }
 
     /// Makes the standby member with this name active.
     ///
     /// # Errors
     /// There is no such member, or no quorum.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let group = a.group().blocking();
-    /// # group.admin().standby_member("b")?;
-    /// group.admin().activate_member("b")?;
-    /// assert!(!group.admin().members()?[1].is_standby);
-    /// # Ok(()) });
-    /// ```
-    pub fn activate_member(&self, name: &str) -> Result<(), Error> {
-        self.set_serving_role(name, ServingRole::Active)
+    pub async fn activate_member(&self, call: &Call, name: &str) -> Result<(), Error> {
+        self.set_serving_role(call, name, ServingRole::Active).await
     }
 
-    fn set_serving_role(&self, name: &str, role: ServingRole) -> Result<(), Error> {
-        let _call = Call::begin();
-        Ok(run_blocking(members::set_serving_role(self.operator()?, self.find_member(name)?.1, role))?)
+    async fn set_serving_role(&self, call: &Call, name: &str, role: ServingRole) -> Result<(), Error> {
+        Ok(members::set_serving_role(&call.operator()?, self.find_member(call, name).await?.1, role).await?)
     }
 
     /// Transfers the role of the primary to the member with this name, or else to the best candidate. Returns the name of
@@ -263,33 +198,69 @@ impl Admin {
     ///
     /// # Errors
     /// There is no such member, no member can take over, or there is no quorum.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let group = a.group().blocking();
-    /// let primary = group.admin().step_down(Some("b"))?;
-    /// println!("the primary is {primary:?}");
-    /// # Ok(()) });
-    /// ```
-    pub fn step_down(&self, to: Option<&str>) -> Result<Option<String>, Error> {
-        let _call = Call::begin();
-        let to = to.map(|name| self.find_member(name)).transpose()?.map(|(_, member)| member);
-        let group = run_blocking(members::step_down(self.operator()?, to))?;
+    pub async fn step_down(&self, call: &Call, to: Option<&str>) -> Result<Option<String>, Error> {
+        let to = match to {
+            Some(name) => Some(self.find_member(call, name).await?.1),
+            None => None,
+        };
+        let group = members::step_down(&call.operator()?, to).await?;
         Ok(group.primary.map(|primary| member_name(&group, primary)))
     }
 
     /// A quorum confirms the list, because a name passes on to the member that replaces a removed one.
-    fn find_member(&self, name: &str) -> Result<(GroupStatus, MemberId), Error> {
-        let group = run_blocking(request(self.operator()?, typed::status_at_read_index()))?;
+    async fn find_member(&self, call: &Call, name: &str) -> Result<(GroupStatus, MemberId), Error> {
+        let group = request(&call.operator()?, typed::status_at_read_index()).await?;
         let member = group.members.iter().find(|row| row.name == name).map(|row| row.member);
         let missing =
             || Error::NotFound(format!("there is no member '{name}': Admin::members lists their names"));
         Ok((group, member.ok_or_else(missing)?))
     }
+}
 
-    fn limited(&self) -> Result<&impl SendLimited, Error> {
-        self.operator().map(|_| self.group.0.requests())
+/// The choices of `keyraft invite`, for [`Admin::invite`](crate::Admin::invite).
+#[derive(Clone, Debug)]
+pub struct InviteOptions {
+    life: Duration,
+    is_standby: bool,
+    accept_token: Option<String>,
+}
+
+impl Default for InviteOptions {
+    fn default() -> Self {
+        Self::new()
     }
+}
+
+impl InviteOptions {
+    /// An invitation for an active member, valid for an hour.
+    pub fn new() -> Self {
+        Self { life: Duration::from_secs(INVITE_LIFE_SECONDS), is_standby: false, accept_token: None }
+    }
+
+    /// Sets how long the invitation is valid, from a second to 30 days.
+    #[must_use]
+    pub fn life(self, life: Duration) -> Self {
+        Self { life, ..self }
+    }
+
+    /// Invites a standby member, which has all keys but serves only while no active member does.
+    #[must_use]
+    pub fn standby(self) -> Self {
+        Self { is_standby: true, ..self }
+    }
+
+    /// Lets the new member with this name join a locked group, even if keys can be taken from its token, as from any
+    /// embedded one. An attacker who takes over that member's machine can then get the locked keys.
+    #[must_use]
+    pub fn accept_token(self, name: impl Into<String>) -> Self {
+        Self { accept_token: Some(name.into()), ..self }
+    }
+}
+
+/// The result of [`Admin::remove_member`](crate::Admin::remove_member).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Removal {
+    /// What the group has lost with the member, and what is left to do, such as a ceremony in a locked group.
+    pub warnings: Vec<String>,
 }

@@ -1,8 +1,10 @@
 //! Watches the status of a group on a thread of its own, and queues the changes.
 
-use super::Admin;
-use crate::group_event::advance;
+use super::group_event::advance;
+use crate::calls::{Call, begin};
+use crate::group::Admin;
 use crate::{Error, GroupEvent, Status};
+use keyraft_macros::interface;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -14,6 +16,8 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// While this many events are unread, the group is not asked.
 const UNREAD_EVENTS_MAX: usize = 64;
 
+/// # Events
+#[interface]
 impl Admin {
     /// Reports changes of the primary, of the members and their sync, of the problems and of the verdict, from now on.
     ///
@@ -24,19 +28,8 @@ impl Admin {
     ///
     /// # Errors
     /// Like [`Admin::status`].
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let group = a.group().blocking();
-    /// let mut events = group.admin().events()?;
-    /// group.admin().standby_member("b")?;
-    /// while !matches!(events.recv()?, keyraft::GroupEvent::MemberChanged(it) if it.is_standby) {}
-    /// # Ok(()) });
-    /// ```
-    pub fn events(&self) -> Result<Events, Error> {
-        let first_status = self.status()?;
+    pub async fn events(&self, call: &Call) -> Result<Events, Error> {
+        let first_status = self.status(call).await?;
         let ((sender, queue), (running, dropped)) = (mpsc::sync_channel(UNREAD_EVENTS_MAX), mpsc::channel());
         let reader = Arc::new(Mutex::new(Waker::noop().clone()));
         let (admin, known, waker) = (self.clone(), first_status.clone(), reader.clone());
@@ -68,7 +61,7 @@ fn watch(
     let send = |item| queue.send(item).inspect(|()| wake()).is_ok();
     let (mut is_unavailable, mut goes_on) = (false, true);
     while goes_on && dropped.recv_timeout(STATUS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        goes_on = match admin.status() {
+        goes_on = match admin.run_status(&begin(admin)) {
             Ok(status) => advance(&mut known, status, std::mem::take(&mut is_unavailable))
                 .into_iter()
                 .map(Ok)
@@ -83,8 +76,22 @@ fn watch(
 }
 
 /// The changes in a group, from [`Admin::events`].
+///
+/// ```
+/// # doc_group::with_member(async |a| {
+/// # let b = doc_group::options("b").join(&a.invite().await?).await?;
+/// # b.ready().await?;
+/// # let admin = a.group().admin();
+/// let mut events = admin.events().await?;
+/// assert_eq!(events.first_status().label, "shop");
+///
+/// admin.standby_member("b").await?;
+/// while !matches!(events.recv().await?, keyraft::GroupEvent::MemberChanged(it) if it.is_standby) {}
+/// # Ok(()) });
+/// ```
+#[interface]
 #[derive(Debug)]
-pub struct Events {
+pub(crate) struct Events {
     first_status: Status,
     queue: Receiver<Result<GroupEvent, Error>>,
     /// The task that waits for an event.
@@ -93,15 +100,9 @@ pub struct Events {
     _running: Sender<()>,
 }
 
+#[interface]
 impl Events {
     /// The status from which the first event starts.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let events = group.admin().events()?;
-    /// assert_eq!(events.first_status().label, "shop");
-    /// # Ok(()) });
-    /// ```
     pub fn first_status(&self) -> &Status {
         &self.first_status
     }
@@ -112,17 +113,7 @@ impl Events {
     /// [`Error::Unavailable`] is returned once when no member answers any more. The events continue when one does, and
     /// then include [`GroupEvent::VerdictChanged`] even if the verdict is the same. [`Error::Refused`] ends them, for
     /// example because the member in this process was stopped.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |a| {
-    /// # let b = doc_group::options("b").join(&a.invite().await?).await?;
-    /// # b.ready().await?;
-    /// # let group = a.group().blocking();
-    /// let mut events = group.admin().events()?;
-    /// group.admin().standby_member("b")?;
-    /// println!("{:?}", events.recv()?);
-    /// # Ok(()) });
-    /// ```
+    #[blocking_only]
     pub fn recv(&mut self) -> Result<GroupEvent, Error> {
         self.queue.recv().map_err(|_| ended())?
     }
@@ -131,15 +122,7 @@ impl Events {
     ///
     /// # Errors
     /// Like [`Events::recv`].
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let mut events = group.admin().events()?;
-    /// while let Some(event) = events.recv_timeout(std::time::Duration::from_millis(100))? {
-    ///     println!("{event:?}");
-    /// }
-    /// # Ok(()) });
-    /// ```
+    #[blocking_only]
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<GroupEvent>, Error> {
         match self.queue.recv_timeout(timeout) {
             Ok(item) => item.map(Some),
@@ -148,7 +131,7 @@ impl Events {
         }
     }
 
-    pub(crate) fn poll_recv(&mut self, context: &Context<'_>) -> Poll<Result<GroupEvent, Error>> {
+    fn poll_recv(&mut self, context: &Context<'_>) -> Poll<Result<GroupEvent, Error>> {
         // Before the queue is read, so that an event in between wakes this task.
         self.reader.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
         match self.queue.try_recv() {
@@ -156,6 +139,17 @@ impl Events {
             Err(TryRecvError::Empty) => Poll::Pending,
             Err(TryRecvError::Disconnected) => Poll::Ready(Err(ended())),
         }
+    }
+}
+
+impl crate::Events {
+    /// Waits for the next event, without occupying a thread for calls. If the future is dropped, for example by a
+    /// timeout, no event is lost.
+    ///
+    /// # Errors
+    /// Those of the [blocking form](crate::blocking::Events::recv).
+    pub async fn recv(&mut self) -> Result<GroupEvent, Error> {
+        std::future::poll_fn(|context| self.0.0.poll_recv(context)).await
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::{MemberStatus, Problem, Status, Verdict};
 use keyraft_client::events::Event;
 
-/// A change in a group. See [`blocking::Admin::events`](crate::blocking::Admin::events).
+/// A change in a group. See [`Admin::events`](crate::Admin::events).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupEvent {
@@ -29,10 +29,6 @@ pub enum GroupEvent {
 
 impl GroupEvent {
     /// The code with which members log this, if it has one. The manual's page "Events" explains each.
-    ///
-    /// ```
-    /// assert_eq!(keyraft::GroupEvent::PrimaryChanged(None).code(), Some("KR1003"));
-    /// ```
     pub fn code(&self) -> Option<&'static str> {
         let event = match self {
             Self::PrimaryChanged(Some(_)) => Event::PrimaryChanged,

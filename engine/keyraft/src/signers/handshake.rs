@@ -1,6 +1,6 @@
 //! Runs TLS handshakes outside the workers of an async runtime.
 
-use crate::worker_pool::WorkerPool;
+use crate::calls::WorkerPool;
 use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::io;

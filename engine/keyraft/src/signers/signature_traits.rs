@@ -1,12 +1,12 @@
 //! The traits of the crates `signature` and `spki`, with which x509-cert and its relatives sign.
 
-use crate::{Key, SigningKey};
+use super::signing_key::SigningKey;
 use signature::Keypair;
 use spki::der::asn1::{AnyRef, BitString};
 use spki::der::{self, Tag};
 use spki::{AlgorithmIdentifierOwned, Document, DynSignatureAlgorithmIdentifier};
 
-/// A signature, as [`Key::sign`] returns it.
+/// A signature, as [`Key::sign`](crate::Key::sign) returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signature(Vec<u8>);
 
@@ -124,7 +124,11 @@ impl From<SigningKey> for AsyncSigningKey {
 
 impl signature::AsyncSigner<Signature> for AsyncSigningKey {
     async fn sign_async(&self, message: &[u8]) -> Result<Signature, signature::Error> {
-        Key(self.0.key.clone()).sign(message).await.map(Signature).map_err(signature::Error::from_source)
+        crate::Key(self.0.key.clone())
+            .sign(message)
+            .await
+            .map(Signature)
+            .map_err(signature::Error::from_source)
     }
 }
 

@@ -24,7 +24,7 @@ use rustls::{SignatureAlgorithm, SignatureScheme};
 ///
 /// let certificate = rcgen::CertificateParams::new(["www.example.com".into()])?.self_signed(&key)?;
 /// let identity = rustls::sign::CertifiedKey::new(vec![certificate.into()], std::sync::Arc::new(key));
-/// identity.keys_match()?;
+/// assert!(identity.keys_match().is_ok());
 /// # Ok(()) });
 /// ```
 ///
@@ -168,16 +168,6 @@ impl SigningKey {
     ///
     /// The server accepts TLS 1.2 and 1.3, and asks for no client certificate. It uses the default provider of the
     /// process, or aws-lc-rs if none is installed. For other settings, give a `CertifiedKey` to rustls's own builder.
-    ///
-    /// ```
-    /// # use keyraft::{KeySpec, SigningKey};
-    /// # doc_group::blocking(|group| {
-    /// let key = SigningKey::try_from(group.generate(KeySpec::ec_p256())?)?;
-    /// let certificate = rcgen::CertificateParams::new(["localhost".into()])?.self_signed(&key)?;
-    /// let mut config = key.server_config(vec![certificate.into()])?;
-    /// config.alpn_protocols = vec![b"h2".to_vec()];
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// The chain is empty, or its first certificate is unreadable or belongs to another key.

@@ -11,7 +11,8 @@ use std::str::FromStr;
 /// ```
 /// # doc_group::blocking(|group| {
 /// let stored = u64::from(group.values().put("db/password", "first")?);
-/// group.values().put_if("db/password", "second", keyraft::Revision::from(stored))?;
+/// let next = group.values().put_if("db/password", "second", keyraft::Revision::from(stored))?;
+/// assert!(u64::from(next) > stored);
 /// # Ok(()) });
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

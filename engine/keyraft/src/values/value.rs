@@ -18,51 +18,21 @@ impl Value {
     }
 
     /// Its name.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// group.values().put("db/password", "first")?;
-    /// assert_eq!(group.values().list("db/")?.values[0].name(), "db/password");
-    /// # Ok(()) });
-    /// ```
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// The revision of its last write.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let revision = group.values().put("db/password", "first")?;
-    /// assert_eq!(group.values().get("db/password")?.map(|value| value.revision()), Some(revision));
-    /// # Ok(()) });
-    /// ```
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
     /// Its content.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// group.values().put("db/password", "first")?;
-    /// let value = group.values().get("db/password")?.ok_or("no password")?;
-    /// assert_eq!(std::str::from_utf8(value.data())?, "first");
-    /// # Ok(()) });
-    /// ```
     pub fn data(&self) -> &[u8] {
         &self.data.0
     }
 
     /// Its content, without a copy.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// group.values().put("db/password", "first")?;
-    /// let password = group.values().get("db/password")?.ok_or("no password")?.into_data();
-    /// assert_eq!(*password, b"first");
-    /// # Ok(()) });
-    /// ```
     pub fn into_data(self) -> Zeroizing<Vec<u8>> {
         self.data.0
     }

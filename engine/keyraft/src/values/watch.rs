@@ -1,12 +1,12 @@
 //! Watches values. A watch keeps only its position and one page of changes.
 
-use super::Values;
-use crate::long_polls::{Outcome, WaitEnd, Waiter, is_unreported};
-use crate::runtime::{Handle, call};
+use super::handle::{Values, read};
+use super::long_polls::{Outcome, WaitEnd, Waiter, is_unreported};
+use crate::calls::{Call, Handle, begin, offload, run};
 use crate::{Error, ValueChange, WatchPosition};
 use keyraft_client::clock::Clock;
 use keyraft_client::protocol::{ChangePage, Position};
-use keyraft_client::run_blocking;
+use keyraft_macros::interface;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,67 +16,72 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use std::thread::Thread;
 use std::time::Duration;
 
+/// # Watches
+#[interface]
 impl Values {
     /// Reports every change of the values whose names begin with `prefix`, after a [`Revision`](crate::Revision) or a
     /// [`WatchPosition`]. To keep a copy of values, [list](Self::list) them, and watch from the listing's revision.
     ///
     /// # Errors
     /// Like [`Watch::recv`]. Members keep the changes of at most an hour, so revision 0 does not mean "all".
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let listing = group.values().list("db/")?;
-    /// group.values().put("db/password", "first")?;
-    /// let mut watch = group.values().watch("db/", listing.revision)?;
-    /// assert_eq!(watch.recv()?.name, "db/password");
-    /// # Ok(()) });
-    /// ```
-    pub fn watch(&self, prefix: &str, after: impl Into<WatchPosition>) -> Result<Watch, Error> {
-        self.begin_watch(prefix, Some(after.into().0))
+    pub async fn watch(&self, call: &Call, prefix: &str, after: WatchPosition) -> Result<Watch, Error> {
+        self.begin_watch(call, prefix, Some(after.0)).await
     }
 
     /// The same for the changes that are made after this call.
     ///
     /// # Errors
     /// Like [`Values::get`].
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// group.values().put("db/user", "shop")?;
-    /// let mut watch = group.values().watch_from_now("db/")?;
-    /// group.values().put("db/password", "first")?;
-    /// assert_eq!(watch.recv()?.name, "db/password");
-    /// # Ok(()) });
-    /// ```
-    pub fn watch_from_now(&self, prefix: &str) -> Result<Watch, Error> {
-        self.begin_watch(prefix, None)
+    pub async fn watch_from_now(&self, call: &Call, prefix: &str) -> Result<Watch, Error> {
+        self.begin_watch(call, prefix, None).await
     }
 
     /// The first request is the watch's own, because a shared one would not notice a revision from the future.
-    fn begin_watch(&self, prefix: &str, after: Option<Position>) -> Result<Watch, Error> {
-        let page = self.changes(prefix, after.clone(), Duration::ZERO)?;
+    async fn begin_watch(&self, call: &Call, prefix: &str, after: Option<Position>) -> Result<Watch, Error> {
+        let page = changes(call, prefix, after.clone(), Duration::ZERO).await?;
         let (values, position) = (self.clone(), after.unwrap_or_else(|| page.next.clone()));
         let state = State::Idle { has_failed: false };
         let mut watch = Watch { values, prefix: prefix.into(), position, unread: VecDeque::new(), state };
         watch.accept(Ok(Arc::new(page)))?;
         Ok(watch)
     }
+}
 
-    fn changes(&self, prefix: &str, after: Option<Position>, wait: Duration) -> Result<ChangePage, Error> {
-        self.read(|objects| run_blocking(objects.value_changes(prefix, after, wait)))
-    }
+async fn changes(
+    call: &Call,
+    prefix: &str,
+    after: Option<Position>,
+    wait: Duration,
+) -> Result<ChangePage, Error> {
+    read(call, async |objects| objects.value_changes(prefix, after, wait).await).await
 }
 
 /// The changes of values, from [`Values::watch`]. Each is reported once and in order, also across failovers. That
 /// includes the changes that the PKCS#11 module and the commands make.
 ///
-/// The watches of a [`Group`](super::Group) and its clones wait together, in at most nine threads with a connection each,
+/// The watches of a [`Group`] and its clones wait together, in at most nine threads with a connection each,
 /// which end a few seconds after the last watch. Up to eight different prefixes have one of their own. Further ones share
 /// a request for all changes of the partition, so the audit log then records reads of values that nobody watches.
 ///
 /// A watch reads at most one page ahead of its caller. If the caller stays away for longer than the members keep changes,
 /// the watch may become [too old](Error::RevisionTooOld).
-pub struct Watch {
+///
+/// ```
+/// # doc_group::run(async |group| {
+/// let values = group.values();
+/// values.put("db/user", "shop").await?;
+/// let mut watch = values.watch_from_now("db/").await?;
+/// values.put("db/password", "first").await?;
+/// values.delete("db/password").await?;
+/// assert_eq!(watch.recv().await?.value.ok_or("is deleted")?.data(), b"first");
+///
+/// // Another watch, also in another process, continues at its position.
+/// let deletion = values.watch("db/", watch.position()).await?.recv().await?;
+/// assert_eq!((deletion.name.as_str(), deletion.value), ("db/password", None));
+/// # Ok(()) });
+/// ```
+#[interface]
+pub(crate) struct Watch {
     values: Values,
     prefix: String,
     /// Everything up to here was returned.
@@ -108,6 +113,7 @@ impl Wake for Unpark {
     }
 }
 
+#[interface]
 impl Watch {
     /// Waits for the next change, for as long as the group answers.
     ///
@@ -116,16 +122,7 @@ impl Watch {
     /// pause: the watch continues where it was. After [`Error::RevisionTooOld`] and [`Error::ForeignRevision`], list the
     /// values again and begin a new watch. [`Error::Refused`] if the client has lost its role, or the member in this
     /// process was stopped.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let mut watch = group.values().watch_from_now("db/")?;
-    /// group.values().put("db/password", "first")?;
-    /// group.values().delete("db/password")?;
-    /// assert_eq!(watch.recv()?.value.ok_or("is deleted")?.data(), b"first");
-    /// assert!(watch.recv()?.value.is_none());
-    /// # Ok(()) });
-    /// ```
+    #[blocking_only]
     pub fn recv(&mut self) -> Result<ValueChange, Error> {
         loop {
             if let Some(change) = self.recv_timeout(Duration::MAX)? {
@@ -138,13 +135,7 @@ impl Watch {
     ///
     /// # Errors
     /// Like [`Watch::recv`].
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let mut watch = group.values().watch_from_now("db/")?;
-    /// assert!(watch.recv_timeout(std::time::Duration::from_millis(100))?.is_none());
-    /// # Ok(()) });
-    /// ```
+    #[blocking_only]
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<ValueChange>, Error> {
         let (began, waker) = (Clock.now(), Waker::from(Arc::new(Unpark(std::thread::current()))));
         loop {
@@ -160,21 +151,11 @@ impl Watch {
 
     /// The position after the last change that was returned. A watch from it, in any process, continues with the next
     /// one. The revision of that change is not enough for this, because the next one can have the same.
-    ///
-    /// ```
-    /// # doc_group::blocking(|group| {
-    /// let mut watch = group.values().watch_from_now("db/")?;
-    /// group.values().put("db/user", "shop")?;
-    /// group.values().put("db/password", "first")?;
-    /// watch.recv()?;
-    /// assert_eq!(group.values().watch("db/", watch.position())?.recv()?.name, "db/password");
-    /// # Ok(()) });
-    /// ```
     pub fn position(&self) -> WatchPosition {
         WatchPosition(self.position.clone())
     }
 
-    pub(crate) fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<ValueChange, Error>> {
+    fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<ValueChange, Error>> {
         loop {
             if let Some((change, position)) = self.unread.pop_front() {
                 self.position = position;
@@ -206,7 +187,7 @@ impl Watch {
     fn wait(&self, has_failed: bool) -> Result<State, Error> {
         let (values, polls) = (self.values.clone(), &self.values.client().long_polls);
         let waiter = polls.join((&self.prefix, &self.position), has_failed, move |prefix, after, wait| {
-            values.changes(prefix, Some(after), wait)
+            run(changes(&begin(&values), prefix, Some(after), wait))
         })?;
         Ok(waiter.map_or_else(|| self.fetch(), State::Waiting))
     }
@@ -215,8 +196,10 @@ impl Watch {
     fn fetch(&self) -> State {
         let (values, prefix, after) = (self.values.clone(), self.prefix.clone(), self.position.clone());
         State::Fetching(Box::pin(async move {
-            call(&values, move |values| values.changes(&prefix, Some(after), Duration::ZERO).map(Arc::new))
-                .await
+            offload(&values, move |_, call| {
+                run(changes(call, &prefix, Some(after), Duration::ZERO)).map(Arc::new)
+            })
+            .await
         }))
     }
 
@@ -230,5 +213,16 @@ impl Watch {
             None => self.position.clone_from(&page.next),
         }
         Ok(())
+    }
+}
+
+impl crate::Watch {
+    /// Waits for the next change, without occupying a thread for calls. If the future is dropped, for example by a
+    /// timeout, no change is lost.
+    ///
+    /// # Errors
+    /// Those of the [blocking form](crate::blocking::Watch::recv). After [`Error::Unavailable`], call it again.
+    pub async fn recv(&mut self) -> Result<ValueChange, Error> {
+        std::future::poll_fn(|context| self.0.0.poll_recv(context)).await
     }
 }

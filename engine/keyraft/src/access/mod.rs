@@ -1,0 +1,13 @@
+//! Who may use the group, and how much of it: clients, their grants and quotas, and the suspension of operators.
+//!
+//! The members enforce all of this, and the library only sends the changes. A client's private key is created in the
+//! caller's process, and the group gets a signing request. So the group never has that key, and cannot send it again.
+//!
+//! A change that takes access away is not done when it is committed, because a member that is cut off may still serve
+//! without it. Such a function therefore goes on to ask whether its change is final, and otherwise fails with
+//! `Error::NotFinal`, although the change was made.
+
+pub(crate) mod clients;
+pub(crate) mod grants; // roles and quotas as arguments and results
+#[cfg(feature = "hsm-member")]
+pub(crate) mod new_client; // the credentials of a new client
