@@ -121,6 +121,22 @@ impl From<SetupError> for Error {
 ///
 /// It logs through the program's global subscriber of the crate `tracing`, and logs nothing while it is idle. The
 /// errors of openraft arrive there too. Its other messages arrive only if DEBUG is enabled for the target `openraft`.
+///
+/// ```
+/// # doc_group::with_member(async |member| {
+/// member.ready().await?;
+/// assert!(member.has_recovery_key().await?, "this group has no backups");
+/// assert_ne!(member.invite().await?, member.invite().await?, "each new member needs its own");
+///
+/// member.partition("default")?.generate(keyraft::KeySpec::aes(256).label("orders")).await?;
+/// assert!(member.group().find("orders").await.is_ok());
+/// assert!(member.partition("unknown")?.find("orders").await.is_err());
+///
+/// member.clone().stop().await;
+/// assert_eq!(member.failed().await, "the member was stopped");
+/// assert!(member.ready().await.is_err() && member.group().keys().await.is_err());
+/// # Ok(()) });
+/// ```
 #[derive(Clone)]
 pub struct Member(Arc<Shared>);
 
@@ -160,26 +176,11 @@ impl fmt::Debug for Member {
 
 impl Member {
     /// The keys of its group. Operations run in its own token, or at another member if that fails.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |member| {
-    /// let key = member.group().generate(keyraft::KeySpec::ec_p256()).await?;
-    /// key.verify("message", key.sign("message").await?).await?;
-    /// # Ok(()) });
-    /// ```
     pub fn group(&self) -> &Group {
         &self.0.group
     }
 
     /// Like [`Member::group`], for another partition than `default`.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |member| {
-    /// member.partition("default")?.generate(keyraft::KeySpec::aes(256).label("orders")).await?;
-    /// assert!(member.group().find("orders").await.is_ok());
-    /// assert!(member.partition("unknown")?.find("orders").await.is_err());
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// The name is invalid. A partition that does not exist is reported when a key is used.
@@ -193,14 +194,6 @@ impl Member {
     ///
     /// In a locked group, a new member gets the keys only by an operator's ceremony. The commands reach it with
     /// `--socket` and its [socket](crate::MemberOptions::socket).
-    ///
-    /// ```
-    /// # doc_group::with_member(async |member| {
-    /// member.ready().await?;
-    /// member.clone().stop().await;
-    /// assert!(member.ready().await.is_err());
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// The member was stopped, or has [failed](Member::failed).
@@ -249,12 +242,6 @@ impl Member {
 
     /// True if its group has a recovery key, and so can have backups. Waits until this member is in sync.
     ///
-    /// ```
-    /// # doc_group::with_member(async |member| {
-    /// assert!(member.has_recovery_key().await?, "this group has no backups");
-    /// # Ok(()) });
-    /// ```
-    ///
     /// # Errors
     /// The member was stopped.
     pub async fn has_recovery_key(&self) -> Result<bool, Error> {
@@ -262,13 +249,6 @@ impl Member {
     }
 
     /// An invitation for one new member, valid for a day. It is a secret.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |member| {
-    /// let invitation = member.invite().await?;
-    /// assert_ne!(invitation, member.invite().await?, "each new member needs its own");
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// There is no quorum.
@@ -280,13 +260,6 @@ impl Member {
 
     /// Resolves with the reason when the member cannot continue, for example because its disk has failed, or when
     /// a clone has stopped it.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |member| {
-    /// tokio::spawn(member.clone().stop());
-    /// assert_eq!(member.failed().await, "the member was stopped");
-    /// # Ok(()) });
-    /// ```
     pub async fn failed(&self) -> String {
         let mut failure = self.0.failure.clone();
         let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
@@ -298,14 +271,6 @@ impl Member {
 
     /// Shuts the member down, for all clones. The others continue without it. When this returns, the data directory can
     /// be used again. The shutdown continues if the future is dropped.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |member| {
-    /// let shared = member.clone();
-    /// member.stop().await;
-    /// assert!(shared.group().keys().await.is_err());
-    /// # Ok(()) });
-    /// ```
     pub async fn stop(self) {
         self.0.local.stop();
         spawn(async move {

@@ -25,6 +25,32 @@ const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 ///
 /// If the future of [`create_group`](Self::create_group), [`join`](Self::join) or [`start`](Self::start) is dropped, its
 /// work continues in the background, and the member is then dropped.
+///
+/// ```
+/// # doc_group::with_options(async |options| {
+/// use std::os::unix::fs::MetadataExt;
+/// use std::time::Duration;
+///
+/// let options = options.name("shop-1").recovery_key(std::fs::read("recovery.pem")?).user_pin("5678-user");
+/// assert!(!options.exists());
+/// options.create_group("shop").await?.stop().await;
+/// assert!(options.exists() && options.clone().token_pin("a wrong PIN").start().await.is_err());
+///
+/// // These may differ at each start.
+/// # let address = doc_group::address();
+/// let mut settings = keyraft::TokenSettings::default();
+/// settings.sessions = 8;
+/// let options = options.token_settings(settings).listen(address.parse()?).timeout(Duration::from_secs(120));
+/// let options = options.heartbeat_interval(Duration::from_millis(75));
+/// let options = options.election_timeout(Duration::from_millis(500), Duration::from_secs(1));
+/// let member = options.socket("run/keyraft.sock").socket_users([1000]).start().await?;
+///
+/// assert!(std::net::TcpStream::connect(address).is_ok());
+/// assert_eq!(std::fs::metadata("run/keyraft.sock")?.mode() & 0o777, 0o666);
+/// let login = keyraft::ConnectOptions::new().member("run/keyraft.sock").pin("5678-user");
+/// assert!(keyraft::Group::connect_with(login)?.keys().await?.is_empty());
+/// # Ok(()) });
+/// ```
 #[derive(Clone)]
 pub struct MemberOptions {
     dir: PathBuf,
@@ -63,13 +89,6 @@ impl fmt::Debug for MemberOptions {
 impl MemberOptions {
     /// A member with this data directory, which other members reach at `address` (`host:port`). It listens on that address,
     /// or on all interfaces if `host` is a name, unless [`MemberOptions::listen`] sets another.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// let options = keyraft::MemberOptions::new("data", "192.0.2.1:7400");
-    /// assert!(format!("{options:?}").contains("192.0.2.1:7400"));
-    /// # Ok(()) });
-    /// ```
     pub fn new(dir: impl Into<PathBuf>, address: impl Into<String>) -> Self {
         let address = address.into();
         Self {
@@ -96,13 +115,6 @@ impl MemberOptions {
     }
 
     /// Sets the name that status and logs show. The default is the address.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// let options = options.name("shop-1");
-    /// assert!(format!("{options:?}").contains("shop-1"));
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn name(self, name: impl Into<String>) -> Self {
         Self { name: name.into(), ..self }
@@ -112,57 +124,24 @@ impl MemberOptions {
     ///
     /// [Stop](Member::stop) such a member before the program exits. Some libraries, such as SoftHSM, crash if the process
     /// exits during one of their calls.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// let options = options.token_library("./libvendor.so", "shop");
-    /// let missing = options.create_group("shop").await.unwrap_err();
-    /// assert!(missing.to_string().contains("libvendor.so"));
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn token_library(self, path: impl Into<PathBuf>, label: impl Into<String>) -> Self {
         Self { library: Some((path.into(), SlotChoice::Label(label.into()))), ..self }
     }
 
     /// Like [`MemberOptions::token_library`], but selects the token by the number of its slot.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// let options = options.token_slot("./libvendor.so", 3);
-    /// let missing = options.create_group("shop").await.unwrap_err();
-    /// assert!(missing.to_string().contains("libvendor.so"));
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn token_slot(self, path: impl Into<PathBuf>, slot: u64) -> Self {
         Self { library: Some((path.into(), SlotChoice::Number(slot))), ..self }
     }
 
     /// Sets what only some devices need: a string for C_Initialize, timeouts, sessions and the dialect.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// let mut settings = keyraft::TokenSettings::default();
-    /// settings.sessions = 8;
-    /// options.token_settings(settings).start().await?.ready().await?;
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn token_settings(self, settings: TokenSettings) -> Self {
         Self { settings, ..self }
     }
 
     /// Sets the user PIN of the token. An embedded token is created with it.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// assert!(options.clone().token_pin("a wrong PIN").start().await.is_err());
-    /// options.token_pin("1234-token").start().await?;
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn token_pin(self, pin: impl Into<String>) -> Self {
         Self { pin: Zeroizing::new(pin.into()), ..self }
@@ -170,14 +149,6 @@ impl MemberOptions {
 
     /// Sets the cloning domain: its name, and a secret of at least 16 bytes. Only members with the same domain receive
     /// the group's keys.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// assert!(options.clone().domain("shop", "too short").start().await.is_err());
-    /// options.domain("shop", "a secret that all members share").start().await?;
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn domain(self, name: impl Into<String>, secret: impl Into<String>) -> Self {
         Self { domain: (name.into(), Zeroizing::new(secret.into())), ..self }
@@ -188,13 +159,6 @@ impl MemberOptions {
     ///
     /// An existing group gets one only by `keyraft recovery-key add`. A member that is given one
     /// logs the warning KR2306 if its group has none.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// let options = options.recovery_key(std::fs::read("recovery.pem")?);
-    /// assert!(options.create_group("shop").await?.has_recovery_key().await?);
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn recovery_key(self, public_key: impl Into<Vec<u8>>) -> Self {
         Self { recovery_key: Some(public_key.into()), ..self }
@@ -202,12 +166,6 @@ impl MemberOptions {
 
     /// Allows a new group although no [`MemberOptions::recovery_key`] is set. It has no backups, and its keys are lost
     /// with its tokens.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// assert!(!options.without_recovery_key().create_group("trial").await?.has_recovery_key().await?);
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn without_recovery_key(self) -> Self {
         Self { may_lack_recovery_key: true, ..self }
@@ -215,14 +173,6 @@ impl MemberOptions {
 
     /// Sets the user PIN of a new group's partition `default`, with which clients [log in](crate::ConnectOptions::pin).
     /// Without one, only operators can use the keys. Only the creation of a group uses this.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// let member = options.user_pin("5678-user").create_group("shop").await?;
-    /// let login = keyraft::ConnectOptions::new().member("new/keyraft.sock").pin("5678-user");
-    /// assert!(keyraft::Group::connect_with(login)?.keys().await?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn user_pin(self, pin: impl Into<String>) -> Self {
         Self { user_pin: Some(Zeroizing::new(pin.into())), ..self }
@@ -248,14 +198,6 @@ impl MemberOptions {
 
     /// Lets a new [locked](MemberOptions::locked) group accept the token of the member with this name, even if keys can be
     /// taken from it, as from the embedded token. Call it for each such member, including those that join later.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// let options = options.recovery_key(std::fs::read("recovery.pem")?);
-    /// let member = options.name("shop-1").locked().accept_token("shop-1").create_group("shop").await?;
-    /// member.group().generate(keyraft::KeySpec::aes(256)).await?;
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn accept_token(mut self, member: impl Into<String>) -> Self {
         self.accepted_tokens.push(member.into());
@@ -264,15 +206,6 @@ impl MemberOptions {
 
     /// Listens on this address, for example in a container or behind NAT. Others are still told the address that
     /// [`MemberOptions::new`] was given.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// # let address = doc_group::address();
-    /// let member = options.listen(address.parse()?).start().await?;
-    /// assert!(std::net::TcpStream::connect(address).is_ok());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn listen(self, address: SocketAddr) -> Self {
         Self { listen: Some(address), ..self }
@@ -280,14 +213,6 @@ impl MemberOptions {
 
     /// Sets the path of the Unix socket. The default is `keyraft.sock` in the data directory, which only its owner can
     /// enter.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// let member = options.socket("run/keyraft.sock").start().await?;
-    /// assert!(keyraft::Group::connect(["run/keyraft.sock"])?.keys().await?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn socket(self, path: impl Into<PathBuf>) -> Self {
         Self { socket: Some(path.into()), ..self }
@@ -295,30 +220,12 @@ impl MemberOptions {
 
     /// Lets the users with these ids use the [socket](MemberOptions::socket), which must be in a directory that they can
     /// enter. They log in with a PIN. Root and the program's own user may always use it, and are operators.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// # use std::os::unix::fs::MetadataExt;
-    /// let member = options.socket("run/keyraft.sock").socket_users([1000]).start().await?;
-    /// assert_eq!(std::fs::metadata("run/keyraft.sock")?.mode() & 0o777, 0o666);
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn socket_users(self, users: impl IntoIterator<Item = u32>) -> Self {
         Self { socket_users: users.into_iter().collect(), ..self }
     }
 
     /// Opens a KMIP port.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// # let address = doc_group::address();
-    /// let member = options.kmip(keyraft::KmipOptions::new(address.parse()?)).start().await?;
-    /// assert!(std::net::TcpStream::connect(address).is_ok());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn kmip(self, kmip: KmipOptions) -> Self {
         Self { kmip: Some(kmip), ..self }
@@ -326,16 +233,6 @@ impl MemberOptions {
 
     /// Sets the interval of Raft's heartbeats, which is 50 ms by default. It may be at most half of the shortest
     /// [election timeout](MemberOptions::election_timeout).
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// use std::time::Duration;
-    ///
-    /// assert!(options.clone().heartbeat_interval(Duration::from_secs(1)).start().await.is_err());
-    /// options.heartbeat_interval(Duration::from_millis(75)).start().await?;
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn heartbeat_interval(self, heartbeat: Duration) -> Self {
         Self { timings: Timings { heartbeat, ..self.timings }, ..self }
@@ -343,16 +240,6 @@ impl MemberOptions {
 
     /// Sets the range of Raft's election timeout, which is 150 to 300 ms by default. A silent primary is replaced after
     /// at most about twice `max`. Longer times suit distant sites. Members may have different times.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// use std::time::Duration;
-    ///
-    /// let options = options.election_timeout(Duration::from_millis(500), Duration::from_secs(1));
-    /// options.start().await?.ready().await?;
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn election_timeout(self, min: Duration, max: Duration) -> Self {
         Self { timings: Timings { election_min: min, election_max: max, ..self.timings }, ..self }
@@ -361,42 +248,18 @@ impl MemberOptions {
     /// Sets the time after which a call of [`Member::group`] or [`Member::partition`] fails, including its
     /// [wait behind other calls](crate::Group#simultaneous-calls). The default is 20 seconds, or more if the
     /// [token's timeouts](MemberOptions::token_settings) need that.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// let member = options.timeout(std::time::Duration::from_secs(120)).start().await?;
-    /// assert!(member.group().keys().await?.is_empty());
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 
     /// True if the data directory contains a member, which [`MemberOptions::start`] starts.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// assert!(options.exists());
-    /// let member = if options.exists() { options.start().await? } else { options.create_group("shop").await? };
-    /// # Ok(()) });
-    /// ```
     pub fn exists(&self) -> bool {
         !matches!(data_dir::load(&self.dir), Err(DataDirError::Empty(_)))
     }
 
     /// Creates a group with this member, starts it, and waits until it serves.
     /// It needs a [`MemberOptions::recovery_key`], or else [`MemberOptions::without_recovery_key`].
-    ///
-    /// ```
-    /// # doc_group::with_options(async |options| {
-    /// let options = options.recovery_key(std::fs::read("recovery.pem")?);
-    /// let member = options.create_group("shop").await?;
-    /// assert!(member.group().keys().await?.is_empty());
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// The data directory already contains a member, or an option is missing or wrong. After an interruption, the same
@@ -433,14 +296,6 @@ impl MemberOptions {
     /// Its group keeps the recovery key, the locking and the user PIN that it has, whatever these options say. A call of
     /// [`MemberOptions::create_group`] that has failed may have created the group already. So if you change one of these
     /// options after such a failure, call `create_group` again, which compares them.
-    ///
-    /// ```
-    /// # doc_group::with_options(async |_| {
-    /// # let options = doc_group::options("a");
-    /// let member = options.start().await?;
-    /// assert!(member.group().keys().await?.is_empty());
-    /// # Ok(()) });
-    /// ```
     ///
     /// # Errors
     /// There is none, another process runs it, or its token or disk does not work.

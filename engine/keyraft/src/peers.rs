@@ -10,6 +10,12 @@ use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 /// The members of a group that [forms itself](MemberOptions::form_group), and the secret that admits them.
+///
+/// ```
+/// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
+/// let shown = format!("{:?}", peers.rejoin().only_join());
+/// assert!(shown.contains("rejoin: true, only_join: true") && !shown.contains("secret"));
+/// ```
 #[derive(Clone)]
 pub struct Peers {
     addresses: Vec<String>,
@@ -35,11 +41,6 @@ impl Peers {
     ///
     /// A single address gives a group of one member, for example in development. No other peer remembers that group, so
     /// an empty data directory gives a new one, unless [`Peers::only_join`] is set.
-    ///
-    /// ```
-    /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
-    /// assert!(!format!("{peers:?}").contains("secret"));
-    /// ```
     pub fn new(
         addresses: impl IntoIterator<Item = impl Into<String>>,
         join_secret: impl Into<String>,
@@ -50,11 +51,6 @@ impl Peers {
 
     /// Lets a member with an empty data directory take the place of a dead member with its name. A removed member joins
     /// again at its next start, and keeps its old files in a subdirectory.
-    ///
-    /// ```
-    /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
-    /// assert!(format!("{:?}", peers.rejoin()).contains("rejoin: true"));
-    /// ```
     #[must_use]
     pub fn rejoin(self) -> Self {
         Self { rejoin: true, ..self }
@@ -62,11 +58,6 @@ impl Peers {
 
     /// Never creates a group. Set this once the group exists: peers that have all lost their disks then wait for a
     /// restore, instead of forming a new, empty group.
-    ///
-    /// ```
-    /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
-    /// assert!(format!("{:?}", peers.only_join()).contains("only_join: true"));
-    /// ```
     #[must_use]
     pub fn only_join(self) -> Self {
         Self { only_join: true, ..self }

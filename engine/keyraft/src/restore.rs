@@ -10,14 +10,6 @@ use zeroize::Zeroizing;
 
 /// Checks that a backup is complete, and that the private recovery key decrypts it. See [`blocking::verify_backup`].
 ///
-/// ```
-/// # doc_group::run(async |group| {
-/// let backup = group.admin().backup_to_file("keys.backup").await?;
-/// let summary = keyraft::verify_backup("keys.backup", std::fs::read("recovery.key")?).await?;
-/// assert_eq!(summary, backup.summary);
-/// # Ok(()) });
-/// ```
-///
 /// # Errors
 /// Like the blocking function.
 pub async fn verify_backup(
@@ -42,16 +34,6 @@ pub struct Restored {
 impl MemberOptions {
     /// Lets [`MemberOptions::restore_group`] use a backup that [no quorum has confirmed](Error::UnconfirmedBackup). The
     /// group may then lack keys and revocations from before the date of the backup.
-    ///
-    /// ```
-    /// # doc_group::with_member(async |lost| {
-    /// # lost.group().admin().backup_to_file("keys.backup").await?;
-    /// # lost.stop().await;
-    /// # let options = doc_group::options("new");
-    /// let options = options.accept_unconfirmed_backup();
-    /// options.restore_group("keys.backup", std::fs::read("recovery.key")?).await?;
-    /// # Ok(()) });
-    /// ```
     #[must_use]
     pub fn accept_unconfirmed_backup(mut self) -> Self {
         self.accepts_unconfirmed_backup = true;

@@ -13,14 +13,6 @@ use std::path::Path;
 /// The key is unencrypted, in PEM or DER. For one that is encrypted, split into shares or kept in a token, use
 /// `keyraft backup verify`. This needs the feature `member` or `hsm-member`.
 ///
-/// ```
-/// # doc_group::blocking(|group| {
-/// let backup = group.admin().backup_to_file("keys.backup")?;
-/// let summary = keyraft::blocking::verify_backup("keys.backup", &std::fs::read("recovery.key")?)?;
-/// assert_eq!(summary, backup.summary);
-/// # Ok(()) });
-/// ```
-///
 /// # Errors
 /// [`Error::Io`] if the file cannot be opened. [`Error::Refused`] if it is damaged or incomplete, or the key is another one.
 pub fn verify_backup(path: impl AsRef<Path>, recovery_key: &[u8]) -> Result<BackupSummary, Error> {

@@ -36,14 +36,6 @@ pub async fn request_if_allowed<T>(
     if !group.supports(typed.request.info().feature) {
         return Ok(None);
     }
-    request_if_supported(client, typed).await
-}
-
-/// The same for a request that only the release of the answering member has to know.
-pub async fn request_if_supported<T>(
-    client: &impl SendRequest,
-    typed: TypedRequest<T>,
-) -> Result<Option<T>, ApiError> {
     match request(client, typed).await {
         Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Unsupported) => Ok(None),
         result => result.map(Some),
