@@ -215,31 +215,13 @@ mod host_configs;
 mod key_rings;
 mod keys;
 #[cfg(feature = "hsm-member")]
-mod kmip_options; // the KMIP port of a member
-#[cfg(feature = "hsm-member")]
-mod local_member; // requests to the member in this process
-#[cfg(feature = "hsm-member")]
-mod log_filter; // keeps openraft's details out of the program's log
-#[cfg(feature = "hsm-member")]
 mod member; // a member in this process
-#[cfg(feature = "hsm-member")]
-mod member_options; // creates and starts a member in this process
-#[cfg(feature = "hsm-member")]
-mod member_runtime; // the threads of members
 mod members; // the status, events, and changes of the members
 #[doc(hidden)]
 pub mod operations; // what `Admin` and the commands share
 mod partitions;
-#[cfg(feature = "hsm-member")]
-mod peers; // a group that forms itself
-#[cfg(feature = "hsm-member")]
-mod recovery_key; // the key for backups
-#[cfg(feature = "hsm-member")]
-mod restore; // verifies and restores backups
 mod signers; // keys for rustls, rcgen and x509-cert
 mod status; // the status of a group
-#[cfg(feature = "hsm-member")]
-mod supervisor; // restarts the member in this process
 mod values;
 mod verdict; // how well a group is
 
@@ -266,21 +248,21 @@ pub use keys::key_type::KeyType;
 pub use keys::mechanism::Mechanism;
 pub use keys::wrapping::{Derivation, KeyWrap};
 #[cfg(feature = "hsm-member")]
-pub use kmip_options::KmipOptions;
+pub use member::handle::Member;
 #[cfg(feature = "hsm-member")]
-pub use member::Member;
+pub use member::kmip_options::KmipOptions;
 #[cfg(feature = "hsm-member")]
-pub use member_options::MemberOptions;
+pub use member::options::MemberOptions;
+#[cfg(feature = "hsm-member")]
+pub use member::peers::Peers;
+#[cfg(feature = "hsm-member")]
+pub use member::restore::{Restored, verify_backup};
 pub use members::changes::{InviteOptions, Removal};
 pub use members::events::asynchronous::Events;
 pub use members::group_event::GroupEvent;
 pub use partitions::PartitionInfo;
-#[cfg(feature = "hsm-member")]
-pub use peers::Peers;
 #[cfg(feature = "rcgen")]
 pub use rcgen;
-#[cfg(feature = "hsm-member")]
-pub use restore::{Restored, verify_backup};
 #[cfg(feature = "rustls")]
 pub use rustls;
 pub use signature;

@@ -2,7 +2,7 @@
 
 use super::worker_pool::WorkerPool;
 #[cfg(feature = "hsm-member")]
-use crate::local_member::LocalMember;
+use crate::member::local_member::LocalMember;
 use keyraft_client::failover::{Attempt, AttemptResult, Io};
 use keyraft_client::topology::ServerList;
 use keyraft_client::{CallError, Sockets};

@@ -26,11 +26,9 @@ mod bridge; // runs an operation for async or blocking code
 mod call; // the deadline, and the requests within it
 mod client; // what the calls of a group share
 mod link; // sockets, or the member in this process
-mod worker_pool; // the threads of async calls
+pub(crate) mod worker_pool; // the threads of async calls
 
 pub(crate) use bridge::{Handle, begin, offload, run};
 pub(crate) use call::{Call, Objects};
 pub(crate) use client::PartitionClient;
 pub(crate) use link::Link;
-#[cfg(any(feature = "hsm-member", feature = "rustls"))]
-pub(crate) use worker_pool::WorkerPool;

@@ -1,6 +1,6 @@
 //! Runs TLS handshakes outside the workers of an async runtime.
 
-use crate::calls::WorkerPool;
+use crate::calls::worker_pool::WorkerPool;
 use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::io;

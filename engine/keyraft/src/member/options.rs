@@ -1,10 +1,11 @@
 //! The settings with which a member in this process is created and started.
 
+use super::handle::{Member, start};
+use super::recovery_key;
+use super::runtime::{spawn, spawn_cancellable};
 use crate::error::fill_random;
-use crate::member::{Member, start};
-use crate::member_runtime::{spawn, spawn_cancellable};
 use crate::operations::ensure::{Ensured, NewToken, Origin, ensure_member};
-use crate::{Error, KmipOptions, recovery_key};
+use crate::{Error, KmipOptions};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
 use keyraft_engine::formation::Formation;

@@ -1,7 +1,7 @@
 //! Verifies a backup, and creates a group from it.
 
+use super::runtime::spawn_blocking;
 use crate::error::fill_random;
-use crate::member_runtime::spawn_blocking;
 use crate::operations::ensure::Origin;
 use crate::{BackupSummary, Error, Member, MemberOptions, blocking};
 use keyraft_engine::formation::Formation;

@@ -1,6 +1,6 @@
 //! A group that forms itself.
 
-use crate::member_runtime::spawn_blocking;
+use super::runtime::spawn_blocking;
 use crate::operations::ensure::Origin;
 use crate::{Error, Member, MemberOptions, Restored};
 use keyraft_custody::admission::JoinSecret;

@@ -1,7 +1,7 @@
 //! Runs the member in this process, and starts it again when its token has to be opened anew or its disk was full.
 
-use crate::local_member::LocalMember;
-use crate::member_runtime::{BoxFuture, spawn_blocking};
+use super::local_member::LocalMember;
+use super::runtime::{BoxFuture, spawn_blocking};
 use crate::operations::ensure::{SetupError, removed_before_start, storage_call};
 use keyraft_client::clock::Clock;
 use keyraft_client::events::Event;

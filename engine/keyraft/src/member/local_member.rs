@@ -1,7 +1,7 @@
 //! Requests to the member in this process.
 
-use crate::calls::WorkerPool;
-use crate::member_runtime::block_on;
+use super::runtime::block_on;
+use crate::calls::worker_pool::WorkerPool;
 use keyraft_client::CallError;
 use keyraft_client::clock::Clock;
 use keyraft_client::failover::{AttemptEnd, AttemptResult};

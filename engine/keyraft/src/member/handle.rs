@@ -1,11 +1,12 @@
 //! A member in this process.
 
+use super::local_member::LocalMember;
+use super::recovery_key;
+use super::runtime::{spawn, spawn_cancellable};
+use super::supervisor::{start_engine, supervise};
 use crate::calls::Link;
-use crate::local_member::LocalMember;
-use crate::member_runtime::{spawn, spawn_cancellable};
 use crate::operations::ensure::SetupError;
-use crate::supervisor::{start_engine, supervise};
-use crate::{Error, Group, blocking, recovery_key};
+use crate::{Error, Group, blocking};
 use keyraft_client::domain::MemberId;
 use keyraft_client::events::Event;
 use keyraft_client::failover::ClientOptions;

@@ -1,6 +1,6 @@
 //! The threads of the members in this process. Callers need no async runtime, and may block any of their own threads.
 
-use crate::log_filter;
+use super::log_filter;
 use std::pin::Pin;
 use std::sync::LazyLock;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};

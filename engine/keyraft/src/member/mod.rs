@@ -1,0 +1,23 @@
+//! A member in the process of the program.
+//!
+//! It is the same engine as that of `keyraft serve`, but it must use nothing of its host that it does not own. So members
+//! run on a tokio runtime of the library: the program needs none, may block any of its own threads, and a burst of its
+//! calls cannot delay Raft's heartbeats. On those threads, a filter keeps openraft's details out of the program's log.
+//!
+//! No systemd restarts this member when its token has to be opened anew or its disk was full, so a supervisor task does
+//! that. Keys and groups therefore refer to a `LocalMember`, which forwards to the engine that runs at the moment. They may
+//! outlive the member, and must not keep its data directory open, so stopping it also ends their requests.
+//!
+//! `MemberOptions` only checks and converts the settings. Whether the member comes from a new group, an invitation, its
+//! peers or a backup, `operations::ensure` brings it up, as it does for the commands.
+
+pub(crate) mod handle; // `Member`, and its start
+pub(crate) mod kmip_options;
+pub(crate) mod local_member; // requests to the running engine
+mod log_filter;
+pub(crate) mod options;
+pub(crate) mod peers; // a group that forms itself
+mod recovery_key;
+pub(crate) mod restore;
+mod runtime; // the threads of members
+mod supervisor; // restarts the engine
