@@ -187,20 +187,6 @@ impl<R: SendRequest> ObjectClient<R> {
         Ok(objects.into_iter().find(|kept| kept.object == object))
     }
 
-    /// Purges a deleted object that nobody will want back, if it is kept and this client is an operator.
-    ///
-    /// # Errors
-    /// The group does not answer in time.
-    pub async fn purge_if_kept(&self, object: ObjectId) -> Result<(), ApiError> {
-        if self.is_operator && self.find_deleted(object).await?.is_some() {
-            // While a member is away, it stays kept like any other.
-            self.purge(&[object])
-                .await
-                .or_else(|failure| if failure.is_not_final() { Ok(()) } else { Err(failure) })?;
-        }
-        Ok(())
-    }
-
     /// Purges deleted objects.
     ///
     /// # Errors

@@ -455,3 +455,26 @@ impl MemberOptions {
         Ok(Some(NewToken { label: "keyraft".into(), so_pin }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The runtime of a test has one thread.
+    #[tokio::test]
+    async fn repeated_setup_lets_the_tasks_of_the_failed_one_end() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let options = MemberOptions::new(dir.path().join("a"), doc_group::address()).name("a");
+        let options = options.token_pin("1234-token").domain("tests", "a secret that all members share");
+        let (config, token) =
+            (options.config().expect("is complete"), options.new_token().expect("has a PIN"));
+        let create = |locked| {
+            let group = InitGroup { label: "test".into(), locked, ..InitGroup::default() };
+            ensure_member(&config, token.as_ref(), Origin::NewGroup(group))
+        };
+        create(true).await.expect_err("has no recovery key");
+        let lock = keyraft_storage::Storage::lock(&config.dir).expect("is free");
+        tokio::spawn(async move { drop(lock) });
+        create(false).await.expect("continues");
+    }
+}

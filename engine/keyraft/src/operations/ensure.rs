@@ -90,11 +90,6 @@ pub struct NewToken {
     pub so_pin: Pin,
 }
 
-/// The settings that these options describe.
-pub fn settings_of(options: &crate::MemberOptions) -> Result<MemberConfig, crate::Error> {
-    options.config()
-}
-
 /// Gives the data directory a member, which is on disk and not running when this returns. `new_token` creates its token
 /// first. The future may be dropped while it waits for peers.
 pub async fn ensure_member(

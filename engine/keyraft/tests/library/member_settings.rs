@@ -259,24 +259,6 @@ async fn members_are_created_and_started_again_on_one_thread() {
     }
 }
 
-/// The runtime of a test has one thread.
-#[tokio::test]
-async fn repeated_setup_lets_the_tasks_of_the_failed_one_end() {
-    use keyraft::operations::ensure::{NewToken, Origin, ensure_member};
-    use keyraft_engine::member::InitGroup;
-    let dir = tempfile::tempdir().expect("creates a directory");
-    let config = keyraft::operations::ensure::settings_of(&options(dir.path(), "a")).expect("is complete");
-    let token = NewToken { label: "a".into(), so_pin: keyraft_token::Pin::new("5678-token".into()) };
-    let create = |locked| {
-        let group = InitGroup { label: "test".into(), locked, ..InitGroup::default() };
-        ensure_member(&config, Some(&token), Origin::NewGroup(group))
-    };
-    create(true).await.expect_err("has no recovery key");
-    let lock = keyraft_storage::Storage::lock(&config.dir).expect("is free");
-    tokio::spawn(async move { drop(lock) });
-    create(false).await.expect("continues");
-}
-
 #[tokio::test]
 async fn waiting_change_ends_with_its_member_and_releases_the_directory() {
     let long = Duration::from_secs(200);
