@@ -104,7 +104,7 @@ pub struct AuditFileName {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestoreSource {
     /// The backup.
-    pub backup: super::BackupSummary,
+    pub backup: crate::BackupSummary,
     /// Their ids in it.
     pub objects: Vec<ObjectId>,
     /// True if their uses were recorded.

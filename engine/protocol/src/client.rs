@@ -1,18 +1,19 @@
 //! Requests of clients. A client may send them to any member, which forwards them to the right one.
 
-use super::activity::MemberActivity;
-use super::audit::HeldAuditHeads;
-use super::backup::{BackupAnswer, BackupRequest};
-use super::coverage::{CoverageGaps, CoverageRow};
-use super::failure::ApiError;
-use super::key_adoption::{KeyAdoptionAnswer, KeyAdoptionRequest};
-use super::key_copy::{KeyCopyAnswer, KeyCopyRequest};
-use super::management::{ClientRow, GroupSettings, ManagementRequest};
-use super::secret_bytes::SecretBytes;
-use super::slot::{OperatorCall, SlotCall, SlotReply, time_left, time_left_ms};
-use super::status::GroupStatus;
-use super::telemetry::{Compared, ComparisonTotals, MemberHealth, Operation};
-use super::topology::{SignedTopology, Topology};
+use crate::ApiError;
+use crate::GroupStatus;
+use crate::HeldAuditHeads;
+use crate::MemberActivity;
+use crate::SecretBytes;
+use crate::objects::slot::{time_left, time_left_ms};
+use crate::{BackupAnswer, BackupRequest};
+use crate::{ClientRow, GroupSettings, ManagementRequest};
+use crate::{Compared, ComparisonTotals, MemberHealth, Operation};
+use crate::{CoverageGaps, CoverageRow};
+use crate::{KeyAdoptionAnswer, KeyAdoptionRequest};
+use crate::{KeyCopyAnswer, KeyCopyRequest};
+use crate::{OperatorCall, SlotCall, SlotReply};
+use crate::{SignedTopology, Topology};
 use keyraft_core::domain::{
     AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ContentKey, Envelope,
     Fingerprint, Generation, GroupOption, KeyAlgorithm, MemberId, Name, ObjectClass, ObjectId, PartitionId,
@@ -148,7 +149,7 @@ pub enum ClientRequest {
     /// Takes the keys that the member's token already holds into the group.
     KeyAdoption(KeyAdoptionRequest),
     /// Changes the cloning domains of the member at this socket. The answer is Findings, with warnings.
-    ChangeDomain(super::join::DomainChange),
+    ChangeDomain(crate::DomainChange),
     /// Asks all members what they hold about this member's audit log.
     AuditHeads(MemberId),
     /// A step of a copy between two groups.
@@ -173,15 +174,15 @@ pub enum ClientRequest {
     /// Records a backup whose file is complete and on disk.
     RecordBackup(keyraft_core::domain::BackupPoint),
     /// A step of the restore of chosen objects from a backup.
-    KeyRestore(Box<super::backup::KeyRestoreRequest>),
+    KeyRestore(Box<crate::KeyRestoreRequest>),
     /// When the certificates of KMIP ports and clients expire.
     Certificates,
     /// Reads or replaces the CA of the KMIP ports.
-    KmipAuthority(super::KmipAuthorityRequest),
+    KmipAuthority(crate::KmipAuthorityRequest),
     /// The status or a ceremony of a locked group.
-    Lock(super::LockRequest),
+    Lock(crate::LockRequest),
     /// A list from the member's own state, if it has no quorum.
-    OwnList(super::OwnListRequest),
+    OwnList(crate::OwnListRequest),
     /// The names of members that others cannot look up.
     FailedLookups,
     /// Asks whether a primary confirms the member now.
@@ -189,28 +190,28 @@ pub enum ClientRequest {
     /// Asks a member whose history conflicts with the group's what only it knows.
     ConflictReport,
     /// Begins or observes the verification of envelopes and tokens.
-    Scrub(super::ScrubRequest),
+    Scrub(crate::ScrubRequest),
     /// Asks what depends on some of the members.
     Dependencies,
     /// Reads, approves or cancels the requests that need approval.
-    Approval(Box<super::ApprovalCall>),
+    Approval(Box<crate::ApprovalCall>),
     /// Reads audit logs, or what they record.
-    Audit(super::AuditRequest),
+    Audit(crate::AuditRequest),
     /// A change with an id. However often it is repeated, it is executed once, and has the same result.
-    Once(super::Change, #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>),
+    Once(crate::Change, #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>),
     /// Succeeds when the revocations after this entry are final. An error names the members that lack one.
     AwaitFinality(keyraft_core::domain::LogIndex),
     /// A request that lists a TLS key for a client, with its sender and its id, as a member passes it to the primary.
     Issued(
         keyraft_core::domain::KeyIssuer,
-        Option<super::Change>,
+        Option<crate::Change>,
         #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>,
     ),
 }
 
 impl ClientRequest {
     /// The stream that it continues or closes.
-    pub fn stream(&self) -> Option<super::StreamId> {
+    pub fn stream(&self) -> Option<crate::StreamId> {
         match self {
             Self::Slot(call) => call.request.stream(),
             Self::Operator(call) => call.request.stream(),
@@ -340,7 +341,7 @@ pub enum Answer {
     /// The answer to [`ManagementRequest::Operators`]: each operator with the key of its certificate.
     Operators(Vec<(Name, Fingerprint)>),
     /// The answer to Callers.
-    Callers(super::service::Callers),
+    Callers(crate::Callers),
     /// The answer to Addresses.
     Addresses(Vec<VirtualAddress>),
     /// The answer to Backup.
@@ -348,7 +349,7 @@ pub enum Answer {
     /// The answer to KeyAdoption.
     KeyAdoption(KeyAdoptionAnswer),
     /// The answer to [`ManagementRequest::Quotas`].
-    Quotas(Vec<super::management::QuotaRow>),
+    Quotas(Vec<crate::QuotaRow>),
     /// The answer to AuditHeads: one entry per member of the group.
     AuditHeads(Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>),
     /// The answer to KeyCopy.
@@ -367,35 +368,35 @@ pub enum Answer {
         findings: Vec<String>,
     },
     /// The answer to DependentApplications.
-    DependentApplications(Vec<super::service::DependentApplication>),
+    DependentApplications(Vec<crate::DependentApplication>),
     /// The answer to [`ManagementRequest::Partitions`].
-    Partitions(Vec<super::PartitionRow>),
+    Partitions(Vec<crate::PartitionRow>),
     /// The answer to [`ManagementRequest::ClientDetails`].
     ClientDetails(std::collections::BTreeMap<ApplicationName, keyraft_core::domain::ClientDetails>),
     /// The answer to Certificates.
-    Certificates(super::CertificateReport),
+    Certificates(crate::CertificateReport),
     /// The answer to KmipAuthority: the certificate (DER) of the current CA, and of the next one if there is one.
     KmipAuthorities(Vec<Vec<u8>>),
     /// The answer to Lock.
-    Lock(super::LockAnswer),
+    Lock(crate::LockAnswer),
     /// The answer to OwnList, with the member that answers. None if it has a quorum, so that the usual requests work.
-    OwnList(Option<(MemberId, super::OwnList)>),
+    OwnList(Option<(MemberId, crate::OwnList)>),
     /// The answer to FailedLookups.
-    FailedLookups(Vec<super::FailedLookup>),
+    FailedLookups(Vec<crate::FailedLookup>),
     /// The answer to Standing.
-    Standing(super::Standing),
+    Standing(crate::Standing),
     /// The answer to ConflictReport. None if the member is not in conflict.
     ConflictReport(Option<Box<keyraft_core::domain::ConflictReport>>),
     /// The answer to Scrub.
-    Scrub(super::ScrubAnswer),
+    Scrub(crate::ScrubAnswer),
     /// The answer to Dependencies.
-    Dependencies(super::Dependencies),
+    Dependencies(crate::Dependencies),
     /// The answer to Approval.
-    Approval(super::ApprovalAnswer),
+    Approval(crate::ApprovalAnswer),
     /// The answer to [`ManagementRequest::OperatorRoles`].
     OperatorRoles(std::collections::BTreeMap<Name, keyraft_core::domain::OperatorRole>),
     /// The answer to Audit.
-    Audit(super::AuditAnswer),
+    Audit(crate::AuditAnswer),
     /// The answer to [`ManagementRequest::Retired`].
     Retired(keyraft_core::domain::Retired),
     /// The answer to [`ManagementRequest::ClientRecords`].

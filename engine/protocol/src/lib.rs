@@ -4,113 +4,98 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
-mod activity; // recent activity, for the dashboard
-mod addresses; // leases for virtual addresses
-mod approval; // approvals
+mod access; // clients, operators and their certificates
 mod approval_table; // which requests need approval
+mod approvals; // approvals
 mod audit; // the heads and the files of audit logs
 mod audit_details; // the parameters of requests in audit records
-mod backup; // reading a backup
-mod ceremony; // locked groups
-mod certificates; // the expiry of certificates, and the KMIP CA
+mod backups; // backups and restores
 mod client; // requests of clients
 pub mod compat; // the forms of earlier releases
-mod coverage; // which members have which objects
-mod create; // requests that create objects
-mod dependencies; // what depends on some of the members
+mod diagnostics; // what shows the state of a group
 mod failure; // errors, and whether a retry can help
-mod formation; // requests between the holders of a join secret
 pub mod frames; // framing of requests on a connection
-mod join; // requests of joining members
-mod key_adoption; // `key adopt`
-mod key_copy; // copies between groups
-mod key_management; // what only operators do with objects
-mod key_ref; // how requests refer to objects
-mod kmip_mark; // marks the calls of KMIP clients
-mod large_keys; // requests that may take minutes
-mod management; // host configurations and operators
-mod member; // requests between members
 mod member_request_table; // describes each request between members
+mod members; // membership, and requests between members
+mod objects; // calls to the virtual slot, and other ways in which objects arrive
 mod operator_change; // the ids and the finality of operators' changes
-mod own_state; // lists without a quorum, and failed lookups
-mod partition; // how calls name their partition
-mod process; // which process runs a member, and where
+mod partitions; // how calls name their partition
 mod request_table; // who may send each request, and how it is routed, retried and recorded
-mod rotation; // the rotation of the SMK
-mod scrub; // the verification of envelopes and tokens
 mod secret_bytes; // secrets in requests
-mod service; // who serves which callers
-mod slot; // requests to the virtual slot
-mod standing; // whether a member's state is that of its group
-mod status; // the status of a group and of its members
-mod stream; // operations that are too long for one call
-mod telemetry; // diagnostics
-mod topology; // what applications fetch
+mod smk; // rotations and ceremonies
 pub mod typed; // requests with the type of their answer
 mod values; // values by name
 
-pub use activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
-pub use addresses::{AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
-pub use approval::{ApprovalAnswer, ApprovalCall, ApprovalRow};
+pub use access::certificates::{CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest};
+pub use access::management::{
+    CertificateSource, ClientRow, Enrollment, EnrollmentPurpose, GroupSettings, ManagementRequest,
+    NamedMember, QuotaRow,
+};
+pub use access::topology::{
+    ListedState, SignedTopology, Topology, TopologyHint, TopologyMember, TopologyVersion,
+};
 pub use approval_table::{Guarded, GuardedCall};
+pub use approvals::{ApprovalAnswer, ApprovalCall, ApprovalRow};
 pub use audit::{
     AuditAnswer, AuditFileName, AuditHead, AuditHeadRequest, AuditHeadUpdate, AuditListing, AuditRequest,
     HeldAuditHeads, RecordedUses, RestoreSource,
 };
 pub use audit_details::AuditDetails;
-pub use backup::{
+pub use backups::backup::{
     BackupAnswer, BackupId, BackupKeys, BackupPage, BackupRequest, BackupStatus, BackupSummary,
     KeyRestoreRequest, LeftOutObject, OpenedBackup, RestoreTarget,
 };
-pub use ceremony::{
-    BeginCeremony, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyRequest, CeremonyStatus,
-    CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock, SetRecoveryKeys,
-};
-pub use certificates::{CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest};
 pub use client::{Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, ObjectRow};
-pub use coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
-pub use create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
-pub use dependencies::{Dependencies, Dependency, DependencyKind};
+pub use diagnostics::activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
+pub use diagnostics::coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
+pub use diagnostics::dependencies::{Dependencies, Dependency, DependencyKind};
+pub use diagnostics::own_state::{FailedLookup, OwnList, OwnListRequest};
+pub use diagnostics::scrub::{
+    Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus,
+};
+pub use diagnostics::standing::{ConflictAnswer, ConflictRequest, Standing};
+pub use diagnostics::status::{GroupStatus, MemberStatus, OtherEpoch};
+pub use diagnostics::telemetry::{
+    Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
+};
 pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
-pub use formation::{Applicant, ExpectedGroup, PeerAnswer, PeerRequest};
-pub use join::{Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow};
-pub use key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
-pub use key_copy::{
-    CopiedObject, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary, CopyTarget,
-    KeyCopyAnswer, KeyCopyRequest,
+pub use member_request_table::MemberRequestInfo;
+pub use members::addresses::{
+    AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId,
 };
-pub use key_management::{DeletedObject, KeyLocks, KeyManagement, unextractable};
-pub use key_ref::{KeyRef, Sealed};
-pub use management::{
-    CertificateSource, ClientRow, Enrollment, EnrollmentPurpose, GroupSettings, ManagementRequest,
-    NamedMember, QuotaRow,
+pub use members::formation::{Applicant, ExpectedGroup, PeerAnswer, PeerRequest};
+pub use members::join::{
+    Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow,
 };
-pub use member::{
+pub use members::member::{
     Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
 };
-pub use member_request_table::MemberRequestInfo;
-pub use own_state::{FailedLookup, OwnList, OwnListRequest};
-pub use partition::{CallTarget, PartitionRow, SlotName};
-pub use process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
-pub use request_table::{RequestInfo, Route, Senders};
-pub use rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
-pub use scrub::{Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
-pub use secret_bytes::{SecretBytes, wipe};
-pub use service::{
+pub use members::process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
+pub use members::service::{
     Callers, ClientProcesses, Dependence, DependentApplication, ElectionRank, SeenProcesses, ServiceState,
     SourceBatch, SourceEntry,
 };
-pub use slot::{
+pub use objects::create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
+pub use objects::key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
+pub use objects::key_copy::{
+    CopiedObject, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary, CopyTarget,
+    KeyCopyAnswer, KeyCopyRequest,
+};
+pub use objects::key_management::{DeletedObject, KeyLocks, KeyManagement, unextractable};
+pub use objects::key_ref::{KeyRef, Sealed};
+pub use objects::slot::{
     Change, CreatedObject, GrantedPartition, OperatorCall, PinMark, PinProof, PinState, Principal, Role,
     SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
 };
-pub use standing::{ConflictAnswer, ConflictRequest, Standing};
-pub use status::{GroupStatus, MemberStatus, OtherEpoch};
-pub use stream::{StreamAction, StreamId, StreamStep};
-pub use telemetry::{
-    Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
+pub use objects::stream::{StreamAction, StreamId, StreamStep};
+pub use partitions::{CallTarget, PartitionRow, SlotName};
+pub use request_table::{RequestInfo, Route, Senders};
+pub use secret_bytes::{SecretBytes, wipe};
+pub use smk::ceremony::{
+    BeginCeremony, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyRequest, CeremonyStatus,
+    CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock, SetRecoveryKeys,
 };
-pub use topology::{ListedState, SignedTopology, Topology, TopologyHint, TopologyMember, TopologyVersion};
+pub use smk::rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use values::{
     ChangePage, Consistency, InvalidValue, ListedValue, Position, Value, ValueAnswer, ValueCall, ValueChange,
     ValueCondition, ValuePage, check_value_name,

@@ -3,8 +3,8 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::MemberRequest;
-use super::request_table::RequestInfo;
+use crate::MemberRequest;
+use crate::RequestInfo;
 use keyraft_core::domain::Feature::{self, *};
 
 /// A row of the table for a request between members.

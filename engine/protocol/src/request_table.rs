@@ -4,15 +4,15 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::backup::{BackupRequest, KeyRestoreRequest};
-use super::ceremony::{BeginCeremony, LockRequest};
-use super::client::ClientRequest;
-use super::failure::InDoubt;
-use super::join::DomainChange;
-use super::key_adoption::KeyAdoptionRequest;
-use super::key_copy::KeyCopyRequest;
-use super::management::{Enrollment, EnrollmentPurpose, ManagementRequest};
-use super::{ApprovalCall, KeyManagement, KmipAuthorityRequest, SlotRequest};
+use crate::ClientRequest;
+use crate::DomainChange;
+use crate::InDoubt;
+use crate::KeyAdoptionRequest;
+use crate::KeyCopyRequest;
+use crate::{ApprovalCall, KeyManagement, KmipAuthorityRequest, SlotRequest};
+use crate::{BackupRequest, KeyRestoreRequest};
+use crate::{BeginCeremony, LockRequest};
+use crate::{Enrollment, EnrollmentPurpose, ManagementRequest};
 use keyraft_core::domain::{
     AttributeType,
     Feature::{self, *},
@@ -237,16 +237,16 @@ impl ClientRequest {
             Self::Lock(request) => lock_row(request),
             // An isolated member may have missed the removal of an operator, so those with a certificate need a quorum.
             Self::OwnList(_) => listing(Base),
-            Self::Audit(super::AuditRequest::SudoUser(_)) => {
+            Self::Audit(crate::AuditRequest::SudoUser(_)) => {
                 diagnostic(Base).sent_by(Senders::LocalOperators)
             }
             Self::Audit(_) => listing(Base).in_conflict(true),
             Self::FailedLookups => diagnostic(Base),
             Self::Certificates => diagnostic(Base),
             Self::Scrub(request) => match request {
-                super::ScrubRequest::Status => diagnostic(Base),
-                super::ScrubRequest::Begin { .. } => read(Base).without_quorum().audited("check --deep", ""),
-                super::ScrubRequest::Wait(_) => read(Base).without_quorum(),
+                crate::ScrubRequest::Status => diagnostic(Base),
+                crate::ScrubRequest::Begin { .. } => read(Base).without_quorum().audited("check --deep", ""),
+                crate::ScrubRequest::Wait(_) => read(Base).without_quorum(),
             },
             Self::KmipAuthority(request) => match request {
                 KmipAuthorityRequest::Show => diagnostic(Base),
@@ -291,7 +291,7 @@ fn row(feature: Feature, route: Route, in_doubt: InDoubt) -> RequestInfo {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the feature comes from a match without a wildcard")]
 fn management_change_row(change: &ManagementChange) -> RequestInfo {
     let row = row(change.feature(), Route::Primary, InDoubt::Modification);
-    let details = super::AuditDetails::of_change(change).to_string();
+    let details = crate::AuditDetails::of_change(change).to_string();
     let (detail, command) = match change {
         ManagementChange::Partition(_, change) => (change.detail(), change.label()),
         ManagementChange::PutHostConfig { .. } => (details, "settings push"),

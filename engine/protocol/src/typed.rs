@@ -1,21 +1,21 @@
 //! Requests with the type of their answer. On the wire they are a [`ClientRequest`] and an [`Answer`].
 
-use super::activity::MemberActivity;
-use super::approval::{ApprovalAnswer, ApprovalCall, ApprovalRow};
-use super::audit::HeldAuditHeads;
-use super::backup::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
-use super::ceremony::{BeginCeremony, CeremonyAnswer, CeremonyRequest, LockAnswer, LockRequest, LockStatus};
-use super::client::{Answer, ClientRequest, ComparisonRow};
-use super::coverage::{CoverageGaps, CoverageRow};
-use super::failure::ApiError;
-use super::join::DomainChange;
-use super::key_adoption::{AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
-use super::management::{ClientRow, GroupSettings, ManagementRequest, QuotaRow};
-use super::scrub::{ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
-use super::service::{Callers, DependentApplication};
-use super::status::GroupStatus;
-use super::telemetry::{ComparisonTotals, MemberHealth, Operation};
-use super::topology::{SignedTopology, Topology};
+use crate::ApiError;
+use crate::DomainChange;
+use crate::GroupStatus;
+use crate::HeldAuditHeads;
+use crate::MemberActivity;
+use crate::{AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
+use crate::{Answer, ClientRequest, ComparisonRow};
+use crate::{ApprovalAnswer, ApprovalCall, ApprovalRow};
+use crate::{BackupAnswer, BackupId, BackupPage, BackupRequest, BackupSummary};
+use crate::{BeginCeremony, CeremonyAnswer, CeremonyRequest, LockAnswer, LockRequest, LockStatus};
+use crate::{Callers, DependentApplication};
+use crate::{ClientRow, GroupSettings, ManagementRequest, QuotaRow};
+use crate::{ComparisonTotals, MemberHealth, Operation};
+use crate::{CoverageGaps, CoverageRow};
+use crate::{ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus};
+use crate::{SignedTopology, Topology};
 use keyraft_core::domain::{
     Approval, ApprovalId, ApprovalRules, CeremonyId, Certification, ClientDetails, Fingerprint,
     ForeignObject, ManagementChange, MemberId, Name, ObjectId, OperatorRole, PartitionId, Places,
@@ -65,7 +65,7 @@ requests! {
     status() -> GroupStatus = R::Status, A::Status(status) => *status;
     status_at_read_index() -> GroupStatus = R::StatusAtReadIndex, A::Status(status) => *status;
     await_finality(after: keyraft_core::domain::LogIndex) -> () = R::AwaitFinality(after), A::Done => ();
-    standing() -> super::Standing = R::Standing, A::Standing(standing) => standing;
+    standing() -> crate::Standing = R::Standing, A::Standing(standing) => standing;
     conflict_report() -> Option<Box<keyraft_core::domain::ConflictReport>> =
         R::ConflictReport, A::ConflictReport(report) => report;
     health_reports() -> Vec<MemberHealth> = R::HealthReports, A::HealthReports(rows) => rows;
@@ -76,11 +76,11 @@ requests! {
     copies() -> (bool, Vec<String>) = R::Copies, A::Copies { is_copy, findings } => (is_copy, findings);
     dependent_applications() -> Vec<DependentApplication> =
         R::DependentApplications, A::DependentApplications(rows) => rows;
-    certificates() -> super::CertificateReport = R::Certificates, A::Certificates(report) => report;
-    own_list(request: super::OwnListRequest) -> Option<(MemberId, super::OwnList)> =
+    certificates() -> crate::CertificateReport = R::Certificates, A::Certificates(report) => report;
+    own_list(request: crate::OwnListRequest) -> Option<(MemberId, crate::OwnList)> =
         R::OwnList(request), A::OwnList(list) => list;
-    failed_lookups() -> Vec<super::FailedLookup> = R::FailedLookups, A::FailedLookups(rows) => rows;
-    kmip_authority(request: super::KmipAuthorityRequest) -> Vec<Vec<u8>> =
+    failed_lookups() -> Vec<crate::FailedLookup> = R::FailedLookups, A::FailedLookups(rows) => rows;
+    kmip_authority(request: crate::KmipAuthorityRequest) -> Vec<Vec<u8>> =
         R::KmipAuthority(request), A::KmipAuthorities(certificates) => certificates;
     coverage(after: Option<ObjectId>) -> (Vec<CoverageRow>, bool) =
         R::Coverage { after }, A::Coverage { rows, more } => (rows, more);
@@ -89,7 +89,7 @@ requests! {
         R::Explain { client, last }, A::Operations { rows, silent } => (rows, silent);
     audit_heads(member: MemberId) -> Vec<(MemberId, Result<HeldAuditHeads, ApiError>)> =
         R::AuditHeads(member), A::AuditHeads(rows) => rows;
-    audit(request: super::AuditRequest) -> super::AuditAnswer = R::Audit(request), A::Audit(answer) => answer;
+    audit(request: crate::AuditRequest) -> crate::AuditAnswer = R::Audit(request), A::Audit(answer) => answer;
     topology(renew: Option<Vec<u8>>) -> SignedTopology =
         R::Topology { application: None, host_config: None, renew }, A::Topology(signed) => signed;
 
@@ -100,7 +100,7 @@ requests! {
     approve(id: ApprovalId, approval: Approval) -> ApprovalRow =
         R::Approval(ApprovalCall::Approve(id, approval).into()), A::Approval(ApprovalAnswer::Request(Some(row))) => *row;
     cancel_approval(id: ApprovalId) -> Option<Box<ApprovalRow>> =
-        R::Approval(ApprovalCall::Cancel(id, super::Principal::default()).into()),
+        R::Approval(ApprovalCall::Cancel(id, crate::Principal::default()).into()),
         A::Approval(ApprovalAnswer::Request(row)) => row;
     check_removal(member: MemberId) -> () = R::Approval(ApprovalCall::CheckRemoval(member).into()), A::Done => ();
     operator_roles() -> BTreeMap<Name, OperatorRole> =
@@ -112,14 +112,14 @@ requests! {
         R::Lock(LockRequest::Begin(begin)), A::Lock(LockAnswer::Begun(request)) => *request;
     apply_ceremony(answer: CeremonyAnswer) -> bool =
         R::Lock(LockRequest::Apply(answer.into())), A::Lock(LockAnswer::Applied { repeated }) => repeated;
-    set_recovery_keys(change: super::SetRecoveryKeys) -> Option<CeremonyRequest> =
+    set_recovery_keys(change: crate::SetRecoveryKeys) -> Option<CeremonyRequest> =
         R::Lock(LockRequest::SetRecoveryKeys(change.into())),
         A::Done => None, A::Lock(LockAnswer::Begun(request)) => Some(*request);
-    backup_keys() -> super::BackupKeys = R::Backup(BackupRequest::Keys), A::Backup(BackupAnswer::Keys(keys)) => *keys;
+    backup_keys() -> crate::BackupKeys = R::Backup(BackupRequest::Keys), A::Backup(BackupAnswer::Keys(keys)) => *keys;
     cancel_ceremony() -> Option<CeremonyId> = R::Lock(LockRequest::Cancel), A::Lock(LockAnswer::Cancelled(id)) => id;
     accept_token(name: String) -> () = R::Lock(LockRequest::AcceptToken(name)), A::Done => ();
 
-    dependencies() -> super::Dependencies = R::Dependencies, A::Dependencies(all) => all;
+    dependencies() -> crate::Dependencies = R::Dependencies, A::Dependencies(all) => all;
     check() -> Vec<String> = R::Check, A::Findings(lines) => lines;
     scrub_status() -> Vec<(MemberId, Option<ScrubStatus>)> =
         R::Scrub(ScrubRequest::Status), A::Scrub(ScrubAnswer::Status(rows)) => rows;
@@ -138,12 +138,12 @@ requests! {
         R::AddClient { name, signing_request, host_config },
         A::Certified { certificate, topology } => (certificate, topology);
 
-    manage(id: super::Change, change: ManagementChange) -> () =
+    manage(id: crate::Change, change: ManagementChange) -> () =
         R::Management(ManagementRequest::Change { id, change }.into()), A::Done => ();
-    certify(id: super::Change, name: Name, signing_request: Vec<u8>, purpose: Certification) -> Certified =
+    certify(id: crate::Change, name: Name, signing_request: Vec<u8>, purpose: Certification) -> Certified =
         R::Management(ManagementRequest::Certify { id, name, signing_request, purpose }.into()),
         A::Certified { certificate, topology } => (certificate, topology);
-    enroll(id: super::Change, enrollment: super::Enrollment) -> Certified =
+    enroll(id: crate::Change, enrollment: crate::Enrollment) -> Certified =
         R::Management(ManagementRequest::Enroll(id, enrollment).into()),
         A::Certified { certificate, topology } => (certificate, topology);
     add_operator(name: Name, signing_request: Vec<u8>, is_read_only: bool) -> Certified =
@@ -156,34 +156,34 @@ requests! {
     settings() -> GroupSettings = R::Management(ManagementRequest::Settings.into()), A::Settings(all) => *all;
     client_details() -> BTreeMap<Name, ClientDetails> =
         R::Management(ManagementRequest::ClientDetails.into()), A::ClientDetails(rows) => rows;
-    client_records(from: Option<Name>, count: u16, consistency: super::Consistency)
+    client_records(from: Option<Name>, count: u16, consistency: crate::Consistency)
         -> BTreeMap<Name, keyraft_core::domain::ClientRecord> =
         R::Management(ManagementRequest::ClientRecords { from, count, consistency }.into()),
         A::ClientRecords(rows) => rows;
     retired() -> keyraft_core::domain::Retired = R::Management(ManagementRequest::Retired.into()), A::Retired(all) => all;
     quotas() -> Vec<QuotaRow> = R::Management(ManagementRequest::Quotas.into()), A::Quotas(rows) => rows;
-    partitions() -> Vec<super::PartitionRow> =
+    partitions() -> Vec<crate::PartitionRow> =
         R::Management(ManagementRequest::Partitions.into()), A::Partitions(rows) => rows;
     places() -> Places = R::Management(ManagementRequest::Places.into()), A::Places(places) => *places;
 
     begin_backup() -> (BackupId, BackupSummary) =
         R::Backup(BackupRequest::Begin), A::Backup(BackupAnswer::Begun(id, summary)) => (id, summary);
-    open_backup(prefer_quorum: bool) -> super::OpenedBackup =
+    open_backup(prefer_quorum: bool) -> crate::OpenedBackup =
         R::Backup(BackupRequest::Open { prefer_quorum }), A::Backup(BackupAnswer::Opened(opened)) => *opened;
-    backup_status() -> super::BackupStatus =
+    backup_status() -> crate::BackupStatus =
         R::Backup(BackupRequest::Status), A::Backup(BackupAnswer::Status(status)) => status;
-    prepare_key_restore(origins: Vec<ObjectId>) -> super::RestoreTarget =
-        R::KeyRestore(super::KeyRestoreRequest::Prepare(origins).into()),
+    prepare_key_restore(origins: Vec<ObjectId>) -> crate::RestoreTarget =
+        R::KeyRestore(crate::KeyRestoreRequest::Prepare(origins).into()),
         A::Backup(BackupAnswer::Prepared(target)) => *target;
     find_restored_keys(
         partition: Option<keyraft_core::domain::PartitionId>,
         generation: keyraft_core::domain::Generation,
         objects: keyraft_core::domain::Envelope
     ) -> Vec<Option<(ObjectId, keyraft_core::domain::PartitionId)>> =
-        R::KeyRestore(super::KeyRestoreRequest::Find { partition, generation, objects }.into()),
+        R::KeyRestore(crate::KeyRestoreRequest::Find { partition, generation, objects }.into()),
         A::Backup(BackupAnswer::Found(found)) => found;
     locked_smk(generation: keyraft_core::domain::Generation) -> Option<keyraft_core::domain::LockedSmk> =
-        R::KeyRestore(super::KeyRestoreRequest::LockedSmk(generation).into()),
+        R::KeyRestore(crate::KeyRestoreRequest::LockedSmk(generation).into()),
         A::Backup(BackupAnswer::LockedSmk(smk)) => smk;
     backup_page(id: BackupId, from: u64) -> BackupPage =
         R::Backup(BackupRequest::Page { id, from }), A::Backup(BackupAnswer::Page(page)) => page;

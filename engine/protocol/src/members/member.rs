@@ -1,13 +1,13 @@
 //! Requests between members.
 
-use super::addresses::{AddressLeaseRequest, AddressLeases};
-use super::audit::{AuditHeadRequest, HeldAuditHeads};
-use super::client::ClientRequest;
-use super::join::JoinRequest;
-use super::rotation::{RotationAnswer, RotationRequest};
-use super::service::{SeenProcesses, ServiceState, SourceBatch};
-use super::slot::SlotCall;
-use super::telemetry::{Compared, ComparisonTotals, TokenHealth};
+use crate::ClientRequest;
+use crate::JoinRequest;
+use crate::SlotCall;
+use crate::{AddressLeaseRequest, AddressLeases};
+use crate::{AuditHeadRequest, HeldAuditHeads};
+use crate::{Compared, ComparisonTotals, TokenHealth};
+use crate::{RotationAnswer, RotationRequest};
+use crate::{SeenProcesses, ServiceState, SourceBatch};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LogIndex, MemberId, MemberInfo, ObjectId, Version};
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ pub enum MemberRequest {
     /// A call that another member's token may not or cannot execute. New objects are returned as session objects.
     Delegate(Box<SlotCall>),
     /// Asks the primary to commit a join for which the sender delivers the keys. A locked group needs the report.
-    CommitJoin(super::join::ProvenJoin, Option<Box<keyraft_core::domain::TokenReport>>),
+    CommitJoin(crate::ProvenJoin, Option<Box<keyraft_core::domain::TokenReport>>),
     /// Stores or reads the head of an audit log.
     AuditHead(AuditHeadRequest),
     /// Asks for this member's recent activity.
@@ -86,11 +86,11 @@ pub enum MemberRequest {
     /// Asks for the certificates of this member's KMIP port.
     Certificates,
     /// A step of a ceremony.
-    Ceremony(Box<super::CeremonyStep>),
+    Ceremony(Box<crate::CeremonyStep>),
     /// The names of members that it cannot look up.
     FailedLookups,
     /// A member with another history reads the group's state.
-    Conflict(super::ConflictRequest),
+    Conflict(crate::ConflictRequest),
     /// Asks what this member knows about its scrubs.
     ScrubStatus,
     /// Asks for an envelope that is damaged at the sender.
@@ -195,9 +195,9 @@ pub enum MemberAnswer {
     /// The answer to ReadIndex.
     ReadIndex(LogIndex),
     /// The answer to Forward, Relay and Delegate.
-    Forwarded(Box<super::client::Answer>),
+    Forwarded(Box<crate::Answer>),
     /// The answer to RejoinWithNewToken.
-    RejoinWithNewToken(Box<super::join::JoinAnswer>),
+    RejoinWithNewToken(Box<crate::JoinAnswer>),
     /// The answer to Failures: object, reason, attempts.
     Failures(Vec<(ObjectId, String, u32)>),
     /// The answer to ServiceState.
@@ -209,11 +209,11 @@ pub enum MemberAnswer {
     /// The answer to ResolveLocalChanges: messages about what failed.
     LocalChangesResolved(Vec<String>),
     /// The answer to HealthReport.
-    HealthReport(Box<super::telemetry::MemberHealthReport>),
+    HealthReport(Box<crate::MemberHealthReport>),
     /// The answer to Operations, oldest first.
-    Operations(Vec<super::telemetry::Operation>),
+    Operations(Vec<crate::Operation>),
     /// The answer to Roster.
-    Roster(super::join::Roster),
+    Roster(crate::Roster),
     /// The answer to Sources.
     SourcesStored {
         /// When this member's process started. Entries are lost with the process.
@@ -230,21 +230,21 @@ pub enum MemberAnswer {
     /// The answer to AuditHead.
     AuditHead(HeldAuditHeads),
     /// The answer to Activity.
-    Activity(Box<super::activity::MemberActivity>),
+    Activity(Box<crate::MemberActivity>),
     /// The answer to Identify and Introduce.
-    Process(Box<super::process::ProcessReport>),
+    Process(Box<crate::ProcessReport>),
     /// The answer to DependentApplications.
-    DependentApplications(Vec<super::service::DependentApplication>),
+    DependentApplications(Vec<crate::DependentApplication>),
     /// The answer to Certificates.
-    Certificates(super::CertificateReport),
+    Certificates(crate::CertificateReport),
     /// The answer to Ceremony.
-    Ceremony(super::CeremonyReply),
+    Ceremony(crate::CeremonyReply),
     /// The answer to FailedLookups.
-    FailedLookups(Vec<super::FailedLookup>),
+    FailedLookups(Vec<crate::FailedLookup>),
     /// The answer to Conflict.
-    Conflict(super::ConflictAnswer),
+    Conflict(crate::ConflictAnswer),
     /// The answer to ScrubStatus.
-    ScrubStatus(Box<super::ScrubStatus>),
+    ScrubStatus(Box<crate::ScrubStatus>),
     /// The answer to Envelope. None if this member has no intact one.
     Envelope(Option<keyraft_core::domain::Envelope>),
 }

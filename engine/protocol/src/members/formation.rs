@@ -1,7 +1,7 @@
 //! What the holders of a join secret ask each other. These messages travel only encrypted with that secret, in
-//! [`JoinRequest::WithSecret`](super::JoinRequest::WithSecret).
+//! [`JoinRequest::WithSecret`](crate::JoinRequest::WithSecret).
 
-use super::{SecretBytes, Topology};
+use crate::{SecretBytes, Topology};
 use keyraft_core::domain::{
     ApprovalId, ClusterEpoch, DomainId, Fingerprint, GroupId, MemberId, Name, OperatorRole, ServingRole,
 };

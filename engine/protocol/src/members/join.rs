@@ -2,7 +2,7 @@
 //! are admitted, and receive the keys. The messages of the handshake are defined in `engine/src/admission`
 //! and are opaque here.
 
-use super::secret_bytes::SecretBytes;
+use crate::SecretBytes;
 use keyraft_core::domain::{ClusterEpoch, Envelope, Fingerprint, GroupId, InviteId, MemberId, MemberInfo};
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ pub enum JoinRequest {
     },
     /// Asks for the challenge of this connection.
     Greet,
-    /// A [`PeerRequest`](super::PeerRequest), encrypted with the join secret for that challenge.
+    /// A [`PeerRequest`](crate::PeerRequest), encrypted with the join secret for that challenge.
     WithSecret(Envelope),
 }
 
@@ -57,7 +57,7 @@ pub enum JoinAnswer {
     },
     /// The challenge of this connection.
     Greeted([u8; 24]),
-    /// A [`PeerAnswer`](super::PeerAnswer), encrypted with the join secret.
+    /// A [`PeerAnswer`](crate::PeerAnswer), encrypted with the join secret.
     WithSecret(Envelope),
 }
 
@@ -82,7 +82,7 @@ pub struct Delivery {
     /// generation, encrypted with the key of the handshake.
     pub sealed: Vec<u8>,
     /// What depends on some of the members now. None if the release of one side does not know that.
-    pub dependencies: Option<super::Dependencies>,
+    pub dependencies: Option<crate::Dependencies>,
 }
 
 /// A join whose cloning domain a member has verified, and which the primary commits.

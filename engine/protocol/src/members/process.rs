@@ -1,6 +1,6 @@
 //! Which process runs a member, and where.
 
-use super::MemberRequest;
+use crate::MemberRequest;
 use keyraft_core::domain::MemberId;
 use serde::{Deserialize, Serialize};
 

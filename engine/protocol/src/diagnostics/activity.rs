@@ -1,6 +1,6 @@
 //! What happened recently at the members, for the dashboard.
 
-use super::telemetry::Operation;
+use crate::Operation;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! How a call between members shows that it comes from a KMIP client.
 
-use crate::slot::SlotCall;
+use crate::SlotCall;
 
 /// The `process` of all calls of KMIP clients. Many of them open a connection for each request, and nothing shows
 /// which connections belong together.

@@ -1,7 +1,7 @@
 //! Requests of operators about host configurations and other operators.
 
-use super::failure::{ApiError, FailureKind};
-use super::slot::Change;
+use crate::Change;
+use crate::{ApiError, FailureKind};
 use keyraft_core::domain::{
     ApplicationName, CertificateUse, Certification, Fingerprint, GroupId, HostConfig, LoginMethod,
     ManagementChange, MemberId, Name, NewClient, Options, Principal, QuotaUsage, Resource, Server,

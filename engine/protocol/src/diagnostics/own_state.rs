@@ -1,6 +1,6 @@
 //! Lists from a member's own state, for the time without a quorum, and the names that it cannot look up.
 
-use super::ClientRow;
+use crate::ClientRow;
 use keyraft_core::domain::{ApplicationName, ClientDetails, MemberId, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

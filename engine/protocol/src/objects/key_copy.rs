@@ -1,6 +1,6 @@
 //! `key copy`: an operator of two groups carries these messages between them (docs/how-to/copy-key.md).
 
-use super::slot::Change;
+use crate::Change;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     CeremonyId, CloningKey, Envelope, Generation, GroupId, KeyAlgorithm, Name, ObjectClass, ObjectId,

@@ -1,6 +1,6 @@
 //! Requests that read a backup from a member page by page, record it, and restore objects from it.
 
-use super::slot::Change;
+use crate::Change;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     BackupPoint, CloneRecipients, Envelope, Fingerprint, Generation, GroupId, LockedSmk, LogIndex, MemberId,
@@ -175,7 +175,7 @@ pub enum KeyRestoreRequest {
         /// The objects under its envelope key, which proves that the sender has the recovery key.
         objects: Envelope,
         /// For the audit log.
-        source: Option<super::RestoreSource>,
+        source: Option<crate::RestoreSource>,
     },
     /// Asks for the locked SMK of the generation in the answer to Prepare.
     LockedSmk(Generation),

@@ -1,14 +1,14 @@
 //! Requests to the virtual slot, which applications make through the PKCS#11 module. If there is a suitable
-//! CKR_ constant, the error contains it ([`FailureKind::Pkcs11`](super::FailureKind::Pkcs11)).
+//! CKR_ constant, the error contains it ([`FailureKind::Pkcs11`](crate::FailureKind::Pkcs11)).
 //! The order of the variants is the wire format.
 
-use super::create::{CreateMethod, Persistence};
-use super::failure::InDoubt;
-use super::key_ref::{KeyRef, Sealed};
-use super::secret_bytes::SecretBytes;
-use super::stream::{StreamId, StreamStep};
-use super::topology::TopologyHint;
-use super::{CallTarget, DeletedObject, KeyLocks, KeyManagement, SlotName, ValueAnswer, ValueCall};
+use crate::InDoubt;
+use crate::SecretBytes;
+use crate::TopologyHint;
+use crate::{CallTarget, DeletedObject, KeyLocks, KeyManagement, SlotName, ValueAnswer, ValueCall};
+use crate::{CreateMethod, Persistence};
+use crate::{KeyRef, Sealed};
+use crate::{StreamId, StreamStep};
 use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
 use keyraft_core::domain::{
     AttributeRecord, Attributes, ClientId, ClientRole, ClusterEpoch, Generation, GroupId, LogIndex,
@@ -126,7 +126,7 @@ pub struct OperatorCall {
 }
 
 /// Converts the milliseconds in a call. 0 means unspecified.
-pub(super) fn time_left(millis: u32) -> Duration {
+pub(crate) fn time_left(millis: u32) -> Duration {
     match millis {
         0 => limits::OVERALL,
         millis => Duration::from_millis(millis.into()).min(limits::CALLER_WAITS_MAX),
@@ -134,7 +134,7 @@ pub(super) fn time_left(millis: u32) -> Duration {
 }
 
 /// Converts a duration into the milliseconds for a call.
-pub(super) fn time_left_ms(left: Duration) -> u32 {
+pub(crate) fn time_left_ms(left: Duration) -> u32 {
     // 0 would mean unspecified.
     u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
 }

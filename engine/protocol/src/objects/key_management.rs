@@ -1,6 +1,6 @@
 //! What only operators do with the objects of a partition.
 
-use super::Change;
+use crate::Change;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyLock, ObjectId, Principal,

@@ -1,6 +1,6 @@
 //! Recognizes the requests that may take minutes.
 
-use super::{BatchPart, ClientRequest, CreateMethod, SlotRequest};
+use crate::{BatchPart, ClientRequest, CreateMethod, SlotRequest};
 use cryptoki_sys::CKM_SLH_DSA_KEY_PAIR_GEN;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, KeyAlgorithm, Mechanism, is_slow_signature,

@@ -26,7 +26,7 @@ pub enum ConflictRequest {
     },
     /// The labels of objects.
     Labels(Vec<ObjectId>),
-    /// Compares the histories of two members that refuse each other, over [`Channel::Comparison`](super::Channel).
+    /// Compares the histories of two members that refuse each other, over [`Channel::Comparison`](crate::Channel).
     Compare {
         /// The caller's position.
         position: Position,

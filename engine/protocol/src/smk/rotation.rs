@@ -1,6 +1,6 @@
 //! The rotation of the SMK: its status, and the requests between members.
 
-use super::key_ref::Sealed;
+use crate::Sealed;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AttributeRecord, Generation, MemberId, Recipient, Replication, RotationReason, SessionObjectId,

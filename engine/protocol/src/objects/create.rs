@@ -1,6 +1,6 @@
 //! Requests that create objects. The order of the variants is the wire format.
 
-use super::key_ref::KeyRef;
+use crate::KeyRef;
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_UNWRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{AttributeType, Attributes, Mechanism, ObjectId};
 use serde::{Deserialize, Serialize};

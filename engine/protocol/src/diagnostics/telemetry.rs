@@ -1,6 +1,6 @@
 //! The state of members and their tokens, for operators and for the primary.
 
-use super::addresses::AddressState;
+use crate::AddressState;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The status of a group and of its members. Both can gain a field: `compat/growable.rs` numbers them.
 
-use super::rotation::SmkStatus;
-use super::telemetry::RemovedMember;
+use crate::RemovedMember;
+use crate::SmkStatus;
 use keyraft_core::domain::{
     ClusterEpoch, FeatureLevel, Generation, GroupId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, Options,
     Principal, RecoveryCopy, Release, ServingRole, UnsupportedReason,

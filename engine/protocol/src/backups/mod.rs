@@ -1,0 +1,3 @@
+//! Backups and restores.
+
+pub(crate) mod backup; // reading a backup
