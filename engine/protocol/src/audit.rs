@@ -1,7 +1,22 @@
 //! The heads of audit logs, which members hold for each other, and the requests that read these logs.
 
+use crate::declaration::{diagnostic, listing, requests};
+use crate::{RequestInfo, Senders};
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{MemberId, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
+use std::fmt::{self, Display};
+
+macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($others)*
+    /// Reads audit logs, or what they record.
+    Audit(request: AuditRequest) = 56 => request.info(),
+        fn audit -> AuditAnswer { Answer::Audit(answer) => answer };
+
+    /// Asks all members what they hold about this member's audit log.
+    AuditHeads(member: MemberId) = 34 => listing(Base),
+        fn audit_heads -> Vec<(MemberId, Result<HeldAuditHeads, ApiError>)> { Answer::AuditHeads(rows) => rows };
+}}}
+pub(crate) use client_requests;
 
 /// The last synced record of an audit log. Its hash depends on all records before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,7 +25,6 @@ pub struct AuditHead {
     pub kept_from: u64,
     /// The number of the last record.
     pub seq: u64,
-    /// Its hash.
     pub hash: [u8; 32],
 }
 
@@ -43,17 +57,22 @@ pub struct HeldAuditHeads {
     pub abandoned: Vec<AuditHead>,
 }
 
-/// A client's request about the audit log. The order of the variants is the wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum AuditRequest {
-    /// A local command names the user who has run it with sudo. The answer is Done.
-    SudoUser(String),
-    /// Asks whose uses a partition records, beginning with this key.
-    RecordedUses(PartitionId, ObjectId),
-    /// Lets a member write the records that wait, and lists its files.
-    Files(MemberId),
-    /// Reads a member's file from this byte on.
-    Read(MemberId, AuditFileName, u64),
+requests! {
+    /// A client's request about the audit log. The order of the variants is the wire format.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    pub enum AuditRequest -> RequestInfo<'_> {
+        /// A local command names the user who has run it with sudo. The answer is Done.
+        SudoUser(user: String) => diagnostic(Base).sent_by(Senders::LocalOperators);
+
+        /// Asks whose uses a partition records, beginning with this key.
+        RecordedUses(partition: PartitionId, first: ObjectId) => listing(Base).in_conflict(true);
+
+        /// Lets a member write the records that wait, and lists its files.
+        Files(member: MemberId) => listing(Base).in_conflict(true);
+
+        /// Reads a member's file from this byte on.
+        Read(member: MemberId, file: AuditFileName, offset: u64) => listing(Base).in_conflict(true);
+    }
 }
 
 /// The answer to an [`AuditRequest`]. The order of the variants is the wire format.
@@ -100,13 +119,29 @@ pub struct AuditFileName {
     pub first: u64,
 }
 
-/// Where restored objects come from, according to the holder of the recovery key.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RestoreSource {
-    /// The backup.
-    pub backup: crate::BackupSummary,
-    /// Their ids in it.
-    pub objects: Vec<ObjectId>,
-    /// True if their uses were recorded.
-    pub is_recorded: bool,
+/// The parameters of a request as named fields, for audit records and for people. The text is `name value, name value`.
+/// Names and values are documented in docs/reference/audit-records.md, and rules in other systems depend on them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuditDetails(pub Vec<(&'static str, String)>);
+
+impl Display for AuditDetails {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Vec::from_iter(self.0.iter().map(|(name, value)| format!("{name} {value}"))).join(", "))
+    }
+}
+
+impl AuditDetails {
+    /// Adds a field.
+    #[must_use]
+    pub fn with(mut self, name: &'static str, value: impl Display) -> Self {
+        self.0.push((name, value.to_string()));
+        self
+    }
+
+    /// Adds a field whose values are separated by spaces, unless there is none.
+    #[must_use]
+    pub fn with_some(self, name: &'static str, values: impl IntoIterator<Item: Display>) -> Self {
+        let values = Vec::from_iter(values.into_iter().map(|value| value.to_string()));
+        if values.is_empty() { self } else { self.with(name, values.join(" ")) }
+    }
 }

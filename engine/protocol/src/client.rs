@@ -1,217 +1,141 @@
-//! Requests of clients. A client may send them to any member, which forwards them to the right one.
+//! Joins the requests that the features declare for clients into one enum, and lists their answers. A client may send
+//! a request to any member, which forwards it to the right one.
 
-use crate::ApiError;
-use crate::GroupStatus;
-use crate::HeldAuditHeads;
-use crate::MemberActivity;
-use crate::SecretBytes;
-use crate::objects::slot::{time_left, time_left_ms};
-use crate::{BackupAnswer, BackupRequest};
-use crate::{ClientRow, GroupSettings, ManagementRequest};
-use crate::{Compared, ComparisonTotals, MemberHealth, Operation};
-use crate::{CoverageGaps, CoverageRow};
-use crate::{KeyAdoptionAnswer, KeyAdoptionRequest};
-use crate::{KeyCopyAnswer, KeyCopyRequest};
-use crate::{OperatorCall, SlotCall, SlotReply};
-use crate::{SignedTopology, Topology};
+use crate::declaration::{
+    diagnostic, listing, local_write, modification, primary_read, read, requests, write,
+};
+use crate::objects::call::{time_left, time_left_ms};
+use crate::typed::{Certified, Synchronized};
+use crate::{
+    Adoption, ApiError, ApprovalAnswer, ApprovalCall, AuditAnswer, AuditDetails, AuditRequest, BackupAnswer,
+    BackupRequest, Callers, CertificateReport, Change, ClientRow, CompareAndSet, ComparisonRow,
+    ComparisonTotals, CoverageGaps, CoverageRow, Dependencies, DependentApplication, DomainChange,
+    FailedLookup, GroupSettings, GroupStatus, Guarded, HeldAuditHeads, InDoubt, KeyAdoptionAnswer,
+    KeyAdoptionRequest, KeyCopyAnswer, KeyCopyRequest, KeyRestoreRequest, KmipAuthorityRequest, LockAnswer,
+    LockRequest, ManagementRequest, MemberActivity, MemberHealth, Operation, OperatorCall, OwnList,
+    OwnListRequest, PartitionRow, QuotaRow, RequestInfo, Role, ScrubAnswer, ScrubRequest, SecretBytes,
+    Senders, SignedTopology, SlotCall, SlotReply, Standing, StreamId, Topology,
+};
+use keyraft_core::domain::Feature::{Base, ClientOrigins, Finality};
 use keyraft_core::domain::{
-    AddressChange, ApplicationName, AttributeType, AttributeValue, Attributes, ContentKey, Envelope,
-    Fingerprint, Generation, GroupOption, KeyAlgorithm, MemberId, Name, ObjectClass, ObjectId, PartitionId,
-    RequestId, Role, ServingRole, VirtualAddress,
+    AddressChange, ApplicationName, BackupPoint, Certification, ClientDetails, ClientId, ClientRecord,
+    ConflictReport, Fingerprint, Generation, GroupOption, GuardedAction, KeyIssuer, LogIndex, MemberId, Name,
+    ObjectId, OperatorRole, PartitionId, Places, RequestId, ServingRole, VirtualAddress,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A request of a client. The order of the variants is the wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(remote = "Self")]
-pub enum ClientRequest {
-    /// The status of the group. Any member answers immediately.
-    Status,
-    /// Lists which member has which objects.
-    Coverage {
-        /// Continue after this object.
-        after: Option<ObjectId>,
-    },
-    /// Compares the token of every member with the replicated state, and waits for the result.
-    Synchronize,
-    /// Creates an invitation. The answer is its text.
-    Invite {
-        /// Lifetime, seconds.
-        life_seconds: u64,
-        /// The role with which the member starts.
-        serving_role: ServingRole,
-    },
-    /// Removes a member permanently.
-    RemoveMember(MemberId),
-    /// Transfers the leadership to another member.
-    StepDown {
-        /// The new primary. The best candidate if None.
-        to: Option<MemberId>,
-    },
-    /// Asks a member to use its token again after it was replaced or repaired.
-    Recover,
-    /// Sets an option of the group.
-    SetOption(GroupOption),
-    /// The member checks itself: its token, its configuration and its state in the group.
-    Check,
-    /// A call to the virtual slot by an application.
-    Slot(Box<SlotCall>),
-    /// Sets a PIN of a partition, which also unlocks it for all clients.
-    SetPin {
-        /// The partition.
-        partition: Name,
-        /// The role.
-        role: Role,
-        /// The new PIN.
-        pin: SecretBytes,
-        /// How long the old PIN and its logins stay valid. With 0, they end at once.
-        keep_old_seconds: u64,
-    },
-    /// Adds an application, and signs its certificate.
-    AddClient {
-        /// Its name.
-        name: ApplicationName,
-        /// A certificate request with the application's own TLS key (PKCS#10 DER), without a subject.
-        signing_request: Vec<u8>,
-        /// The host configuration that it is bound to.
-        host_config: Option<Name>,
-    },
-    /// Removes an application.
-    RemoveClient(ApplicationName),
-    /// The applications that have a certificate.
-    Clients,
-    /// Makes a member active or a standby member.
-    SetServingRole {
-        /// The member.
-        member: MemberId,
-        /// The new role.
-        serving_role: ServingRole,
-    },
-    /// Readmits a member to the in-sync set, regardless of the number of attempts.
-    RecoverMember(MemberId),
-    /// Sets a member's priority as primary.
-    SetPriority {
-        /// The member.
-        member: MemberId,
-        /// The lowest value is preferred.
-        priority: u8,
-    },
-    /// Makes an object of a single member's own slot an object of a partition.
-    Adopt(Box<Adoption>, PartitionId),
-    /// The health of all members, as reported by themselves.
-    HealthReports,
-    /// The latest operations of clients at all members.
-    Explain {
-        /// Only operations of this client: `client:NAME` or `uid:N`.
-        client: Option<String>,
-        /// The maximum number.
-        last: u32,
-    },
-    /// Sets an attribute of an object if it has an expected value.
-    CompareAndSet(Box<CompareAndSet>),
-    /// A call to the virtual slot by an operator.
-    Operator(Box<OperatorCall>),
-    /// The members and a host configuration, signed by the member. Any member answers immediately.
-    Topology {
-        /// The application that asks. Set by the member that accepted the connection.
-        application: Option<ApplicationName>,
-        /// The host configuration. None for the one that the application is bound to.
-        host_config: Option<Name>,
-        /// A certificate to renew, DER. It may have expired, or come from an earlier CA.
-        renew: Option<Vec<u8>>,
-    },
-    /// Reads or changes host configurations and operators.
-    Management(Box<ManagementRequest>),
-    /// Sets a member's share of the sources in service mode `distributed`.
-    SetWeight {
-        /// The member.
-        member: MemberId,
-        /// Its weight. With 0, it gets calls only while no other member is healthy.
-        weight: u32,
-    },
-    /// Asks which members serve the processes of each client.
-    Callers,
-    /// Adds, replaces or removes a virtual address.
-    ChangeAddress(AddressChange),
-    /// The virtual addresses as the member knows them, also without a quorum.
-    Addresses,
-    /// Installs the next generation of the SMK.
-    RotateSmk {
-        /// The generation to replace. If it was replaced already, nothing happens, so this can be repeated.
-        after: Generation,
-    },
-    /// Like Status, but includes everything that was acknowledged before. Needs a quorum.
-    StatusAtReadIndex,
-    /// Reads a backup.
-    Backup(BackupRequest),
-    /// Takes the keys that the member's token already holds into the group.
-    KeyAdoption(KeyAdoptionRequest),
-    /// Changes the cloning domains of the member at this socket. The answer is Findings, with warnings.
-    ChangeDomain(crate::DomainChange),
-    /// Asks all members what they hold about this member's audit log.
-    AuditHeads(MemberId),
-    /// A step of a copy between two groups.
-    KeyCopy(Box<KeyCopyRequest>),
-    /// The recent activity of all members: latencies, clients and log events.
-    Activity,
-    /// The objects that are not on every member. Unlike Coverage, it needs no quorum.
-    CoverageGaps,
-    /// Tells the member where another one is. It needs no quorum. The answer is Findings, with warnings.
-    SetMemberAddress {
-        /// The member that has moved.
-        member: MemberId,
-        /// Its `host:port`.
-        address: String,
-    },
-    /// The copies of members that are running. It needs no quorum.
-    Copies,
-    /// An application reports that its configuration allows this member only.
-    FixedMember,
-    /// Asks all members which connected applications could use no other one.
-    DependentApplications,
-    /// Records a backup whose file is complete and on disk.
-    RecordBackup(keyraft_core::domain::BackupPoint),
-    /// A step of the restore of chosen objects from a backup.
-    KeyRestore(Box<crate::KeyRestoreRequest>),
-    /// When the certificates of KMIP ports and clients expire.
-    Certificates,
-    /// Reads or replaces the CA of the KMIP ports.
-    KmipAuthority(crate::KmipAuthorityRequest),
-    /// The status or a ceremony of a locked group.
-    Lock(crate::LockRequest),
-    /// A list from the member's own state, if it has no quorum.
-    OwnList(crate::OwnListRequest),
-    /// The names of members that others cannot look up.
-    FailedLookups,
-    /// Asks whether a primary confirms the member now.
-    Standing,
-    /// Asks a member whose history conflicts with the group's what only it knows.
-    ConflictReport,
-    /// Begins or observes the verification of envelopes and tokens.
-    Scrub(crate::ScrubRequest),
-    /// Asks what depends on some of the members.
-    Dependencies,
-    /// Reads, approves or cancels the requests that need approval.
-    Approval(Box<crate::ApprovalCall>),
-    /// Reads audit logs, or what they record.
-    Audit(crate::AuditRequest),
+/// Passes the rows that it has to the next feature, which adds its own and calls it again. An enum has to be defined
+/// in one place, so the rows of all features are compiled here, with the imports of this file.
+macro_rules! collect_requests {
+    ([$feature:ident $(, $rest:ident)*] $($rows:tt)*) => {
+        crate::$feature::client_requests! { [$($rest),*] $($rows)* }
+    };
+    ([] $($rows:tt)*) => {
+        requests! {
+            /// A request of a client. Its number is its wire format.
+            #[derive(Clone, Debug, Serialize, Deserialize)]
+            #[serde(remote = "Self")]
+            pub enum ClientRequest -> RequestInfo<'_> { $($rows)* }
+        }
+    };
+}
+
+collect_requests! {
+    [objects, members, access, approvals, audit, backups, diagnostics, smk]
+
     /// A change with an id. However often it is repeated, it is executed once, and has the same result.
-    Once(crate::Change, #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>),
-    /// Succeeds when the revocations after this entry are final. An error names the members that lack one.
-    AwaitFinality(keyraft_core::domain::LogIndex),
+    // A member of release 0.3.0 gets the request without its id.
+    Once(
+        id: Change,
+        #[serde(deserialize_with = "keyraft_core::codec::not_nested")] request: Box<ClientRequest>,
+    ) = 57 => {
+        let inner = request.info();
+        RequestInfo { id: inner.needs_id.then_some(*id), needs_id: false, issues_client_key: false, ..inner }
+    };
+
     /// A request that lists a TLS key for a client, with its sender and its id, as a member passes it to the primary.
     Issued(
-        keyraft_core::domain::KeyIssuer,
-        Option<crate::Change>,
-        #[serde(deserialize_with = "keyraft_core::codec::not_nested")] Box<ClientRequest>,
-    ),
+        issuer: KeyIssuer,
+        id: Option<Change>,
+        #[serde(deserialize_with = "keyraft_core::codec::not_nested")] request: Box<ClientRequest>,
+    ) = 59 => {
+        let inner = request.info().sent_by(Senders::Members);
+        let in_doubt = if id.is_some() { InDoubt::Modification } else { inner.in_doubt };
+        RequestInfo { feature: ClientOrigins, in_doubt, id: None, needs_id: false, issues_client_key: false, ..inner }
+    };
 }
 
 impl ClientRequest {
+    /// What is unknown if an attempt has no answer.
+    pub fn in_doubt(&self) -> InDoubt {
+        self.info().in_doubt
+    }
+
+    /// None if it never needs approval.
+    pub fn guarded(&self) -> Option<Guarded<'_>> {
+        self.info().guarded
+    }
+
+    /// Its parameters, without the partition and the objects that it concerns. Empty for a call to a slot.
+    pub fn audit_details(&self) -> AuditDetails {
+        self.info().fields
+    }
+
+    /// For a request that may take access away: an entry that was applied before it was sent, for
+    /// [`ClientRequest::AwaitFinality`]. The group decides whether it has.
+    pub fn may_revoke_after(&self) -> Option<LogIndex> {
+        let info = self.info();
+        info.id.filter(|_| info.may_revoke).map(|id| id.request.client.born)
+    }
+
+    /// True for a change that has no id of its own, and is therefore sent within [`ClientRequest::Once`].
+    pub fn needs_id(&self) -> bool {
+        self.info().needs_id
+    }
+
+    /// This request with an id, if there is one.
+    #[must_use]
+    pub fn with_id(self, id: Option<Change>) -> Self {
+        match id {
+            Some(id) => Self::Once(id, Box::new(self)),
+            None => self,
+        }
+    }
+
+    /// The same with a new id. `born` is an entry that was applied, and `nonce` is random.
+    #[must_use]
+    pub fn with_new_id(self, born: LogIndex, nonce: u64) -> Self {
+        self.with_id(Some(Change {
+            request: RequestId { client: ClientId { born, nonce }, sequence: 1 },
+            watermark: 0,
+        }))
+    }
+
+    /// Takes the id off. Members call it before they look at a request.
+    pub fn take_id(&mut self) -> Option<Change> {
+        let Self::Once(id, request) = self else { return None };
+        let id = *id;
+        *self = std::mem::replace(request, Self::Status);
+        Some(id)
+    }
+
+    /// True if it lists a TLS key for a client, and is therefore passed on within [`ClientRequest::Issued`].
+    pub fn issues_client_key(&self) -> bool {
+        self.info().issues_client_key
+    }
+
+    /// Takes the issuer off, and leaves the request as it was sent.
+    pub fn take_issuer(&mut self) -> Option<KeyIssuer> {
+        let Self::Issued(issuer, id, request) = self else { return None };
+        let issuer = issuer.clone();
+        *self = std::mem::replace(&mut **request, Self::Status).with_id(*id);
+        Some(issuer)
+    }
+
     /// The stream that it continues or closes.
-    pub fn stream(&self) -> Option<crate::StreamId> {
+    pub fn stream(&self) -> Option<StreamId> {
         match self {
             Self::Slot(call) => call.request.stream(),
             Self::Operator(call) => call.request.stream(),
@@ -248,36 +172,6 @@ impl ClientRequest {
     }
 }
 
-/// Atomically sets an attribute if it has an expected value.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct CompareAndSet {
-    /// Repeating it with the same id executes it once, with the same result.
-    pub request: RequestId,
-    /// Requests with a lower sequence will not be repeated.
-    pub watermark: u64,
-    /// The object.
-    pub object: ObjectId,
-    /// The attribute, which must be modifiable.
-    pub attribute: AttributeType,
-    /// The expected value. None if the attribute must be absent.
-    pub expected: Option<AttributeValue>,
-    /// The new value.
-    pub value: AttributeValue,
-    /// How long the caller still waits: see [`SlotCall::time_left_ms`].
-    pub time_left_ms: u32,
-}
-
-/// An object of a single member that becomes an object of the group: the same key with a new id.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Adoption {
-    /// Repeating it with the same id executes it once.
-    pub request: RequestId,
-    /// Its name on the member.
-    pub content: ContentKey,
-    /// Its content, encrypted under that name.
-    pub envelope: Envelope,
-}
-
 /// Answers to clients. The order of the variants is the wire format.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
@@ -287,7 +181,6 @@ pub enum Answer {
     Status(Box<GroupStatus>),
     /// The answer to Coverage.
     Coverage {
-        /// The rows.
         rows: Vec<CoverageRow>,
         /// True if there are further rows.
         more: bool,
@@ -341,7 +234,7 @@ pub enum Answer {
     /// The answer to [`ManagementRequest::Operators`]: each operator with the key of its certificate.
     Operators(Vec<(Name, Fingerprint)>),
     /// The answer to Callers.
-    Callers(crate::Callers),
+    Callers(Callers),
     /// The answer to Addresses.
     Addresses(Vec<VirtualAddress>),
     /// The answer to Backup.
@@ -349,7 +242,7 @@ pub enum Answer {
     /// The answer to KeyAdoption.
     KeyAdoption(KeyAdoptionAnswer),
     /// The answer to [`ManagementRequest::Quotas`].
-    Quotas(Vec<crate::QuotaRow>),
+    Quotas(Vec<QuotaRow>),
     /// The answer to AuditHeads: one entry per member of the group.
     AuditHeads(Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>),
     /// The answer to KeyCopy.
@@ -359,7 +252,7 @@ pub enum Answer {
     /// The answer to CoverageGaps.
     CoverageGaps(CoverageGaps),
     /// The answer to [`ManagementRequest::Places`].
-    Places(Box<keyraft_core::domain::Places>),
+    Places(Box<Places>),
     /// The answer to Copies.
     Copies {
         /// True if the process that answers is a copy.
@@ -368,75 +261,55 @@ pub enum Answer {
         findings: Vec<String>,
     },
     /// The answer to DependentApplications.
-    DependentApplications(Vec<crate::DependentApplication>),
+    DependentApplications(Vec<DependentApplication>),
     /// The answer to [`ManagementRequest::Partitions`].
-    Partitions(Vec<crate::PartitionRow>),
+    Partitions(Vec<PartitionRow>),
     /// The answer to [`ManagementRequest::ClientDetails`].
-    ClientDetails(std::collections::BTreeMap<ApplicationName, keyraft_core::domain::ClientDetails>),
+    ClientDetails(std::collections::BTreeMap<ApplicationName, ClientDetails>),
     /// The answer to Certificates.
-    Certificates(crate::CertificateReport),
+    Certificates(CertificateReport),
     /// The answer to KmipAuthority: the certificate (DER) of the current CA, and of the next one if there is one.
     KmipAuthorities(Vec<Vec<u8>>),
     /// The answer to Lock.
-    Lock(crate::LockAnswer),
+    Lock(LockAnswer),
     /// The answer to OwnList, with the member that answers. None if it has a quorum, so that the usual requests work.
-    OwnList(Option<(MemberId, crate::OwnList)>),
+    OwnList(Option<(MemberId, OwnList)>),
     /// The answer to FailedLookups.
-    FailedLookups(Vec<crate::FailedLookup>),
+    FailedLookups(Vec<FailedLookup>),
     /// The answer to Standing.
-    Standing(crate::Standing),
+    Standing(Standing),
     /// The answer to ConflictReport. None if the member is not in conflict.
-    ConflictReport(Option<Box<keyraft_core::domain::ConflictReport>>),
+    ConflictReport(Option<Box<ConflictReport>>),
     /// The answer to Scrub.
-    Scrub(crate::ScrubAnswer),
+    Scrub(ScrubAnswer),
     /// The answer to Dependencies.
-    Dependencies(crate::Dependencies),
+    Dependencies(Dependencies),
     /// The answer to Approval.
-    Approval(crate::ApprovalAnswer),
+    Approval(ApprovalAnswer),
     /// The answer to [`ManagementRequest::OperatorRoles`].
-    OperatorRoles(std::collections::BTreeMap<Name, keyraft_core::domain::OperatorRole>),
+    OperatorRoles(std::collections::BTreeMap<Name, OperatorRole>),
     /// The answer to Audit.
-    Audit(crate::AuditAnswer),
+    Audit(AuditAnswer),
     /// The answer to [`ManagementRequest::Retired`].
     Retired(keyraft_core::domain::Retired),
     /// The answer to [`ManagementRequest::ClientRecords`].
-    ClientRecords(std::collections::BTreeMap<Name, keyraft_core::domain::ClientRecord>),
+    ClientRecords(std::collections::BTreeMap<Name, ClientRecord>),
 }
 
-/// The action of `synchronize` for one object on one member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ComparisonRow {
-    /// The member.
-    pub member: MemberId,
-    /// The object. None for the member as a whole.
-    pub object: Option<ObjectId>,
-    /// Its label, if it is known.
-    pub label: String,
-    /// The action.
-    pub action: Compared,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyraft_core::codec::{decode, encode};
 
-/// An object with its readable attributes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectRow {
-    /// Its id, which is also its handle.
-    pub object: ObjectId,
-    /// Its class.
-    pub class: ObjectClass,
-    /// Type and size of a key.
-    pub algorithm: Option<KeyAlgorithm>,
-    /// Its readable attributes.
-    pub attributes: Attributes,
-    /// In the result of a creation: a message for each member that does not get it.
-    pub warnings: Vec<String>,
-}
-
-impl ObjectRow {
-    /// A byte array that is not empty.
-    pub fn bytes(&self, attribute: AttributeType) -> Option<&[u8]> {
-        match self.attributes.get(&attribute) {
-            Some(AttributeValue::Bytes(bytes)) if !bytes.is_empty() => Some(bytes),
-            _ => None,
-        }
+    #[test]
+    fn request_has_at_most_one_id() {
+        let client = ClientId { born: LogIndex(1), nonce: 2 };
+        let id = Some(Change { request: RequestId { client, sequence: 1 }, watermark: 0 });
+        let read = |request: &ClientRequest| decode::<ClientRequest>(&encode(request).expect("encodes"), 999);
+        let once = ClientRequest::RemoveMember(MemberId(2)).with_id(id);
+        assert!(read(&once.clone().with_id(id)).is_err());
+        let mut request = read(&once).expect("decodes");
+        assert_eq!(request.take_id(), id);
+        assert!(matches!(request, ClientRequest::RemoveMember(MemberId(2))));
     }
 }

@@ -5,7 +5,7 @@ use cryptoki_sys::{
     CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_UNWRAPPING_KEY_HANDLE_INVALID,
     CKR_WRAPPING_KEY_HANDLE_INVALID,
 };
-use keyraft_core::domain::{MemberId, Tombstone, is_indeterminate};
+use keyraft_core::domain::{ApprovalId, MemberId, Tombstone, is_indeterminate};
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -99,7 +99,6 @@ pub enum Caveat {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// Its kind.
     pub kind: FailureKind,
     /// The message. It is only shown: decisions use the other fields.
     pub message: String,
@@ -110,7 +109,7 @@ pub struct ApiError {
     /// What is known of a destroyed object that a KMIP client has tried to read.
     pub tombstone: Option<Tombstone>,
     /// The request that has to be approved before this can be repeated.
-    pub approval: Option<keyraft_core::domain::ApprovalId>,
+    pub approval: Option<ApprovalId>,
     /// The members because of which a revocation is not final: each with its id and its name, or only with its address if it
     /// is from before a restore.
     pub lacking: Vec<(Option<MemberId>, String)>,
@@ -147,7 +146,7 @@ impl ApiError {
     }
 
     /// The request can be repeated once it is approved.
-    pub fn needs_approval(id: keyraft_core::domain::ApprovalId) -> Self {
+    pub fn needs_approval(id: ApprovalId) -> Self {
         let text = format!("this needs the approval of request {id}: see 'keyraft approval show {id}'");
         Self { approval: Some(id), ..Self::new(FailureKind::Refused, text) }
     }

@@ -1,26 +1,40 @@
-//! Requests and answers between members and clients, as plain data. The order of the variants is the wire
-//! format: add new ones at the end. [`compat`] has the forms in which earlier releases differ.
+//! What members, clients and joining members say to each other, as plain data. Nothing here opens a connection or
+//! decides a request.
+//!
+//! A connection carries [`frames`]. Both sides begin with a [`Hello`], which names their release, and members then
+//! prove that they have the envelope key. After that, the connecting side sends a [`Request`] with an id, and gets a
+//! [`Response`] with the same id. A client may send any [`ClientRequest`] to any member, which forwards it if
+//! necessary. A [`MemberRequest`] is accepted only from members, and a [`JoinRequest`] from anybody.
+//!
+//! Each request is declared once, in the file of its feature: its fields, who may send it, where it is executed,
+//! whether it needs approval, what the audit log records, and its answer. The transport, the policy, the router, the
+//! audit log and the clients' failover all read that from [`ClientRequest::info`], so they cannot disagree.
+//! `declaration.rs` explains the notation.
+//!
+//! An answer can be lost after its request was executed. So a change has an id, with which it is executed once
+//! however often it is sent, and its declaration says what is [`InDoubt`] without an answer. An [`ApiError`] says
+//! whether another attempt or another member can help. Callers decide by its fields, and never by its text.
+//!
+//! Messages are encoded with bincode, which writes the position of a variant or a field and not its name. A released
+//! message therefore never changes, and a new variant comes last. [`compat`] has what keeps the previous release
+//! working during an upgrade.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod access; // clients, operators and their certificates
-mod approval_table; // which requests need approval
-mod approvals; // approvals
+mod approvals; // what needs approval, and the requests that give it
 mod audit; // the heads and the files of audit logs
-mod audit_details; // the parameters of requests in audit records
 mod backups; // backups and restores
-mod client; // requests of clients
-pub mod compat; // the forms of earlier releases
+mod client; // joins the requests of all features, and has their answers
+pub mod compat; // works with the previous release
+mod declaration; // how a request is declared
 mod diagnostics; // what shows the state of a group
 mod failure; // errors, and whether a retry can help
 pub mod frames; // framing of requests on a connection
-mod member_request_table; // describes each request between members
 mod members; // membership, and requests between members
 mod objects; // calls to the virtual slot, and other ways in which objects arrive
-mod operator_change; // the ids and the finality of operators' changes
 mod partitions; // how calls name their partition
-mod request_table; // who may send each request, and how it is routed, retried and recorded
 mod secret_bytes; // secrets in requests
 mod smk; // rotations and ceremonies
 pub mod typed; // requests with the type of their answer
@@ -34,46 +48,51 @@ pub use access::management::{
 pub use access::topology::{
     ListedState, SignedTopology, Topology, TopologyHint, TopologyMember, TopologyVersion,
 };
-pub use approval_table::{Guarded, GuardedCall};
-pub use approvals::{ApprovalAnswer, ApprovalCall, ApprovalRow};
+pub use approvals::{ApprovalAnswer, ApprovalCall, ApprovalRow, Guarded, GuardedCall};
 pub use audit::{
-    AuditAnswer, AuditFileName, AuditHead, AuditHeadRequest, AuditHeadUpdate, AuditListing, AuditRequest,
-    HeldAuditHeads, RecordedUses, RestoreSource,
+    AuditAnswer, AuditDetails, AuditFileName, AuditHead, AuditHeadRequest, AuditHeadUpdate, AuditListing,
+    AuditRequest, HeldAuditHeads, RecordedUses,
 };
-pub use audit_details::AuditDetails;
-pub use backups::backup::{
+pub use backups::restore::{KeyRestoreRequest, RestoreSource, RestoreTarget};
+pub use backups::{
     BackupAnswer, BackupId, BackupKeys, BackupPage, BackupRequest, BackupStatus, BackupSummary,
-    KeyRestoreRequest, LeftOutObject, OpenedBackup, RestoreTarget,
+    LeftOutObject, OpenedBackup,
 };
-pub use client::{Adoption, Answer, ClientRequest, CompareAndSet, ComparisonRow, ObjectRow};
-pub use diagnostics::activity::{ClientActivity, EventLevel, LoggedEvent, MemberActivity, Percentiles};
-pub use diagnostics::coverage::{CoverageCell, CoverageGaps, CoverageRow, CoverageState};
-pub use diagnostics::dependencies::{Dependencies, Dependency, DependencyKind};
+pub use client::{Answer, ClientRequest};
+pub use declaration::{RequestInfo, Route, Senders};
+pub use diagnostics::coverage::{
+    CoverageCell, CoverageGaps, CoverageRow, CoverageState, Dependencies, Dependency, DependencyKind,
+};
 pub use diagnostics::own_state::{FailedLookup, OwnList, OwnListRequest};
 pub use diagnostics::scrub::{
     Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus,
 };
-pub use diagnostics::standing::{ConflictAnswer, ConflictRequest, Standing};
-pub use diagnostics::status::{GroupStatus, MemberStatus, OtherEpoch};
+pub use diagnostics::status::{
+    ConflictAnswer, ConflictRequest, GroupStatus, MemberStatus, OtherEpoch, Standing,
+};
 pub use diagnostics::telemetry::{
-    Compared, ComparisonTotals, MemberHealth, MemberHealthReport, Operation, RemovedMember, TokenHealth,
+    ClientActivity, Compared, ComparisonRow, ComparisonTotals, EventLevel, LoggedEvent, MemberActivity,
+    MemberHealth, MemberHealthReport, Operation, Percentiles, RemovedMember, TokenHealth,
 };
 pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
-pub use member_request_table::MemberRequestInfo;
 pub use members::addresses::{
     AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId,
 };
-pub use members::formation::{Applicant, ExpectedGroup, PeerAnswer, PeerRequest};
 pub use members::join::{
-    Delivery, DomainChange, JoinAnswer, JoinKind, JoinRequest, ProvenJoin, Roster, RosterRow,
-};
-pub use members::member::{
-    Comparison, Fitness, MemberAnswer, MemberRequest, ObjectReport, ObjectStatus, RaftCall, Report,
+    Applicant, Delivery, DomainChange, ExpectedGroup, JoinAnswer, JoinKind, JoinRequest, PeerAnswer,
+    PeerRequest, ProvenJoin, Roster, RosterRow,
 };
 pub use members::process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
+pub use members::requests::{
+    Comparison, Fitness, MemberAnswer, MemberRequest, MemberRequestInfo, ObjectReport, ObjectStatus,
+    RaftCall, Report,
+};
 pub use members::service::{
     Callers, ClientProcesses, Dependence, DependentApplication, ElectionRank, SeenProcesses, ServiceState,
     SourceBatch, SourceEntry,
+};
+pub use objects::call::{
+    CallInfo, CallRoute, Change, OperatorCall, PinMark, PinProof, Principal, Role, SlotCall, Ticket,
 };
 pub use objects::create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
 pub use objects::key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
@@ -82,20 +101,18 @@ pub use objects::key_copy::{
     KeyCopyAnswer, KeyCopyRequest,
 };
 pub use objects::key_management::{DeletedObject, KeyLocks, KeyManagement, unextractable};
-pub use objects::key_ref::{KeyRef, Sealed};
 pub use objects::slot::{
-    Change, CreatedObject, GrantedPartition, OperatorCall, PinMark, PinProof, PinState, Principal, Role,
-    SlotAnswer, SlotCall, SlotInfo, SlotReply, SlotRequest, Ticket,
+    CreatedObject, GrantedPartition, KeyRef, PinState, Sealed, SlotAnswer, SlotInfo, SlotReply, SlotRequest,
 };
 pub use objects::stream::{StreamAction, StreamId, StreamStep};
+pub use objects::{Adoption, CompareAndSet, ObjectRow};
 pub use partitions::{CallTarget, PartitionRow, SlotName};
-pub use request_table::{RequestInfo, Route, Senders};
 pub use secret_bytes::{SecretBytes, wipe};
 pub use smk::ceremony::{
     BeginCeremony, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyRequest, CeremonyStatus,
     CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock, SetRecoveryKeys,
 };
-pub use smk::rotation::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
+pub use smk::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use values::{
     ChangePage, Consistency, InvalidValue, ListedValue, Position, Value, ValueAnswer, ValueCall, ValueChange,
     ValueCondition, ValuePage, check_value_name,

@@ -1,6 +1,7 @@
 //! How calls name their partition, and what clients and operators learn about partitions.
 
-use keyraft_core::domain::{ClientRole, MemberId, Name, PartitionId, Principal, QuotaUsage, Resource};
+use crate::Principal;
+use keyraft_core::domain::{ClientRole, MemberId, Name, PartitionId, QuotaUsage, Resource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -89,7 +90,6 @@ impl From<EncodedTarget> for CallTarget {
 pub struct PartitionRow {
     /// Its number.
     pub id: PartitionId,
-    /// Its name.
     pub name: Name,
     /// The label of its token.
     pub label: String,

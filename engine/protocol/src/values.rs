@@ -1,6 +1,9 @@
 //! Requests about values, and their answers. The order of the variants is the wire format.
 
-use crate::{Change, SecretBytes};
+use crate::declaration::requests;
+use crate::objects::call::{setting, usage};
+use crate::{CallInfo, Change, GuardedCall, SecretBytes};
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{ObjectId, Revision, ValueOutcome};
 use keyraft_core::limits::{VALUE_MAX_BYTES, VALUE_NAME_MAX_BYTES, VALUE_WAIT_MAX};
 use serde::{Deserialize, Serialize};
@@ -61,49 +64,53 @@ impl From<Revision> for Position {
     }
 }
 
-/// A request about the values of a partition.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum ValueCall {
-    /// Stores or deletes a value.
-    Write {
-        /// The change.
-        change: Change,
-        /// The value's name.
-        name: String,
-        /// Its new content. None deletes it.
-        data: Option<SecretBytes>,
-        /// What must hold.
-        condition: ValueCondition,
-    },
-    /// Reads a value.
-    Get {
-        /// Its name.
-        name: String,
-        /// How recent the answer must be.
-        consistency: Consistency,
-    },
-    /// Reads a page of values, in the order of their names.
-    List {
-        /// What the names begin with.
-        prefix: String,
-        /// None for the first page.
-        after: Option<Position>,
-        /// False if only names, revisions and sizes are needed.
-        with_data: bool,
-        /// How recent the answer must be.
-        consistency: Consistency,
-    },
-    /// Reads a page of changes, in their order.
-    Changes {
-        /// What the names begin with.
-        prefix: String,
-        /// None begins at the current revision.
-        after: Option<Position>,
-        /// How long the member may wait for a change, milliseconds.
-        wait_ms: u32,
-        /// True if a member asks because its own history is too short. No further member is asked then.
-        is_second_opinion: bool,
-    },
+requests! {
+    /// A request about the values of a partition.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    pub enum ValueCall -> CallInfo<'_> {
+        /// Stores or deletes a value.
+        Write {
+            change: Change,
+            /// The value's name.
+            name: String,
+            /// Its new content. None deletes it.
+            data: Option<SecretBytes>,
+            /// What must hold.
+            condition: ValueCondition,
+        } => setting(Base)
+            .guarded_value(data.as_ref().map_or(GuardedCall::Delete, |data| GuardedCall::Replace(&data.0)));
+
+        /// Reads a value.
+        Get {
+            name: String,
+            /// How recent the answer must be.
+            consistency: Consistency,
+        } => usage(Base).guarded_value(GuardedCall::Reveal);
+
+        /// Reads a page of values, in the order of their names.
+        List {
+            /// What the names begin with.
+            prefix: String,
+            /// None for the first page.
+            after: Option<Position>,
+            /// False if only names, revisions and sizes are needed.
+            with_data: bool,
+            /// How recent the answer must be.
+            consistency: Consistency,
+        } => if *with_data { usage(Base).revealing_any_values() } else { usage(Base) };
+
+        /// Reads a page of changes, in their order.
+        Changes {
+            /// What the names begin with.
+            prefix: String,
+            /// None begins at the current revision.
+            after: Option<Position>,
+            /// How long the member may wait for a change, milliseconds.
+            wait_ms: u32,
+            /// True if a member asks because its own history is too short. No further member is asked then.
+            is_second_opinion: bool,
+        } => usage(Base).revealing_any_values();
+    }
 }
 
 /// Why a request about values is refused whatever the group contains.
@@ -199,7 +206,6 @@ pub struct Value {
 /// A value in a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedValue {
-    /// Its name.
     pub name: String,
     /// The revision of its last change.
     pub revision: Revision,

@@ -4,14 +4,13 @@ use super::Dispatcher;
 use crate::approvals::Unfinished;
 use crate::audit::AuditedRequest;
 use crate::diagnostics::operation_log::operation_info;
-use crate::objects::is_change;
 use futures::FutureExt;
 use keyraft_core::domain::{Feature, Fingerprint, Generation, MemberId, Name, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, Guard, admit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditDetails, Change, ClientRequest, FailureKind, Route, Senders,
+    Answer, ApiError, ApiResult, AuditDetails, CallRoute, Change, ClientRequest, FailureKind, Route, Senders,
     SlotAnswer, SlotCall, SlotRequest,
 };
 use keyraft_state::{Command, RequestContext};
@@ -111,7 +110,8 @@ impl Dispatcher {
             }
             other => other,
         };
-        match request.info().route {
+        let route = request.info().route;
+        match route {
             Route::Here => self.execute_locally(request).await,
             Route::Primary => {
                 let result = self
@@ -126,17 +126,18 @@ impl Dispatcher {
 
     /// Executes a call to the virtual slot at the right member. `by` is set to the member that executed it.
     pub(super) async fn slot_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
-        if matches!(call.request, SlotRequest::Partitions) {
+        let route = call.request.info().route;
+        if route == CallRoute::Receiver {
             return self.objects.slot_here(&call).await;
         }
-        if call.is_to_member_slot() && !matches!(call.request, SlotRequest::AwaitMembers) {
+        if call.is_to_member_slot() && route != CallRoute::Primary {
             return self.own_slot.execute_on_member_slot(call).await;
         }
         if let Some(id) = call.request.stream() {
             *by = id.member;
             return Box::pin(self.objects.continue_stream(id.member, call)).await;
         }
-        if !is_change(&call.request) {
+        if route == CallRoute::Use {
             return self.distributor.execute_by_service_mode(call, by).await;
         }
         let result = match call.request {

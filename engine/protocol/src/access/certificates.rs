@@ -1,18 +1,26 @@
 //! The expiry of certificates, and the CA of the KMIP ports.
 
+use crate::RequestInfo;
+use crate::declaration::{diagnostic, requests, write};
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{ApplicationName, Fingerprint, MemberId};
 use serde::{Deserialize, Serialize};
 
-/// A request about the CA of the KMIP ports. The order of the variants is the wire format.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum KmipAuthorityRequest {
-    /// Reads this member's state, also without a quorum.
-    Show,
-    /// Creates the next CA, unless there is one.
-    Create,
-    /// Replaces the current CA by the one with this key.
-    Activate(Fingerprint),
+requests! {
+    /// A request about the CA of the KMIP ports. The order of the variants is the wire format.
+    #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+    pub enum KmipAuthorityRequest -> RequestInfo<'_> {
+        /// Reads this member's state, also without a quorum.
+        Show => diagnostic(Base);
+
+        /// Creates the next CA, unless there is one.
+        Create => write(Base).once().audited("kmip-ca create", "");
+
+        /// Replaces the current CA by the one with this key.
+        Activate(key: Fingerprint) =>
+            write(Base).once().with("tls_key", key).audited("kmip-ca activate", key);
+    }
 }
 
 /// What expires. The order of the variants is the wire format.

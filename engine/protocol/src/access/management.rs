@@ -1,74 +1,137 @@
 //! Requests of operators about host configurations and other operators.
 
-use crate::Change;
-use crate::{ApiError, FailureKind};
+use super::changes::{info_of_change, is_for_client};
+use crate::declaration::{diagnostic, listing, requests, write};
+use crate::typed::Certified;
+use crate::{
+    Answer, ApiError, AuditDetails, Change, Consistency, FailureKind, Guarded, PartitionRow, Principal,
+    RequestInfo,
+};
+use keyraft_core::domain::Feature::{Base, ClientOrigins, Retirements};
 use keyraft_core::domain::{
-    ApplicationName, CertificateUse, Certification, Fingerprint, GroupId, HostConfig, LoginMethod,
-    ManagementChange, MemberId, Name, NewClient, Options, Principal, QuotaUsage, Resource, Server,
+    ApplicationName, CertificateUse, Certification, ClientDetails, ClientRecord, Fingerprint, GroupId,
+    HostConfig, LoginMethod, ManagementChange, MemberId, Name, NewClient, OperatorRole, Options, Places,
+    QuotaUsage, Resource, Retired, Server,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A request. The order of the variants is the wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(remote = "Self")]
-pub enum ManagementRequest {
-    /// Makes a change. The answer is Done.
-    Change {
-        /// Repeating the request with the same id executes it once, with the same result.
-        id: Change,
-        /// The change.
-        change: ManagementChange,
-    },
-    /// The options and the host configurations, at the read index.
-    Settings,
-    /// Adds an operator, and signs its certificate.
-    AddOperator {
-        /// Its name.
-        name: Name,
-        /// A certificate request with the operator's own TLS key (PKCS#10 DER), without a subject.
-        signing_request: Vec<u8>,
-        /// True for one that changes nothing and uses no key.
-        is_read_only: bool,
-    },
-    /// The operators that have a certificate, at the read index.
-    Operators,
-    /// The quotas and the usage of clients, at the read index.
-    Quotas,
-    /// The places of members as this member knows them, also without a quorum.
-    Places,
-    /// The partitions with their grants, also without a quorum.
-    Partitions,
-    /// Like Operators, but only the read-only ones.
-    ReadOnlyOperators,
-    /// Signs a certificate, and lists its key with [`ManagementChange::Certify`].
-    Certify {
-        /// Repeating the request with the same id executes it once.
-        id: Change,
-        /// The client or operator.
-        name: Name,
-        /// A certificate request with its new TLS key (PKCS#10 DER), without a subject.
-        signing_request: Vec<u8>,
-        /// What the key is for.
-        purpose: Certification,
-    },
-    /// Adds a client, or renews its certificate, once for each id. The answer is Certified.
-    Enroll(Change, Enrollment),
-    /// The records of clients, at the read index.
-    ClientDetails,
-    /// The roles of the operators, at the read index.
-    OperatorRoles,
-    /// The revoked TLS keys, and the labels that keys have left, at the read index.
-    Retired,
-    /// A page of the records of clients, by name.
-    ClientRecords {
-        /// The lowest name.
-        from: Option<ApplicationName>,
-        /// How many, up to [`keyraft_core::limits::CLIENT_RECORDS_PAGE_MAX`].
-        count: u16,
-        /// How recent the answer must be.
-        consistency: crate::Consistency,
-    },
+requests! {
+    /// A request. The order of the variants is the wire format.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[serde(remote = "Self")]
+    pub enum ManagementRequest -> RequestInfo<'_>, within ClientRequest::Management {
+        /// Makes a change. The answer is Done.
+        Change {
+            /// Repeating the request with the same id executes it once, with the same result.
+            id: Change,
+            change: ManagementChange,
+        } => info_of_change(change).with_id(*id),
+            fn manage -> () { Answer::Done => () };
+
+        /// The options and the host configurations, at the read index.
+        Settings => listing(Base),
+            fn settings -> GroupSettings { Answer::Settings(all) => *all };
+
+        /// Adds an operator, and signs its certificate.
+        AddOperator {
+            name: Name,
+            /// A certificate request with the operator's own TLS key (PKCS#10 DER), without a subject.
+            signing_request: Vec<u8>,
+            /// True for one that changes nothing and uses no key.
+            is_read_only: bool,
+        } => {
+            let purpose = Certification::AddOperator(OperatorRole::of_group(*is_read_only));
+            write(Base)
+                .once()
+                .with_all(AuditDetails::default().certification(name, &purpose))
+                .audited("operator add", format!("{name}{}", if *is_read_only { ", read-only" } else { "" }))
+                .guarded_as(Guarded::Certification(name, signing_request, purpose))
+        },
+            fn add_operator -> Certified { Answer::Certified { certificate, topology } => (certificate, topology) };
+
+        /// The operators that have a certificate, at the read index.
+        Operators => listing(Base),
+            fn operators -> Vec<(Name, Fingerprint)> { Answer::Operators(rows) => rows };
+
+        /// The quotas and the usage of clients, at the read index.
+        Quotas => listing(Base),
+            fn quotas -> Vec<QuotaRow> { Answer::Quotas(rows) => rows };
+
+        /// The places of members as this member knows them, also without a quorum.
+        Places => diagnostic(Base),
+            fn places -> Places { Answer::Places(places) => *places };
+
+        /// The partitions with their grants, also without a quorum.
+        Partitions => diagnostic(Base),
+            fn partitions -> Vec<PartitionRow> { Answer::Partitions(rows) => rows };
+
+        /// Like Operators, but only the read-only ones.
+        ReadOnlyOperators => listing(Base),
+            fn read_only_operators -> Vec<(Name, Fingerprint)> { Answer::Operators(rows) => rows };
+
+        /// Signs a certificate, and lists its key with [`ManagementChange::Certify`].
+        Certify {
+            /// Repeating the request with the same id executes it once.
+            id: Change,
+            /// The client or operator.
+            name: Name,
+            /// A certificate request with its new TLS key (PKCS#10 DER), without a subject.
+            signing_request: Vec<u8>,
+            /// What the key is for.
+            purpose: Certification,
+        } => write(Base)
+            .with_id(*id)
+            .revoking(purpose.revocation(name).is_some())
+            .issuing_client_key(is_for_client(purpose))
+            .guarded_as(Guarded::Certification(name, signing_request, purpose.clone()))
+            .with_all(AuditDetails::default().certification(name, purpose))
+            .audited_by_fields(purpose.label()),
+            fn certify -> Certified { Answer::Certified { certificate, topology } => (certificate, topology) };
+
+        /// Adds a client, or renews its certificate, once for each id. The answer is Certified.
+        Enroll(id: Change, enrollment: Enrollment) => {
+            let Enrollment { name, purpose, .. } = enrollment;
+            let enroll = write(Base)
+                .with_id(*id)
+                .issuing_client_key(true)
+                .guarded_as(Guarded::Enrollment(enrollment))
+                .with("client", name);
+            match purpose {
+                EnrollmentPurpose::Add(new) => {
+                    enroll.with_all(AuditDetails::default().new_client(new)).audited_by_fields("client add")
+                }
+                EnrollmentPurpose::Renew { overlap_seconds } => enroll
+                    .revoking(*overlap_seconds == 0)
+                    .with("keep_old_seconds", overlap_seconds)
+                    .audited("client renew", format!("{name}: overlap {overlap_seconds} s")),
+            }
+        },
+            fn enroll -> Certified { Answer::Certified { certificate, topology } => (certificate, topology) };
+
+        /// The records of clients, at the read index.
+        ClientDetails => listing(Base),
+            fn client_details -> BTreeMap<Name, ClientDetails> { Answer::ClientDetails(rows) => rows };
+
+        /// The roles of the operators, at the read index.
+        OperatorRoles => listing(Base),
+            fn operator_roles -> BTreeMap<Name, OperatorRole> { Answer::OperatorRoles(roles) => roles };
+
+        /// The revoked TLS keys, and the labels that keys have left, at the read index.
+        Retired => listing(Retirements),
+            fn retired -> Retired { Answer::Retired(all) => all };
+
+        /// A page of the records of clients, by name.
+        ClientRecords {
+            /// The lowest name.
+            from: Option<ApplicationName>,
+            /// How many, up to [`keyraft_core::limits::CLIENT_RECORDS_PAGE_MAX`].
+            count: u16,
+            /// How recent the answer must be.
+            consistency: Consistency,
+        } => listing(ClientOrigins),
+            fn client_records -> BTreeMap<Name, ClientRecord> { Answer::ClientRecords(rows) => rows };
+    }
 }
 
 /// A client's new certificate.
@@ -115,7 +178,6 @@ pub enum CertificateSource {
 /// An application in `client list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientRow {
-    /// Its name.
     pub name: ApplicationName,
     /// The key of its certificate.
     pub tls: Fingerprint,
@@ -137,11 +199,8 @@ pub struct QuotaRow {
 /// The options and host configurations of a group at one log index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSettings {
-    /// The group.
     pub group: GroupId,
-    /// Its options.
     pub options: Options,
-    /// Its members.
     pub members: BTreeMap<MemberId, NamedMember>,
     /// Its host configurations.
     pub host_configs: BTreeMap<Name, HostConfig>,
@@ -152,7 +211,6 @@ pub struct GroupSettings {
 /// A member as operators know it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedMember {
-    /// Its name.
     pub name: String,
     /// The address that it advertises, `host:port`.
     pub address: String,

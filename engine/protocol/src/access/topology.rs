@@ -36,13 +36,11 @@ pub struct TopologyVersion {
 pub struct TopologyMember {
     /// Its id.
     pub member: MemberId,
-    /// Its name.
     pub name: String,
     /// Its `host:port`.
     pub address: String,
     /// SHA-256 of its TLS key's SubjectPublicKeyInfo.
     pub tls: Fingerprint,
-    /// Its state.
     pub state: ListedState,
 }
 

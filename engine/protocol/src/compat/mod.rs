@@ -1,8 +1,8 @@
 //! How this release works with the one before it. Other code sees only the current types.
 //!
-//! A group is upgraded one member at a time, and applications follow later, so every connection may have release 0.3.0 at
-//! its other end. Programs from before that are refused at the hello, whose form and whose refusal every release can
-//! decode.
+//! A group is upgraded one member at a time, and applications follow later, so every connection may have release
+//! 0.3.0 at its other end. Programs from before that are refused at the hello, whose form and whose refusal every
+//! release can decode.
 //!
 //! A value is encoded in its released form whenever that can express it, and every form can be decoded without knowing
 //! who has sent it. So only one step depends on the peer: [`Codec`] holds back what the peer cannot decode, because the

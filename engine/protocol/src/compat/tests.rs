@@ -99,6 +99,15 @@ fn unknown_fields_of_errors_and_the_status_are_skipped() {
 }
 
 #[test]
+fn each_request_of_a_client_has_a_number_of_its_own() {
+    assert_eq!(ClientRequest::NUMBERS.len(), ClientRequest::VARIANTS.len(), "a request has no number");
+    let of_twins = [14, 42, 45];
+    let mut numbers = [ClientRequest::NUMBERS, &of_twins].concat();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..numbers.len() as u32), "a new request takes the next number");
+}
+
+#[test]
 fn twins_have_the_older_form_whenever_it_can_express_them() {
     let (role, pin) = (Role::User, || SecretBytes(vec![7].into()));
     let set_pin = |partition: &str, keep_old_seconds| {

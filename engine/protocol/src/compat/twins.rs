@@ -11,11 +11,11 @@ use serde::de::{DeserializeSeed, EnumAccess, VariantAccess};
 use serde::ser::{Error, Impossible};
 use serde::{Serialize, Serializer};
 
-/// Implements serde for an enum with `#[serde(remote = "Self")]`. `without` lists the numbers that have no position in
-/// the enum, ascending. Each row is a released form: its number, its fields, and the value that it means. That value
-/// is both a pattern and an expression, unless `reads` follows. A value is written by the first row that matches.
+/// Implements serde for an enum with `#[serde(remote = "Self")]`. Each row is a released form: its number, its
+/// fields, and the value that it means. That value is both a pattern and an expression, unless `reads` follows. A value
+/// is written by the first row that matches.
 macro_rules! twins {
-    ($name:ident without $gaps:tt {
+    ($name:ident: $numbers:expr => {
         $($number:literal ($($field:ident),*) = [$($value:tt)+] $(if $guard:expr, reads $read:expr)?;)+
     }) => {
         impl serde::Serialize for $name {
@@ -24,7 +24,7 @@ macro_rules! twins {
                 match self {
                     $($($value)+ $(if $guard)? => serializer.serialize_newtype_variant("", $number, "", &($($field,)*)),)+
                     #[allow(unreachable_patterns, reason = "the rows may cover a small enum")]
-                    _ => $name::serialize(self, Shifted { serializer, gaps: &$gaps }),
+                    _ => $name::serialize(self, Shifted { serializer, numbers: $numbers }),
                 }
             }
         }
@@ -50,7 +50,8 @@ macro_rules! twins {
                                 Ok(twins!(@first $($read,)? $($value)+))
                             })+
                             (number, fields) => {
-                                let position = $gaps.iter().rfold(number, |at, gap| at - u32::from(at > *gap));
+                                let unknown = || serde::de::Error::custom(format_args!("no variant has the number {number}"));
+                                let position = $numbers.position_of(number).ok_or_else::<A::Error, _>(unknown)?;
                                 $name::deserialize(EnumAccessDeserializer::new(Variant(position, fields)))
                             }
                         }
@@ -65,7 +66,7 @@ macro_rules! twins {
 }
 
 twins! {
-    ClientRequest without [14, 42, 45] {
+    ClientRequest: Numbers::Declared(ClientRequest::NUMBERS) => {
         3 (life_seconds) = [Invite { life_seconds, serving_role: ServingRole::Active }];
         14 (life_seconds) = [Invite { life_seconds, serving_role: ServingRole::Standby }];
         10 (role, pin) = [SetPin { partition, role, pin, keep_old_seconds: 0 }]
@@ -77,28 +78,28 @@ twins! {
 }
 
 twins! {
-    ManagementRequest without [7] {
+    ManagementRequest: Numbers::Without(&[7]) => {
         2 (name, signing_request) = [AddOperator { name, signing_request, is_read_only: false }];
         7 (name, signing_request) = [AddOperator { name, signing_request, is_read_only: true }];
     }
 }
 
 twins! {
-    KeyAdoptionRequest without [2] {
+    KeyAdoptionRequest: Numbers::Without(&[2]) => {
         1 (object) = [Adopt(object, PartitionId::DEFAULT)];
         2 (object, partition) = [Adopt(object, partition)];
     }
 }
 
 twins! {
-    KeyCopyRequest without [3] {
+    KeyCopyRequest: Numbers::Without(&[3]) => {
         2 (target, objects) = [Import { target, objects, partition: PartitionId::DEFAULT, protected: false }];
         3 (target, objects, partition, protected) = [Import { target, objects, partition, protected }];
     }
 }
 
 twins! {
-    KeyRestoreRequest without [4] {
+    KeyRestoreRequest: Numbers::Without(&[4]) => {
         1 (change, partition, generation, objects) = [Create { change, partition, generation, objects, source: None }];
         4 (change, partition, generation, objects, source) =
             [Create { change, partition, generation, objects, source: Some(source) }];
@@ -106,25 +107,52 @@ twins! {
 }
 
 twins! {
-    MemberRequest without [27] {
+    MemberRequest: Numbers::Without(&[27]) => {
         21 (join) = [CommitJoin(join, None)];
         27 (join, token) = [CommitJoin(join, Some(token))];
     }
 }
 
 twins! {
-    JoinRequest without [2] {
+    JoinRequest: Numbers::Without(&[2]) => {
         1 (proof) = [Prove { proof, token: None }];
         2 (proof, token) = [Prove { proof, token: Some(token) }];
     }
 }
 
 twins! {
-    JoinAnswer without [2, 3] {
+    JoinAnswer: Numbers::Without(&[2, 3]) => {
         0 (challenge) = [Challenge { challenge, is_locked: false }];
         3 (challenge) = [Challenge { challenge, is_locked: true }];
         1 (delivery) = [Admitted { delivery, notice: None }];
         2 (delivery, notice) = [Admitted { delivery, notice: Some(notice) }];
+    }
+}
+
+/// The numbers of an enum's variants.
+#[derive(Clone, Copy)]
+enum Numbers {
+    /// They count the positions, and skip these numbers, which are ascending.
+    Without(&'static [u32]),
+    /// Each position has its own.
+    Declared(&'static [u32]),
+}
+
+impl Numbers {
+    fn number_at(self, position: u32) -> u32 {
+        match self {
+            Self::Without(gaps) => gaps.iter().fold(position, |at, gap| at + u32::from(at >= *gap)),
+            Self::Declared(numbers) => numbers[position as usize],
+        }
+    }
+
+    fn position_of(self, number: u32) -> Option<u32> {
+        match self {
+            Self::Without(gaps) => Some(gaps.iter().rfold(number, |at, gap| at - u32::from(at > *gap))),
+            Self::Declared(numbers) => {
+                numbers.iter().zip(0..).find(|(it, _)| **it == number).map(|(_, at)| at)
+            }
+        }
     }
 }
 
@@ -143,7 +171,7 @@ impl<'de, A: VariantAccess<'de>> EnumAccess<'de> for Variant<A> {
 /// Writes a variant with the number of its position.
 struct Shifted<S> {
     serializer: S,
-    gaps: &'static [u32],
+    numbers: Numbers,
 }
 
 macro_rules! variants {
@@ -151,7 +179,7 @@ macro_rules! variants {
         fn $method $(<$generic: Serialize + ?Sized>)? (
             self, name: &'static str, position: u32, variant: &'static str $(, $argument: $type)?
         ) -> Result<$ok, S::Error> {
-            let number = self.gaps.iter().fold(position, |at, gap| at + u32::from(at >= *gap));
+            let number = self.numbers.number_at(position);
             self.serializer.$method(name, number, variant $(, $argument)?)
         }
     )+};

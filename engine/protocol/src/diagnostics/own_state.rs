@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 pub enum OwnListRequest {
     /// The objects of a partition.
     Objects {
-        /// The partition.
         partition: PartitionId,
         /// Only those with this label.
         label: Option<String>,

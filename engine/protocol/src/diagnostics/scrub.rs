@@ -1,22 +1,35 @@
 //! The scrub, which verifies a member's envelopes and the copies in its token.
 
+use crate::declaration::{diagnostic, read, requests};
+use crate::{Answer, RequestInfo};
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{MemberId, ObjectId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A request about scrubs. The order of the variants is the wire format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ScrubRequest {
-    /// Asks all members for their status.
-    Status,
-    /// Lets this member verify everything from the beginning.
-    Begin {
-        /// True for the pace of a regular scrub, false for full speed.
-        is_background: bool,
-    },
-    /// Waits briefly for the end of the scrub with this number.
-    Wait(u64),
+requests! {
+    /// A request about scrubs. The order of the variants is the wire format.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum ScrubRequest -> RequestInfo<'_>, within ClientRequest::Scrub {
+        /// Asks all members for their status.
+        Status => diagnostic(Base),
+            fn scrub_status -> Vec<(MemberId, Option<ScrubStatus>)> { Answer::Scrub(ScrubAnswer::Status(rows)) => rows };
+
+        /// Lets this member verify everything from the beginning.
+        Begin {
+            /// True for the pace of a regular scrub, false for full speed.
+            is_background: bool,
+        } => read(Base).without_quorum().audited("check --deep", ""),
+            fn begin_scrub -> u64 { Answer::Scrub(ScrubAnswer::Begun(number)) => number };
+
+        /// Waits briefly for the end of the scrub with this number.
+        Wait(number: u64) => read(Base).without_quorum(),
+            fn wait_for_scrub -> Result<ScrubReport, ScrubProgress> {
+                Answer::Scrub(ScrubAnswer::Ended(report)) => Ok(*report),
+                Answer::Scrub(ScrubAnswer::Running(at)) => Err(at)
+            };
+    }
 }
 
 /// Its answer. The order of the variants is the wire format.

@@ -1,10 +1,11 @@
-//! The status of a group and of its members. Both can gain a field: `compat/growable.rs` numbers them.
+//! The status of a group and of its members, and whether a member's state is that of its group. The status can gain a
+//! field: `compat/growable.rs` numbers them.
 
-use crate::RemovedMember;
-use crate::SmkStatus;
+use crate::{Principal, RemovedMember, SmkStatus};
 use keyraft_core::domain::{
-    ClusterEpoch, FeatureLevel, Generation, GroupId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, Options,
-    Principal, RecoveryCopy, Release, ServingRole, UnsupportedReason,
+    AbsentMachine, ClusterEpoch, DomainId, FeatureLevel, Generation, GroupId, HistoryDigest, KeyAlgorithm,
+    LeaveReason, LogIndex, MemberId, Name, ObjectId, Options, Position, RecoveryCopy, Release, ServingRole,
+    UnsupportedReason,
 };
 use serde::{Deserialize, Serialize};
 
@@ -13,11 +14,9 @@ use serde::{Deserialize, Serialize};
 pub struct GroupStatus {
     /// The member that answers.
     pub answered_by: MemberId,
-    /// The group.
     pub group: GroupId,
     /// Its cluster epoch.
     pub epoch: ClusterEpoch,
-    /// Its label.
     pub label: String,
     /// The primary, as this member knows it.
     pub primary: Option<MemberId>,
@@ -29,7 +28,6 @@ pub struct GroupStatus {
     pub objects: u64,
     /// The number of objects that wait to be finalized.
     pub pending: u64,
-    /// The options.
     pub options: Options,
     /// The members of the group.
     pub members: Vec<MemberStatus>,
@@ -52,7 +50,7 @@ pub struct GroupStatus {
     /// True if a value was written after the last backup.
     pub has_newer_values: bool,
     /// The machines that lack revocations, or knew secrets. Empty for callers that do not oversee the whole group.
-    pub absent_machines: Vec<keyraft_core::domain::AbsentMachine>,
+    pub absent_machines: Vec<AbsentMachine>,
     /// The clients that wait to be resumed after a restore. Of the users of sockets, those of the member that answers.
     /// Empty for callers that are not operators of the whole group.
     pub suspended_clients: Vec<Principal>,
@@ -61,7 +59,7 @@ pub struct GroupStatus {
     /// True if the member that answers knows of its own removal.
     pub is_from_removed_member: bool,
     /// The operators that wait for `operator resume`. Empty for callers that are not operators of the whole group.
-    pub suspended_operators: Vec<keyraft_core::domain::Name>,
+    pub suspended_operators: Vec<Name>,
 }
 
 /// A member on the other side of a restore. The order of the variants is the wire format.
@@ -95,12 +93,10 @@ impl std::fmt::Display for OtherEpoch {
 pub struct MemberStatus {
     /// Its id.
     pub member: MemberId,
-    /// Its name.
     pub name: String,
-    /// Its address.
     pub address: String,
     /// Its cloning domains. Empty for callers that are not operators.
-    pub domains: Vec<keyraft_core::domain::DomainId>,
+    pub domains: Vec<DomainId>,
     /// True if it votes.
     pub voter: bool,
     /// True if it is in sync.
@@ -113,7 +109,6 @@ pub struct MemberStatus {
     pub token: String,
     /// Key types that it does not support, with the reason.
     pub cannot: Vec<(KeyAlgorithm, UnsupportedReason)>,
-    /// Its role.
     pub serving_role: ServingRole,
     /// True if it is only readmitted to the in-sync set when an operator requests it.
     pub awaits_operator: bool,
@@ -127,4 +122,58 @@ pub struct MemberStatus {
     pub has_sealed_pin: bool,
     /// True if its machine has the private half of a present recovery key. False for callers that are not operators.
     pub has_private_recovery_key: bool,
+}
+
+/// What a primary has just confirmed to a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// Why no primary with a quorum has confirmed that the member has the group's history, and all of it. None if one has.
+    pub unconfirmed: Option<String>,
+    /// The in-sync set.
+    pub in_sync: Vec<MemberId>,
+    /// The members whose history conflicts with the group's. One of them lists only itself.
+    pub conflicts: Vec<MemberId>,
+    /// The members whose history differs from this member's. Without a quorum, neither is known to be the group's.
+    pub diverged: Vec<MemberId>,
+}
+
+/// What a member asks another one whose history may differ. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ConflictRequest {
+    /// A part of the encoded state.
+    State {
+        /// The index and the offset that the previous part has named. None for the first part.
+        next: Option<(LogIndex, u64)>,
+    },
+    /// The labels of objects.
+    Labels(Vec<ObjectId>),
+    /// Compares the histories of two members that refuse each other, over [`Channel::Comparison`](crate::Channel).
+    Compare {
+        /// The caller's position.
+        position: Position,
+        /// The digest with which its history begins. A caller that is not listed gets no answer without it.
+        origin: HistoryDigest,
+    },
+}
+
+/// The answer to a [`ConflictRequest`]. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ConflictAnswer {
+    /// The answer to State.
+    State {
+        /// The part.
+        #[serde(with = "keyraft_core::codec::bytes")]
+        bytes: Vec<u8>,
+        /// The index of this state, and the offset of its next part. None after the last one.
+        next: Option<(LogIndex, u64)>,
+    },
+    /// The answer to Labels, in the same order.
+    Labels(Vec<Option<String>>),
+    /// The answer to Compare.
+    Compared {
+        /// True if this member has the group's history, and that lacks the caller's position.
+        is_in_conflict: bool,
+        /// This member's position.
+        position: Position,
+    },
 }

@@ -1,10 +1,17 @@
-//! Requests of joining members: they prove that they have an invitation and know the cloning domain's secret,
-//! are admitted, and receive the keys. The messages of the handshake are defined in `engine/src/admission`
-//! and are opaque here.
+//! Requests of joining members: they prove that they have an invitation and know the cloning domain's secret, are
+//! admitted, and receive the keys. The messages of the handshake are defined in `engine/custody/src/admission`, and
+//! are opaque here.
+//!
+//! A holder of the group's join secret gets its invitation with a [`PeerRequest`], which travels only encrypted with
+//! that secret, in [`JoinRequest::WithSecret`].
 
-use crate::SecretBytes;
-use keyraft_core::domain::{ClusterEpoch, Envelope, Fingerprint, GroupId, InviteId, MemberId, MemberInfo};
+use crate::{Dependencies, SecretBytes, Topology};
+use keyraft_core::domain::{
+    ApprovalId, ClusterEpoch, DomainId, Envelope, Fingerprint, GroupId, InviteId, MemberId, MemberInfo, Name,
+    OperatorRole, ServingRole, TokenReport,
+};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A request of a joining member. The order of the variants is the wire format. All steps of a join use the
 /// same connection.
@@ -29,11 +36,11 @@ pub enum JoinRequest {
         /// The cloning handshake's third message.
         proof: Vec<u8>,
         /// For a locked group: what the joining member has found in its token.
-        token: Option<Box<keyraft_core::domain::TokenReport>>,
+        token: Option<Box<TokenReport>>,
     },
     /// Asks for the challenge of this connection.
     Greet,
-    /// A [`PeerRequest`](crate::PeerRequest), encrypted with the join secret for that challenge.
+    /// A [`PeerRequest`], encrypted with the join secret for that challenge.
     WithSecret(Envelope),
 }
 
@@ -57,14 +64,13 @@ pub enum JoinAnswer {
     },
     /// The challenge of this connection.
     Greeted([u8; 24]),
-    /// A [`PeerAnswer`](crate::PeerAnswer), encrypted with the join secret.
+    /// A [`PeerAnswer`], encrypted with the join secret.
     WithSecret(Envelope),
 }
 
 /// What an admitted member receives.
 #[derive(Debug)]
 pub struct Delivery {
-    /// The group.
     pub group: GroupId,
     /// Its cluster epoch.
     pub epoch: ClusterEpoch,
@@ -82,7 +88,7 @@ pub struct Delivery {
     /// generation, encrypted with the key of the handshake.
     pub sealed: Vec<u8>,
     /// What depends on some of the members now. None if the release of one side does not know that.
-    pub dependencies: Option<crate::Dependencies>,
+    pub dependencies: Option<Dependencies>,
 }
 
 /// A join whose cloning domain a member has verified, and which the primary commits.
@@ -107,12 +113,7 @@ pub enum JoinKind {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum DomainChange {
     /// Adds a domain. Repeating it changes nothing.
-    Add {
-        /// Its name.
-        name: String,
-        /// Its secret.
-        secret: SecretBytes,
-    },
+    Add { name: String, secret: SecretBytes },
     /// Removes the domain with this name.
     Remove(String),
 }
@@ -126,8 +127,74 @@ pub struct Roster(pub Vec<RosterRow>);
 pub struct RosterRow {
     /// Its id.
     pub member: MemberId,
-    /// Its address.
     pub address: String,
     /// Its TLS key.
     pub tls: Fingerprint,
+}
+
+/// A request to a peer. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PeerRequest {
+    /// A machine without a member asks for an invitation.
+    Invite(Applicant),
+    /// A stopped member asks whether it was removed.
+    IsRemoved(GroupId, ClusterEpoch, MemberId),
+    /// A job asks for the certificate of an operator, with a certificate request in DER. Without a role, an existing
+    /// operator keeps its own, and a new one gets full access.
+    Enroll(Name, Vec<u8>, Option<OperatorRole>),
+}
+
+/// A machine that wants to become a member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Applicant {
+    pub name: String,
+    /// Its TLS key, by which the group recognizes an admission whose answer was lost.
+    pub tls: Fingerprint,
+    /// Its cloning domain, so that no namesake is removed for a machine that could not join.
+    pub domain: DomainId,
+    /// True if a dead member with the same name is removed for it.
+    pub replaces_namesake: bool,
+    /// The role of the namesake that an earlier request has removed.
+    pub serving_role: ServingRole,
+    /// The group that its configuration describes, if it describes one.
+    pub expects: Option<ExpectedGroup>,
+}
+
+/// The settings that a group gets at its creation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectedGroup {
+    /// The virtual token's label.
+    pub label: String,
+    /// The public recovery key. None accepts any group.
+    pub recovery_key: Option<Vec<u8>>,
+    /// False also accepts a group that was locked later.
+    pub is_locked: bool,
+}
+
+/// The answer of a peer. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PeerAnswer {
+    /// The peer has no member, and is not joining a group.
+    Empty {
+        /// The address that it advertises.
+        address: String,
+        /// Its list of peers.
+        peers: BTreeSet<String>,
+        /// The group that it would join.
+        expects: Option<ExpectedGroup>,
+    },
+    /// The text of an invitation, and the role that it gives.
+    Invited(SecretBytes, ServingRole),
+    /// What a quorum has confirmed about the member.
+    IsRemoved(bool),
+    /// The operator's certificate in DER, and the members.
+    Enrolled(Vec<u8>, Box<Topology>),
+    /// The peer has a group, whose primary is at this address.
+    AskPrimary(String),
+    /// The peer has a group, which cannot execute the request now, for this reason.
+    Later(String),
+    /// The peer has a group, which does not fit the caller's configuration, for this reason.
+    Refused(String),
+    /// The peer has a group, whose operators have to approve this request first.
+    NeedsApproval(ApprovalId),
 }

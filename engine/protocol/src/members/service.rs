@@ -1,6 +1,7 @@
 //! What members tell each other and operators about who serves which callers.
 
-use keyraft_core::domain::{HostConfig, MemberId, Name, Principal};
+use crate::Principal;
+use keyraft_core::domain::{HostConfig, MemberId, Name};
 use serde::{Deserialize, Serialize};
 
 /// Whether a member uses keys. The order of the variants is the wire format.
@@ -24,9 +25,7 @@ pub struct ElectionRank {
     pub standby: bool,
     /// Its position in the primary's last ranking. 255 if it was no candidate, or has restarted since.
     pub position: u8,
-    /// Its priority.
     pub priority: u8,
-    /// The member.
     pub member: MemberId,
 }
 
@@ -49,7 +48,6 @@ pub struct SourceEntry {
 /// The processes of one client for which a member has used keys recently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenProcesses {
-    /// The client.
     pub client: Principal,
     /// The number of each process, and the milliseconds since its last call.
     pub processes: Vec<(u64, u32)>,
@@ -58,7 +56,6 @@ pub struct SeenProcesses {
 /// Where the processes of one client are served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientProcesses {
-    /// The client.
     pub client: Principal,
     /// The number of processes whose last call each member has executed.
     pub processes: Vec<(MemberId, u32)>,
@@ -78,7 +75,6 @@ pub struct Callers {
 /// A connected application that could use no other member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DependentApplication {
-    /// Its client.
     pub client: Principal,
     /// The member that it is connected to.
     pub member: MemberId,

@@ -50,7 +50,6 @@ pub enum CreateMethod {
     },
     /// C_UnwrapKey.
     Unwrap {
-        /// The mechanism.
         mechanism: Mechanism,
         /// The unwrapping key.
         unwrapping: KeyRef,
@@ -61,7 +60,6 @@ pub enum CreateMethod {
     },
     /// C_DeriveKey.
     Derive {
-        /// The mechanism.
         mechanism: Mechanism,
         /// The base key.
         base: KeyRef,
@@ -71,7 +69,6 @@ pub enum CreateMethod {
     /// C_EncapsulateKey. The ciphertext is the new key's
     /// [`CIPHERTEXT`](keyraft_core::domain::AttributeType::CIPHERTEXT).
     Encapsulate {
-        /// The mechanism.
         mechanism: Mechanism,
         /// The public key.
         public: KeyRef,
@@ -80,11 +77,9 @@ pub enum CreateMethod {
     },
     /// C_DecapsulateKey.
     Decapsulate {
-        /// The mechanism.
         mechanism: Mechanism,
         /// The private key.
         private: KeyRef,
-        /// The ciphertext.
         ciphertext: Vec<u8>,
         /// The new key's template.
         template: Attributes,

@@ -1,19 +1,30 @@
 //! Requests of `key adopt`. They concern the token of the member that receives them, and may be repeated.
 
+use crate::declaration::{local_write, requests};
+use crate::{Answer, RequestInfo};
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{ForeignObject, KeyAlgorithm, ObjectClass, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
 
-/// A request of `key adopt`. The order of the variants is the wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(remote = "Self")]
-pub enum KeyAdoptionRequest {
-    /// Lists the objects in the token that keyraft did not create.
-    List {
-        /// Only those with this CKA_LABEL.
-        label: Option<String>,
-    },
-    /// Takes one of them into a partition, if that is possible.
-    Adopt(ForeignObject, PartitionId),
+requests! {
+    /// A request of `key adopt`. The order of the variants is the wire format.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[serde(remote = "Self")]
+    pub enum KeyAdoptionRequest -> RequestInfo<'_>, within ClientRequest::KeyAdoption {
+        /// Lists the objects in the token that keyraft did not create.
+        List {
+            /// Only those with this CKA_LABEL.
+            label: Option<String>,
+        } => local_write(Base).shown_as("key adopt"),
+            fn foreign_objects -> Vec<ForeignObject> { Answer::KeyAdoption(KeyAdoptionAnswer::Listed(all)) => all };
+
+        /// Takes one of them into a partition, if that is possible.
+        Adopt(object: ForeignObject, partition: PartitionId) => local_write(Base)
+            .in_partition(*partition)
+            .with("handle", object.handle)
+            .audited_by_fields("key adopt"),
+            fn adopt_key -> AdoptionRow { Answer::KeyAdoption(KeyAdoptionAnswer::Adopted(row)) => row };
+    }
 }
 
 /// An answer for `key adopt`. The order of the variants is the wire format.
@@ -32,7 +43,6 @@ pub struct AdoptionRow {
     pub label: String,
     /// CKA_ID.
     pub id: Vec<u8>,
-    /// Its class.
     pub class: ObjectClass,
     /// Type and size of a key, if groups support it.
     pub algorithm: Option<KeyAlgorithm>,

@@ -1,66 +1,98 @@
 //! `key copy`: an operator of two groups carries these messages between them (docs/how-to/copy-key.md).
 
-use crate::Change;
+use crate::declaration::{primary_read, requests, write};
+use crate::{Change, Guarded, RequestInfo};
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{
-    CeremonyId, CloningKey, Envelope, Generation, GroupId, KeyAlgorithm, Name, ObjectClass, ObjectId,
-    PartitionId, Receiver, RecoveryCopies, WrappedKey,
+    CeremonyId, CloningKey, Envelope, Generation, GroupId, GuardedAction, KeyAlgorithm, Name, ObjectClass,
+    ObjectId, PartitionId, Receiver, RecoveryCopies, WrappedKey,
 };
 use keyraft_core::limits::{PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 
-/// A step of a copy. The order of the variants is the wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(remote = "Self")]
-pub enum KeyCopyRequest {
-    /// Asks the target group which token receives the copy with this id.
-    Prepare(Change),
-    /// Asks the source group to clone objects for that token.
-    Export {
-        /// The answer to Prepare.
-        target: CopyTarget,
-        /// One object, or both keys of a pair.
-        objects: Vec<ObjectId>,
-    },
-    /// Creates the objects in the target group, once however often it is sent.
-    Import {
-        /// The answer to Prepare.
-        target: CopyTarget,
-        /// The answer to Export.
-        objects: Envelope,
-        /// The partition of the new objects.
-        partition: PartitionId,
-        /// Whether they are protected.
-        protected: bool,
-    },
-    /// Begins the ceremony in which the target group receives a locked key.
-    PrepareLocked,
-    /// Asks the source group for the request to the holder of its recovery key.
-    ExportLocked {
-        /// Marks the key as was_unlocked if the target group is not locked.
-        change: Change,
-        /// The answer to PrepareLocked.
-        recipient: Box<CopyRecipient>,
-        /// The locked key, then its public key and its certificates.
-        objects: Vec<ObjectId>,
-        /// Their partition in the target group.
-        partition: Name,
-        /// Whether they are protected there.
-        protected: bool,
-    },
-    /// Creates one or two objects of an answer in the target group.
-    ImportLocked {
-        /// The id of the change.
-        change: Change,
-        /// The answer.
-        answer: Box<CopyAnswer>,
-        /// 0 for its first two objects, 1 for the next two, and so on.
-        part: u8,
-        /// The partition that it names.
-        partition: PartitionId,
-    },
-    /// From the primary: lets the receiver wrap the key of an answer for the current generation.
-    ReceiveLocked(Box<CopyAnswer>, Generation),
+requests! {
+    /// A step of a copy. The order of the variants is the wire format.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[serde(remote = "Self")]
+    pub enum KeyCopyRequest -> RequestInfo<'_> {
+        /// Asks the target group which token receives the copy with this id.
+        Prepare(change: Change) => primary_read(Base);
+
+        /// Asks the source group to clone objects for that token.
+        Export {
+            /// The answer to Prepare.
+            target: CopyTarget,
+            /// One object, or both keys of a pair.
+            objects: Vec<ObjectId>,
+        } => primary_read(Base)
+            .guarded_by(GuardedAction::Copy(objects.clone(), target.group))
+            .with("copy", target.change.request)
+            .with("to_group", target.group)
+            .audited("key copy export", format!("{} to group {}", target.change.request, target.group));
+
+        /// Creates the objects in the target group, once however often it is sent.
+        Import {
+            /// The answer to Prepare.
+            target: CopyTarget,
+            /// The answer to Export.
+            objects: Envelope,
+            /// The partition of the new objects.
+            partition: PartitionId,
+            /// Whether they are protected.
+            protected: bool,
+        } => write(Base)
+            .in_partition(*partition)
+            .with("copy", target.change.request)
+            .with("protected", protected)
+            .audited("key copy import", target.change.request);
+
+        /// Begins the ceremony in which the target group receives a locked key.
+        PrepareLocked => primary_read(Base).with("purpose", "copy").audited("ceremony request", "copy");
+
+        /// Asks the source group for the request to the holder of its recovery key.
+        ExportLocked {
+            /// Marks the key as was_unlocked if the target group is not locked.
+            change: Change,
+            /// The answer to PrepareLocked.
+            recipient: Box<CopyRecipient>,
+            /// The locked key, then its public key and its certificates.
+            objects: Vec<ObjectId>,
+            /// Their partition in the target group.
+            partition: Name,
+            /// Whether they are protected there.
+            protected: bool,
+        } => {
+            let CopyCeremony { group, is_locked, id, .. } = recipient.target;
+            let detail = (!is_locked).then(|| "that group is not locked".into());
+            primary_read(Base)
+                .guarded_as(Guarded::Action(GuardedAction::Copy(objects.clone(), group), detail))
+                .with("copy", id)
+                .with("to_group", group)
+                .with("to_partition", partition)
+                .with("protected", protected)
+                .audited("key copy export", format!("{id} to group {group}"))
+        };
+
+        /// Creates one or two objects of an answer in the target group.
+        ImportLocked {
+            /// The id of the change.
+            change: Change,
+            answer: Box<CopyAnswer>,
+            /// 0 for its first two objects, 1 for the next two, and so on.
+            part: u8,
+            /// The partition that it names.
+            partition: PartitionId,
+        } => write(Base)
+            .in_partition(*partition)
+            .with("copy", answer.summary.target.id)
+            .with("from_group", answer.summary.source)
+            .with("protected", answer.summary.protected)
+            .audited("key copy import", answer.summary.target.id);
+
+        /// From the primary: lets the receiver wrap the key of an answer for the current generation.
+        ReceiveLocked(answer: Box<CopyAnswer>, generation: Generation) => primary_read(Base);
+    }
 }
 
 /// The answer to a [`KeyCopyRequest`]. The order of the variants is the wire format.
@@ -149,7 +181,6 @@ impl CopySummary {
 /// An object in a [`CopySummary`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedObject {
-    /// Its class.
     pub class: ObjectClass,
     /// The type of a key.
     pub algorithm: Option<KeyAlgorithm>,

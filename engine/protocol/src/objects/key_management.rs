@@ -1,32 +1,45 @@
 //! What only operators do with the objects of a partition.
 
-use crate::Change;
+use crate::declaration::requests;
+use crate::objects::call::{alteration, query, setting};
+use crate::{CallInfo, Change, GuardedCall, Principal};
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyLock, ObjectId, Principal,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyLock, ObjectId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// An operator's call. The order of the variants is the wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum KeyManagement {
-    /// The protected objects after this one. The answer is Found.
-    ListProtected(Option<ObjectId>),
-    /// Deletes an object even if it is protected, or has CKA_DESTROYABLE = false. The answer is Done.
-    ForceDestroy(Change, ObjectId),
-    /// The deleted objects after this one that are still kept. The answer is Deleted.
-    ListDeleted(Option<ObjectId>),
-    /// Creates new objects from one or two deleted ones, which are then no longer kept. The answer is Created, in the
-    /// same order.
-    Restore(Change, Vec<ObjectId>),
-    /// Deletes an object, which is then kept for the whole time, as after ForceDestroy. The answer is Done.
-    Destroy(Change, ObjectId),
-    /// Which of up to `limits::READ_AHEAD_MAX` objects are locked. The answer is Locks.
-    ListLocks(Vec<ObjectId>),
-    /// The fingerprints of up to `limits::FINGERPRINTS_PER_REQUEST_MAX` existing or kept objects. The answer is
-    /// Fingerprints.
-    ListFingerprints(Vec<ObjectId>),
+requests! {
+    /// An operator's call. The order of the variants is the wire format.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    pub enum KeyManagement -> CallInfo<'_> {
+        /// The protected objects after this one. The answer is Found.
+        ListProtected(after: Option<ObjectId>) => query(Base);
+
+        /// Deletes an object even if it is protected, or has CKA_DESTROYABLE = false. The answer is Done.
+        ForceDestroy(change: Change, object: ObjectId) =>
+            alteration(Base).revoking(Some(*change)).guarded_object(*object, GuardedCall::ForceDelete);
+
+        /// The deleted objects after this one that are still kept. The answer is Deleted.
+        ListDeleted(after: Option<ObjectId>) => query(Base);
+
+        /// Creates new objects from one or two deleted ones, which are then no longer kept. The answer is Created, in the
+        /// same order.
+        Restore(change: Change, objects: Vec<ObjectId>) => setting(Base);
+
+        /// Deletes an object, which is then kept for the whole time, as after ForceDestroy. The answer is Done.
+        Destroy(change: Change, object: ObjectId) =>
+            alteration(Base).revoking(Some(*change)).guarded_object(*object, GuardedCall::Delete);
+
+        /// Which of up to `limits::READ_AHEAD_MAX` objects are locked. The answer is Locks.
+        ListLocks(objects: Vec<ObjectId>) => query(Base);
+
+        /// The fingerprints of up to `limits::FINGERPRINTS_PER_REQUEST_MAX` existing or kept objects. The answer is
+        /// Fingerprints.
+        ListFingerprints(objects: Vec<ObjectId>) => query(Base);
+    }
 }
 
 /// A partition of a locked group, and some of its keys.

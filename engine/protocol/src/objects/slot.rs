@@ -2,370 +2,198 @@
 //! CKR_ constant, the error contains it ([`FailureKind::Pkcs11`](crate::FailureKind::Pkcs11)).
 //! The order of the variants is the wire format.
 
-use crate::InDoubt;
-use crate::SecretBytes;
-use crate::TopologyHint;
-use crate::{CallTarget, DeletedObject, KeyLocks, KeyManagement, SlotName, ValueAnswer, ValueCall};
-use crate::{CreateMethod, Persistence};
-use crate::{KeyRef, Sealed};
-use crate::{StreamId, StreamStep};
-use cryptoki_sys::{CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP};
-use keyraft_core::domain::{
-    AttributeRecord, Attributes, ClientId, ClientRole, ClusterEpoch, Generation, GroupId, LogIndex,
-    LoginMethod, Mechanism, MechanismInfo, MemberId, Name, ObjectId, PartitionId, RequestId, ServiceMode,
-    SessionObjectId, UseKind,
+use crate::declaration::requests;
+use crate::objects::call::{alteration, query, setting, usage};
+use crate::{
+    BatchPart, CallInfo, CallRoute, Change, ClientRequest, CreateMethod, DeletedObject, GuardedCall, InDoubt,
+    KeyLocks, KeyManagement, Persistence, Role, SecretBytes, StreamId, StreamStep, Ticket, TopologyHint,
+    ValueAnswer, ValueCall, unextractable,
 };
-pub use keyraft_core::domain::{Principal, Role};
+use cryptoki_sys::{
+    CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP, CKM_SLH_DSA_KEY_PAIR_GEN,
+};
+use keyraft_core::domain::Feature::{Base, KeyUses, KmipSearches};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType, AttributeValue, Attributes, ClientRole, Envelope, Generation, GroupId,
+    KeyAlgorithm, KeyFingerprint, LogIndex, LoginMethod, Mechanism, MechanismInfo, MemberId, Name, ObjectId,
+    PartitionId, RequestId, SessionObjectId, UseKind, is_slow_signature,
+};
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::time::Duration;
 
-/// A call to the virtual slot.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct SlotCall {
-    /// The client's name. Set by the member that accepted the connection. A value from the client is
-    /// replaced.
-    pub who: Principal,
-    /// The ticket of the application's login. None if it is not logged in.
-    pub ticket: Option<Ticket>,
-    /// The highest index in the answers that this application has received. The answer must be based on at
-    /// least this index.
-    pub seen: LogIndex,
-    /// The number of this attempt, from 1, or 0 if the caller does not count. On the first attempt, a member
-    /// that does not serve returns an error if another member could execute the call. It forwards later
-    /// attempts.
-    pub tries: u8,
-    /// The request.
-    pub request: SlotRequest,
-    /// The slot.
-    pub slot: SlotName,
-    /// How long the caller still waits for the answer, milliseconds from sending the call, or 0 if it does
-    /// not say. Members do not start work that nobody waits for any more.
-    pub time_left_ms: u32,
-    /// The number of members that were lost after they had received this call completely. The call may have
-    /// crashed them. A hedged request, which is a first attempt, counts its silent member.
-    pub members_lost: u8,
-    /// True if the sender has selected this member among several. In service mode `distributed`, only the other
-    /// calls are distributed.
-    pub ranked: bool,
-    /// A random number that identifies the sending process among those of its client, or 0 if it does not say.
-    pub process: u64,
-}
+requests! {
+    /// A request to the virtual slot.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    pub enum SlotRequest -> CallInfo<'_> {
+        /// Information about the slot and its token.
+        Info => query(Base);
 
-impl SlotCall {
-    /// A call of a client that is not logged in and has not received any answer.
-    pub fn new(request: SlotRequest) -> Self {
-        Self {
-            who: Principal::default(),
-            ticket: None,
-            seen: LogIndex(0),
-            tries: 0,
-            request,
-            slot: SlotName::Default,
-            time_left_ms: 0,
-            members_lost: 0,
-            ranked: false,
-            process: 0,
+        /// C_Login. If it is repeated with the same attempt id, a wrong PIN counts once.
+        Login {
+            role: Role,
+            pin: SecretBytes,
+            /// Identifies the attempt.
+            attempt: RequestId,
+        } => usage(Base).routed(CallRoute::Change);
+
+        /// Replaces a ticket by a new one that is created with the latest envelope key.
+        Renew => usage(Base);
+
+        /// C_SetPIN, for the role that is logged in, or for the user if nobody is. A logged-in caller receives a
+        /// ticket for the new PIN, others receive Done. The request id of the change also identifies the attempt
+        /// with the old PIN.
+        // This and the next two need no approval: the state machine refuses them from operators, who have `pin set` and
+        // `key delete`.
+        SetPin {
+            /// Identifies the attempt.
+            change: Change,
+            /// The old PIN.
+            old: SecretBytes,
+            /// The new PIN.
+            new: SecretBytes,
+        } => setting(Base);
+
+        /// C_InitPIN, by the security officer.
+        InitPin {
+            change: Change,
+            /// The user's new PIN.
+            pin: SecretBytes,
+        } => setting(Base);
+
+        /// C_InitToken: deletes all objects of the group, if the group's option allows it.
+        InitToken {
+            change: Change,
+            /// The security officer's PIN.
+            pin: SecretBytes,
+        } => setting(Base);
+
+        /// C_FindObjectsInit: the handles of matching objects of the group, ascending.
+        Find {
+            /// All attributes must be equal.
+            template: Attributes,
+            /// Continue after this object.
+            after: Option<ObjectId>,
+        } => {
+            // A search for a value would confirm a guessed one.
+            let find = if template.keys().any(|attribute| attribute.is_secret_part()) { usage } else { query };
+            // A member of release 0.3.0 would find nothing.
+            let is_by_index = template.contains_key(&AttributeType::KMIP_SEARCH);
+            if is_by_index { find(KmipSearches).during_upgrade() } else { find(Base) }
+        };
+
+        /// The readable attributes of an object of the group.
+        // No read needs approval, because the values of keys and data objects are left out of an operator's answers.
+        Read(object: ObjectId) => query(Base);
+
+        /// Creates objects by any function of PKCS#11.
+        Create {
+            change: Change,
+            /// Whether they are token objects or session objects.
+            keep: Persistence,
+            /// The function with its parameters.
+            by: Box<CreateMethod>,
+        } => match keep {
+            Persistence::Replicated | Persistence::Protected => setting(Base),
+            // A session object without an answer has no owner, and does not matter.
+            Persistence::Session => usage(Base),
         }
+        .guarded([by.used_key(), None], GuardedCall::Create(*keep, by));
+
+        /// C_SetAttributeValue.
+        SetAttributes {
+            change: Change,
+            /// The object.
+            key: KeyRef,
+            /// The new values.
+            attributes: Attributes,
+        } => match key {
+            KeyRef::Object(_) => alteration(Base),
+            KeyRef::Session { .. } => usage(Base),
+        }
+        .revoking((*attributes == unextractable()).then_some(*change))
+        .guarded([Some(key), None], GuardedCall::Modify(attributes));
+
+        /// C_DestroyObject for an object of the group.
+        Destroy { change: Change, object: ObjectId } =>
+            alteration(Base).guarded_object(*object, GuardedCall::Delete);
+
+        /// A complete operation with a key.
+        Use {
+            key: KeyRef,
+            /// The operation.
+            kind: UseKind,
+            mechanism: Mechanism,
+            data: SecretBytes,
+        } => usage(Base).guarded([Some(key), None], GuardedCall::Use(kind, mechanism, &data.0));
+
+        /// C_WrapKey.
+        Wrap {
+            mechanism: Mechanism,
+            /// The wrapping key.
+            wrapping: KeyRef,
+            /// The key to wrap.
+            key: KeyRef,
+        } => usage(Base).guarded([Some(key), Some(wrapping)], GuardedCall::Wrap(mechanism, key, wrapping));
+
+        /// C_GenerateRandom with a member's token.
+        Random {
+            /// The number of bytes, at most [`RANDOM_MAX_BYTES`](keyraft_core::limits::RANDOM_MAX_BYTES).
+            bytes: u32,
+        } => usage(Base);
+
+        /// Like Read, and includes the attributes of the objects that the application will probably read next.
+        ReadAhead {
+            /// The requested object.
+            object: ObjectId,
+            /// The next objects, at most [`READ_AHEAD_MAX`](keyraft_core::limits::READ_AHEAD_MAX).
+            next: Vec<ObjectId>,
+        } => query(Base);
+
+        /// Encrypts a session object under the current generation, so that it outlives its own.
+        Reseal {
+            /// Its name, which stays the same.
+            name: SessionObjectId,
+            /// The object.
+            sealed: Box<Sealed>,
+        } => usage(Base);
+
+        /// The caller's partitions, whichever slot the call names.
+        Partitions => query(Base).routed(CallRoute::Receiver);
+
+        /// A call that only operators may make.
+        Manage(call: KeyManagement) => call.info();
+
+        /// A step of an operation that is too long for Use.
+        Stream {
+            key: KeyRef,
+            /// The operation.
+            kind: UseKind,
+            mechanism: Mechanism,
+            step: StreamStep,
+        } => usage(Base).guarded([Some(key), None], GuardedCall::Stream);
+
+        /// Like Read, for KMIP's Get. Members leave the values of keys out of all other answers to KMIP, so that the audit
+        /// log names only the keys that its clients have received.
+        ReadValue(object: ObjectId) => query(Base);
+
+        /// Stores, deletes, reads or watches values.
+        Values(call: Box<ValueCall>) => call.info();
+
+        /// Succeeds once no member can use keys without what was acknowledged before. Needs feature level 9.
+        AwaitMembers => usage(KeyUses).routed(CallRoute::Primary);
     }
-
-    /// How long the caller still waits: [`limits::OVERALL`] unless it is specified, at most
-    /// [`limits::CALLER_WAITS_MAX`].
-    pub fn time_left(&self) -> Duration {
-        time_left(self.time_left_ms)
-    }
-
-    /// Sets how long the caller still waits.
-    pub fn set_time_left(&mut self, left: Duration) {
-        self.time_left_ms = time_left_ms(left);
-    }
-
-    /// The partition that it is made in.
-    pub fn partition(&self) -> PartitionId {
-        self.slot.partition()
-    }
-
-    /// True for a call to the member's own slot: the member answers from its own state.
-    pub fn is_to_member_slot(&self) -> bool {
-        self.slot == SlotName::Member
-    }
-
-    /// True if an application uses a key of the group or of its session, or creates a session object: the work
-    /// that the service mode assigns to members.
-    pub fn is_use_by_application(&self) -> bool {
-        let is_use = matches!(
-            self.request,
-            SlotRequest::Use { .. }
-                | SlotRequest::Stream { .. }
-                | SlotRequest::Wrap { .. }
-                | SlotRequest::Create { keep: Persistence::Session, .. }
-        );
-        is_use && !self.is_to_member_slot() && !self.who.is_operator()
-    }
-
-    /// True if the member that receives this call from its application distributes it.
-    pub fn is_distributed_in(&self, mode: ServiceMode) -> bool {
-        mode == ServiceMode::Distributed && !self.ranked && self.is_use_by_application()
-    }
-}
-
-/// A call to the virtual slot by an operator: root or the member's own user at its socket, or a program that
-/// contains the member. Operators need no PIN. They may do what the logged-in user may. They get an error
-/// instead of an answer that may be outdated.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct OperatorCall {
-    /// The member and the partition.
-    pub at: CallTarget,
-    /// Like [`SlotCall::seen`].
-    pub seen: LogIndex,
-    /// The request.
-    pub request: SlotRequest,
-    /// Like [`SlotCall::time_left_ms`].
-    pub time_left_ms: u32,
-}
-
-/// Converts the milliseconds in a call. 0 means unspecified.
-pub(crate) fn time_left(millis: u32) -> Duration {
-    match millis {
-        0 => limits::OVERALL,
-        millis => Duration::from_millis(millis.into()).min(limits::CALLER_WAITS_MAX),
-    }
-}
-
-/// Converts a duration into the milliseconds for a call.
-pub(crate) fn time_left_ms(left: Duration) -> u32 {
-    // 0 would mean unspecified.
-    u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
-}
-
-/// Identifies the PIN of a login.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PinMark {
-    /// The cluster epoch of the version. In another one, the same version may be a different PIN.
-    pub epoch: ClusterEpoch,
-    /// Increases whenever the PIN is changed.
-    pub version: u32,
-}
-
-/// Shows that the holder of a ticket has presented the PIN.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PinProof {
-    /// The PIN.
-    pub mark: PinMark,
-    /// The key that is derived from the PIN, masked for this ticket only.
-    pub masked_key: [u8; 32],
-    /// HMAC-SHA256 over the ticket with the ticket key, for members that do not know this PIN yet.
-    pub mac: [u8; 32],
-}
-
-/// Proof of a login, which all members accept until the PIN or the client's login method is changed.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ticket {
-    /// The application.
-    pub client: ClientId,
-    /// Its name. Only this client may use the ticket.
-    pub who: Principal,
-    /// The role.
-    pub role: Role,
-    /// None for a login by certificate, which the connection proves.
-    pub pin: Option<PinProof>,
-}
-
-/// Without the fields that would allow somebody to use the ticket.
-impl fmt::Debug for Ticket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ticket").field("who", &self.who).field("role", &self.role).finish_non_exhaustive()
-    }
-}
-
-/// Identifies a change, so that repeating it executes it once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
-    /// The request id.
-    pub request: RequestId,
-    /// Requests with a lower sequence will not be repeated.
-    pub watermark: u64,
-}
-
-/// A request to the virtual slot.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum SlotRequest {
-    /// Information about the slot and its token.
-    Info,
-    /// C_Login. If it is repeated with the same attempt id, a wrong PIN counts once.
-    Login {
-        /// The role.
-        role: Role,
-        /// The PIN.
-        pin: SecretBytes,
-        /// Identifies the attempt.
-        attempt: RequestId,
-    },
-    /// Replaces a ticket by a new one that is created with the latest envelope key.
-    Renew,
-    /// C_SetPIN, for the role that is logged in, or for the user if nobody is. A logged-in caller receives a
-    /// ticket for the new PIN, others receive Done. The request id of the change also identifies the attempt
-    /// with the old PIN.
-    SetPin {
-        /// Identifies the attempt.
-        change: Change,
-        /// The old PIN.
-        old: SecretBytes,
-        /// The new PIN.
-        new: SecretBytes,
-    },
-    /// C_InitPIN, by the security officer.
-    InitPin {
-        /// The change.
-        change: Change,
-        /// The user's new PIN.
-        pin: SecretBytes,
-    },
-    /// C_InitToken: deletes all objects of the group, if the group's option allows it.
-    InitToken {
-        /// The change.
-        change: Change,
-        /// The security officer's PIN.
-        pin: SecretBytes,
-    },
-    /// C_FindObjectsInit: the handles of matching objects of the group, ascending.
-    Find {
-        /// All attributes must be equal.
-        template: Attributes,
-        /// Continue after this object.
-        after: Option<ObjectId>,
-    },
-    /// The readable attributes of an object of the group.
-    Read(ObjectId),
-    /// Creates objects by any function of PKCS#11.
-    Create {
-        /// The change.
-        change: Change,
-        /// Whether they are token objects or session objects.
-        keep: Persistence,
-        /// The function with its parameters.
-        by: Box<CreateMethod>,
-    },
-    /// C_SetAttributeValue.
-    SetAttributes {
-        /// The change.
-        change: Change,
-        /// The object.
-        key: KeyRef,
-        /// The new values.
-        attributes: Attributes,
-    },
-    /// C_DestroyObject for an object of the group.
-    Destroy {
-        /// The change.
-        change: Change,
-        /// The object.
-        object: ObjectId,
-    },
-    /// A complete operation with a key.
-    Use {
-        /// The key.
-        key: KeyRef,
-        /// The operation.
-        kind: UseKind,
-        /// The mechanism.
-        mechanism: Mechanism,
-        /// The data.
-        data: SecretBytes,
-    },
-    /// C_WrapKey.
-    Wrap {
-        /// The mechanism.
-        mechanism: Mechanism,
-        /// The wrapping key.
-        wrapping: KeyRef,
-        /// The key to wrap.
-        key: KeyRef,
-    },
-    /// C_GenerateRandom with a member's token.
-    Random {
-        /// The number of bytes, at most [`RANDOM_MAX_BYTES`](keyraft_core::limits::RANDOM_MAX_BYTES).
-        bytes: u32,
-    },
-    /// Like Read, and includes the attributes of the objects that the application will probably read next.
-    ReadAhead {
-        /// The requested object.
-        object: ObjectId,
-        /// The next objects, at most [`READ_AHEAD_MAX`](keyraft_core::limits::READ_AHEAD_MAX).
-        next: Vec<ObjectId>,
-    },
-    /// Encrypts a session object under the current generation, so that it outlives its own.
-    Reseal {
-        /// Its name, which stays the same.
-        name: SessionObjectId,
-        /// The object.
-        sealed: Box<Sealed>,
-    },
-    /// The caller's partitions, whichever slot the call names.
-    Partitions,
-    /// A call that only operators may make.
-    Manage(KeyManagement),
-    /// A step of an operation that is too long for Use.
-    Stream {
-        /// The key.
-        key: KeyRef,
-        /// The operation.
-        kind: UseKind,
-        /// The mechanism.
-        mechanism: Mechanism,
-        /// The step.
-        step: StreamStep,
-    },
-    /// Like Read, for KMIP's Get. Members leave the values of keys out of all other answers to KMIP, so that the audit
-    /// log names only the keys that its clients have received.
-    ReadValue(ObjectId),
-    /// Stores, deletes, reads or watches values.
-    Values(Box<ValueCall>),
-    /// Succeeds once no member can use keys without what was acknowledged before. Needs feature level 9.
-    AwaitMembers,
 }
 
 impl SlotRequest {
-    /// What is unknown if an attempt has no answer. A session object without an answer has no owner, and does
-    /// not matter.
+    /// What is unknown if an attempt has no answer.
     pub fn in_doubt(&self) -> InDoubt {
-        match self {
-            Self::Create { keep: Persistence::Replicated | Persistence::Protected, .. }
-            | Self::Manage(KeyManagement::Restore(..))
-            | Self::SetPin { .. }
-            | Self::InitPin { .. }
-            | Self::InitToken { .. } => InDoubt::Creation,
-            Self::SetAttributes { key: KeyRef::Object(_), .. }
-            | Self::Destroy { .. }
-            | Self::Manage(KeyManagement::ForceDestroy(..) | KeyManagement::Destroy(..)) => {
-                InDoubt::Modification
-            }
-            Self::Values(call) if call.is_write() => InDoubt::Creation,
-            Self::Values(_)
-            | Self::Info
-            | Self::Login { .. }
-            | Self::Renew
-            | Self::Find { .. }
-            | Self::Read(_)
-            | Self::ReadValue(_)
-            | Self::ReadAhead { .. }
-            | Self::Create { keep: Persistence::Session, .. }
-            | Self::SetAttributes { key: KeyRef::Session { .. }, .. }
-            | Self::Use { .. }
-            | Self::Stream { .. }
-            | Self::Wrap { .. }
-            | Self::Reseal { .. }
-            | Self::Partitions
-            | Self::AwaitMembers
-            | Self::Manage(
-                KeyManagement::ListProtected(_)
-                | KeyManagement::ListDeleted(_)
-                | KeyManagement::ListLocks(_)
-                | KeyManagement::ListFingerprints(_),
-            )
-            | Self::Random { .. } => InDoubt::Nothing,
-        }
+        self.info().in_doubt
+    }
+
+    /// True if the primary executes it in a slot of the group.
+    pub fn is_change(&self) -> bool {
+        matches!(self.info().route, CallRoute::Change | CallRoute::Primary)
     }
 
     /// The request about values, if it is one.
@@ -438,15 +266,14 @@ impl SlotRequest {
     }
 }
 
-/// The answer to a [`SlotCall`].
+/// The answer to a [`crate::SlotCall`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SlotReply {
     /// The last index that the answering member has applied.
     pub index: LogIndex,
-    /// The answer.
     pub answer: SlotAnswer,
     /// True if a search was answered without contact to a primary, so that new objects may be missing. Also true
-    /// for attributes from a state that is older than [`SlotCall::seen`].
+    /// for attributes from a state that is older than [`crate::SlotCall::seen`].
     pub may_be_stale: bool,
     /// Set for applications and operators with a certificate, by the member that they are connected to.
     pub topology: Option<TopologyHint>,
@@ -507,7 +334,7 @@ pub enum SlotAnswer {
     /// The answer to [`KeyManagement::ListLocks`]. None unless the group is locked.
     Locks(Option<KeyLocks>),
     /// The answer to [`KeyManagement::ListFingerprints`], in the same order. It may end after the first object.
-    Fingerprints(Vec<keyraft_core::domain::KeyFingerprint>),
+    Fingerprints(Vec<KeyFingerprint>),
     /// The answer to Values.
     Values(ValueAnswer),
 }
@@ -568,4 +395,89 @@ pub struct PinState {
     pub tries: u32,
     /// The number of wrong PINs after which it is locked for this client.
     pub tries_max: u32,
+}
+
+impl SlotRequest {
+    /// The calls as which it counts against a quota: about one for each tenth of a second that a token works on it.
+    pub fn cost(&self) -> u32 {
+        let generation =
+            |mechanism: &Mechanism, public: &Attributes| match public.get(&AttributeType::MODULUS_BITS) {
+                Some(AttributeValue::Number(0..=2048)) => 2,
+                Some(AttributeValue::Number(2049..=4096)) => 20,
+                Some(_) => 200,
+                None if mechanism.number == CKM_SLH_DSA_KEY_PAIR_GEN => 2,
+                None => 1,
+            };
+        let of_part = |part: &BatchPart| match part {
+            BatchPart::GeneratePair { mechanism, public, .. } => generation(mechanism, public) - 1,
+            _ => 0,
+        };
+        match self {
+            Self::Use { kind, mechanism, .. } if is_slow_signature(kind, mechanism) => 10,
+            Self::Create { by, .. } => match &**by {
+                CreateMethod::GeneratePair { mechanism, public, .. } => generation(mechanism, public),
+                CreateMethod::Batch(batch) => batch.parts.iter().map(of_part).fold(1, u32::saturating_add),
+                _ => 1,
+            },
+            _ => 1,
+        }
+    }
+
+    /// True if it generates a key for which [`KeyAlgorithm::is_large_rsa`] holds.
+    pub fn generates_large_key(&self) -> bool {
+        let Self::Create { by, .. } = self else { return false };
+        match &**by {
+            CreateMethod::GeneratePair { public, .. } => is_large(public),
+            CreateMethod::Batch(batch) => batch
+                .parts
+                .iter()
+                .any(|part| matches!(part, BatchPart::GeneratePair { public, .. } if is_large(public))),
+            _ => false,
+        }
+    }
+}
+
+impl ClientRequest {
+    /// The time for this request, if others have `usual`.
+    pub fn timeout(&self, usual: Duration) -> Duration {
+        if self.generates_large_key() { usual.max(limits::CALLER_WAITS_MAX) } else { usual }
+    }
+
+    fn generates_large_key(&self) -> bool {
+        match self {
+            Self::Slot(call) => call.request.generates_large_key(),
+            Self::Operator(call) => call.request.generates_large_key(),
+            _ => false,
+        }
+    }
+}
+
+fn is_large(public: &Attributes) -> bool {
+    let Some(AttributeValue::Number(bits)) = public.get(&AttributeType::MODULUS_BITS) else { return false };
+    KeyAlgorithm::of_rsa(*bits).is_some_and(KeyAlgorithm::is_large_rsa)
+}
+
+/// Refers to an object: an object of the group by its handle, or a session object by its encrypted form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyRef {
+    /// An object of the group.
+    Object(ObjectId),
+    /// A session object. If `sealed` is missing, a member that does not know the name answers
+    /// [`SlotAnswer::SendSealed`].
+    Session {
+        name: SessionObjectId,
+        /// The encrypted object.
+        sealed: Option<Box<Sealed>>,
+    },
+}
+
+/// A session object as stored by the module: an [`EnvelopeContent`](keyraft_core::domain::EnvelopeContent),
+/// encrypted with the group's envelope key, with group and name as associated data. Only members can decrypt
+/// it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sealed {
+    /// The generation of the envelope key.
+    pub generation: Generation,
+    /// The encrypted content.
+    pub envelope: Envelope,
 }

@@ -1,8 +1,7 @@
 //! The steps of an operation that is too long for one call. Each may be repeated. The order of the variants is the
 //! wire format.
 
-use crate::SecretBytes;
-use crate::{ApiError, FailureKind};
+use crate::{ApiError, FailureKind, SecretBytes};
 use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::MemberId;
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,12 @@
 //! Locked groups: their status, and the ceremonies that hand on the locked SMK.
 
+use crate::declaration::{diagnostic, modification, requests};
+use crate::{Answer, RequestInfo, Senders};
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{
-    CeremonyId, CeremonyPurpose, CeremonyRecovery, Fingerprint, GroupId, LockedSmk, LockedSmkId, MemberId,
-    Receiver, TokenReport, WayOut,
+    CeremonyId, CeremonyPurpose, CeremonyRecovery, Fingerprint, GroupId, GuardedAction, LockedSmk,
+    LockedSmkId, MemberId, Receiver, TokenReport, WayOut,
 };
 use keyraft_core::limits::{
     LOCKED_SMKS_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, RECOVERY_KEYS_MAX, TEXT_MAX_BYTES,
@@ -16,9 +19,7 @@ use std::collections::BTreeSet;
 pub struct CeremonyRequest {
     /// The ceremony.
     pub id: CeremonyId,
-    /// The group.
     pub group: GroupId,
-    /// Its label.
     pub label: String,
     /// What the ceremony does.
     pub purpose: CeremonyPurpose,
@@ -28,7 +29,6 @@ pub struct CeremonyRequest {
     pub recovery: CeremonyRecovery,
     /// The existing locked SMKs. Every receiver gets all of them.
     pub smks: Vec<LockedSmk>,
-    /// The receivers.
     pub receivers: Vec<Receiver>,
     /// A MAC of all other fields.
     pub tag: [u8; 32],
@@ -57,7 +57,6 @@ impl CeremonyRequest {
 /// What the holder of the recovery key returns. Only the receivers' transport keys open it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CeremonyAnswer {
-    /// The request.
     pub request: CeremonyRequest,
     /// The new locked SMK, if the purpose creates one.
     pub new: Option<LockedSmk>,
@@ -137,21 +136,70 @@ pub struct SetRecoveryKeys {
     pub ceremony: Option<BeginCeremony>,
 }
 
-/// An operator's request. The order of the variants is the wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum LockRequest {
-    /// Asks for the [`LockStatus`].
-    Status,
-    /// Begins a ceremony. Repeating it returns the same request while that can still be answered.
-    Begin(BeginCeremony),
-    /// Applies an answer. It can be repeated.
-    Apply(Box<CeremonyAnswer>),
-    /// Ends the running ceremony, if there is one.
-    Cancel,
-    /// Accepts one token of the member with this name: its present one if that needs it, or else its next one.
-    AcceptToken(String),
-    /// Changes the recovery keys, also of an ordinary group. With a ceremony, its answer is that of Begin.
-    SetRecoveryKeys(Box<SetRecoveryKeys>),
+requests! {
+    /// An operator's request. The order of the variants is the wire format.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    pub enum LockRequest -> RequestInfo<'_>, within ClientRequest::Lock {
+        /// Asks for the [`LockStatus`].
+        Status => diagnostic(Base),
+            fn lock_status -> Option<LockStatus> { Answer::Lock(LockAnswer::Status(status)) => status.map(|it| *it) };
+
+        /// Begins a ceremony. Repeating it returns the same request while that can still be answered.
+        Begin(begin: BeginCeremony) => {
+            let without = begin.without.iter().map(|member| format!(", without {member}"));
+            let accepted = begin.accept.iter().map(|name| format!(", accepts the token of {name}"));
+            let detail = format!("{}{}", begin.purpose, String::from_iter(without.chain(accepted)));
+            modification(Base)
+                .guarded_by(GuardedAction::AcceptTokens(begin.accept.iter().cloned().collect()))
+                .with("purpose", begin.purpose)
+                .with_some("without", &begin.without)
+                .with_some("accept", &begin.accept)
+                .audited("ceremony request", detail)
+        },
+            fn begin_ceremony -> CeremonyRequest { Answer::Lock(LockAnswer::Begun(request)) => *request };
+
+        /// Applies an answer. It can be repeated.
+        Apply(answer: Box<CeremonyAnswer>) => modification(Base)
+            .with("ceremony", answer.request.id)
+            .with("purpose", answer.request.purpose)
+            .audited("ceremony apply", format!("{} ({})", answer.request.id, answer.request.purpose)),
+            fn apply_ceremony(answer: CeremonyAnswer) -> bool { Answer::Lock(LockAnswer::Applied { repeated }) => repeated }
+                for LockRequest::Apply(answer.into());
+
+        /// Ends the running ceremony, if there is one.
+        // The other steps of a ceremony name what they follow, and need no id.
+        Cancel => modification(Base).once().audited("ceremony cancel", ""),
+            fn cancel_ceremony -> Option<CeremonyId> { Answer::Lock(LockAnswer::Cancelled(id)) => id };
+
+        /// Accepts one token of the member with this name: its present one if that needs it, or else its next one.
+        AcceptToken(name: String) => modification(Base)
+            .once()
+            .guarded_by(GuardedAction::AcceptTokens([name.clone()].into()))
+            .with("accept", name)
+            .audited("token accept", name),
+            fn accept_token -> () { Answer::Done => () };
+
+        /// Changes the recovery keys, also of an ordinary group. With a ceremony, its answer is that of Begin.
+        SetRecoveryKeys(new: Box<SetRecoveryKeys>) => {
+            let (senders, action) = match new.ceremony {
+                // A ceremony can still be cancelled.
+                Some(_) => (Senders::FullOperators, "ceremony request"),
+                // Without one, a key of its own and a backup would give an operator all keys.
+                None => (Senders::LocalOperators, "recovery-key set"),
+            };
+            let keys = || new.after.iter().map(|key| Fingerprint::of(key));
+            modification(Base)
+                .sent_by(senders)
+                .guarded_by(GuardedAction::SetRecoveryKeys(keys().collect()))
+                .with_some("recovery_keys", keys())
+                .audited(action, keyraft_core::domain::list_recovery_keys(&new.after, "and"))
+                .shown_as("recovery-key replace")
+        },
+            fn set_recovery_keys(change: SetRecoveryKeys) -> Option<CeremonyRequest> {
+                Answer::Done => None,
+                Answer::Lock(LockAnswer::Begun(request)) => Some(*request)
+            } for LockRequest::SetRecoveryKeys(change.into());
+    }
 }
 
 /// The answer to a [`LockRequest`], unless it is Done. The order of the variants is the wire format.
@@ -209,13 +257,11 @@ impl LockStatus {
 /// A running ceremony.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CeremonyStatus {
-    /// Its id.
     pub id: CeremonyId,
     /// What it does.
     pub purpose: CeremonyPurpose,
     /// When it expires.
     pub expires: UnixMillis,
-    /// Its receivers.
     pub receivers: Vec<MemberId>,
     /// True if its answer was applied, and the keys are being rewrapped.
     pub is_applied: bool,
@@ -226,7 +272,6 @@ pub struct CeremonyStatus {
 pub struct MemberLock {
     /// Its id.
     pub member: MemberId,
-    /// Its name.
     pub name: String,
     /// The locked SMKs in its token.
     pub held: BTreeSet<LockedSmkId>,

@@ -1,19 +1,27 @@
 //! Whoever adds a request has to try it in the table of attempts, or to say here why it needs no place there.
 
 use super::attempts::attempts;
+use keyraft_protocol::{
+    ClientRequest, KeyAdoptionRequest, KeyCopyRequest, KeyManagement, KeyRestoreRequest, ManagementRequest,
+    SlotRequest, ValueCall,
+};
 use std::collections::BTreeSet;
 
-/// The enums of requests, and their files below `engine`.
-const ENUMS: [(&str, &str); 12] = [
-    ("ClientRequest", "protocol/src/client.rs"),
-    ("SlotRequest", "protocol/src/objects/slot.rs"),
-    ("KeyManagement", "protocol/src/objects/key_management.rs"),
-    ("ValueCall", "protocol/src/values.rs"),
+/// The enums of requests, and their variants.
+const REQUESTS: [(&str, &[&str]); 8] = [
+    ("ClientRequest", ClientRequest::VARIANTS),
+    ("SlotRequest", SlotRequest::VARIANTS),
+    ("KeyManagement", KeyManagement::VARIANTS),
+    ("ValueCall", ValueCall::VARIANTS),
+    ("ManagementRequest", ManagementRequest::VARIANTS),
+    ("KeyCopyRequest", KeyCopyRequest::VARIANTS),
+    ("KeyRestoreRequest", KeyRestoreRequest::VARIANTS),
+    ("KeyAdoptionRequest", KeyAdoptionRequest::VARIANTS),
+];
+
+/// The enums within them, and their files below `engine`.
+const ENUMS: [(&str, &str); 4] = [
     ("CreateMethod", "protocol/src/objects/create.rs"),
-    ("ManagementRequest", "protocol/src/access/management.rs"),
-    ("KeyCopyRequest", "protocol/src/objects/key_copy.rs"),
-    ("KeyRestoreRequest", "protocol/src/backups/backup.rs"),
-    ("KeyAdoptionRequest", "protocol/src/objects/key_adoption.rs"),
     ("ManagementChange", "core/src/domain/clients/management.rs"),
     ("PartitionChange", "core/src/domain/clients/partition.rs"),
     ("ClientChange", "core/src/domain/clients/client.rs"),
@@ -77,7 +85,10 @@ fn every_request_has_a_known_effect() {
         .filter_map(|line| line.trim().split_once(": "))
         .flat_map(|(name, variants)| variants.split(' ').map(move |variant| format!("{name}::{variant}")));
     let known = BTreeSet::from_iter(listed.chain(attempts().iter().map(|attempt| attempt.requests.into())));
-    let all = BTreeSet::from_iter(ENUMS.into_iter().flat_map(variants_of));
+    let declared = REQUESTS
+        .into_iter()
+        .flat_map(|(name, variants)| variants.iter().map(move |variant| format!("{name}::{variant}")));
+    let all = BTreeSet::from_iter(declared.chain(ENUMS.into_iter().flat_map(variants_of)));
     let differences = Vec::from_iter(all.symmetric_difference(&known));
     assert!(differences.is_empty(), "these requests are new or gone: {differences:?}");
 }
