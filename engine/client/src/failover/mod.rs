@@ -14,10 +14,10 @@ mod options; // the options of a client
 mod pending_call; // a call in progress
 mod primary; // finds the server that executes changes
 mod refresh; // follows the host configuration and the list of members
-mod search; // searches that no primary has confirmed
 mod servers; // one attempt at each server
 #[cfg(test)]
 mod tests;
+mod unconfirmed; // searches and reads that no primary has confirmed
 
 pub use error::GroupCallError;
 pub use io::{Attempt, AttemptEnd, AttemptResult, Hedge, Io};
@@ -29,11 +29,12 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotAnswer, SlotCall};
 use parking_lot::Mutex;
-use pending_call::{PendingCall, UnconfirmedSearch};
+use pending_call::PendingCall;
 use refresh::CurrentServers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use unconfirmed::UnconfirmedAnswer;
 
 /// Pause if no member answers. It doubles up to the maximum below.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -189,7 +190,7 @@ impl<I: Io> GroupClient<I> {
                     if call.prefers_primary() {
                         Box::pin(servers.search_primary(server, call.time_left())).await;
                     }
-                    if UnconfirmedSearch::of(&call.request, &answer).is_some_and(|search| search.is_empty) {
+                    if UnconfirmedAnswer::of(&call.request, &answer).is_some_and(|answer| answer.is_empty) {
                         return Box::pin(self.servers.search_at_others(answer, call)).await;
                     }
                     return Ok(answer);

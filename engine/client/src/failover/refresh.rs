@@ -160,7 +160,7 @@ impl<I: Io> CurrentServers<I> {
         let current = self.current.load_full();
         let is_fixed = self.options.subscription.as_ref().is_none_or(Subscription::has_fixed_list);
         match &current.others {
-            Some(others) if !is_fixed => Ok(others.confirm_search((None, answer), &[], call).await?.1),
+            Some(others) if !is_fixed => Ok(others.confirm_answer((None, answer), &[], call).await?.1),
             _ => Ok(answer),
         }
     }

@@ -4,7 +4,8 @@ use super::error::GroupCallError;
 use super::io::{Attempt, AttemptEnd, AttemptResult, Hedge, Io};
 use super::member_selector::MemberSelector;
 use super::options::ClientOptions;
-use super::pending_call::{PendingCall, UnconfirmedSearch};
+use super::pending_call::PendingCall;
+use super::unconfirmed::UnconfirmedAnswer;
 use crate::CallError;
 use crate::health::{Call, CallClass, CallOutcome, DEAD_AFTER, Probe, RetryDecision, evaluate_error};
 use crate::topology::{Endpoint, ListedMembers, Routes};
@@ -138,9 +139,9 @@ impl<I: Io> Servers<I> {
         while let Some(member) = self.next_member(&mut members, &mut unreached, call).await {
             let sent = first_call.take().unwrap_or_else(|| self.selector.begin(member, call.class));
             let (error, mut is_free) = match self.attempt_with_hedge(sent, call, &mut members).await {
-                NextStep::End(Ok(answer)) if UnconfirmedSearch::of(&call.request, &answer).is_some() => {
+                NextStep::End(Ok(answer)) if UnconfirmedAnswer::of(&call.request, &answer).is_some() => {
                     let (by, answer) =
-                        Box::pin(self.confirm_search((Some(member), answer), &asked, call)).await?;
+                        Box::pin(self.confirm_answer((Some(member), answer), &asked, call)).await?;
                     return Ok((by.unwrap_or(member), answer));
                 }
                 NextStep::End(result) => {

@@ -1,26 +1,54 @@
-//! Searches that no primary has confirmed. Their member may have missed acknowledged objects, so all others are
-//! asked, including those that were down a moment ago.
+//! Searches and reads that no primary has confirmed. Their member may have missed acknowledged changes, so all others
+//! are asked, including those that were down a moment ago.
 
 use super::error::GroupCallError;
 use super::io::Io;
-use super::pending_call::{PendingCall, UnconfirmedSearch};
+use super::pending_call::PendingCall;
 use super::servers::{NextStep, Servers};
 use keyraft_core::clock::Clock;
+use keyraft_core::domain::LogIndex;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, FailureKind};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, SlotAnswer};
 use std::collections::VecDeque;
+
+/// The result of a search at a member without a primary, or of a read there that is older than what this client has seen.
+#[derive(Clone, Copy)]
+pub(super) struct UnconfirmedAnswer {
+    pub index: LogIndex,
+    pub is_empty: bool,
+}
+
+impl UnconfirmedAnswer {
+    /// None for all other answers, and if the request names its member.
+    pub fn of(request: &ClientRequest, answer: &Answer) -> Option<Self> {
+        let reply = match (request, answer) {
+            (_, Answer::Slot(reply)) => reply,
+            (ClientRequest::Operator(call), Answer::Operator { reply, .. }) if call.at.member.is_none() => {
+                reply
+            }
+            _ => return None,
+        };
+        let is_empty = match &reply.answer {
+            SlotAnswer::Found { objects, .. } => objects.is_empty(),
+            SlotAnswer::Partitions(partitions) => partitions.is_empty(),
+            SlotAnswer::Record(_) | SlotAnswer::Records(_) => false,
+            _ => return None,
+        };
+        reply.may_be_stale.then_some(Self { index: reply.index, is_empty })
+    }
+}
 
 impl<I: Io> Servers<I> {
     /// Asks the members that were not `asked` yet. Returns the first confirmed result, or else that of the newest
     /// state. An empty one counts only if every other member has answered, or is out of reach. `best` names its
     /// member if that is one of these.
-    pub(super) async fn confirm_search(
+    pub(super) async fn confirm_answer(
         &self,
         mut best: (Option<usize>, Answer),
         asked: &[usize],
         call: &mut PendingCall,
     ) -> Result<(Option<usize>, Answer), GroupCallError> {
-        let Some(mut newest) = UnconfirmedSearch::of(&call.request, &best.1) else { return Ok(best) };
+        let Some(mut newest) = UnconfirmedAnswer::of(&call.request, &best.1) else { return Ok(best) };
         let others = (0..self.count()).filter(|member| Some(*member) != best.0 && !asked.contains(member));
         let (mut connected, mut waiting): (Vec<_>, Vec<_>) =
             others.partition(|member| self.selector.has_answered(*member));
@@ -40,7 +68,7 @@ impl<I: Io> Servers<I> {
             };
             let sent = self.selector.begin(member, call.class);
             match self.attempt_with_hedge(sent, call, &mut VecDeque::new()).await {
-                NextStep::End(Ok(answer)) => match UnconfirmedSearch::of(&call.request, &answer) {
+                NextStep::End(Ok(answer)) => match UnconfirmedAnswer::of(&call.request, &answer) {
                     None => return Ok((Some(member), answer)),
                     Some(other) if other.index > newest.index => {
                         (newest, best) = (other, (Some(member), answer))
