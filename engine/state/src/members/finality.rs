@@ -13,9 +13,8 @@
 use crate::apply::Applied;
 use crate::{Authorship, Command, Effects, ObjectChange, PinChange, Rejection, State, SyncState};
 use keyraft_core::domain::{
-    AbsentMachine, Certification, ClientChange, Feature, Fingerprint, JoinSecretCheck, LogIndex, LoginMethod,
-    MachineState, ManagementChange, MemberId, MemberInfo, Name, PartitionChange, PartitionId, Principal,
-    Revocation, Role,
+    AbsentMachine, Feature, Fingerprint, JoinSecretCheck, LogIndex, MachineState, ManagementChange, MemberId,
+    MemberInfo, Name, PartitionChange, PartitionId, Principal, Revocation, Role,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -145,31 +144,16 @@ impl State {
     }
 
     fn revocation_by_operator(&self, change: &ManagementChange) -> Option<Revocation> {
-        use {ManagementChange as C, PartitionChange as P};
-        Some(match change {
-            C::Partition(name, P::Purge(_)) => Revocation::Purge(name.clone()),
-            C::Partition(name, P::Move(_, to)) if to != name => Revocation::Move(name.clone()),
-            C::Partition(name, P::Delete) => Revocation::Partition(name.clone()),
-            C::Partition(name, P::Revoke(client)) => Revocation::Role(client.clone(), name.clone()),
-            C::Partition(name, P::Grant(client, role))
-                if self.role_in(client, self.partition_named(name).ok()?.0) > Some(*role) =>
-            {
-                Revocation::Role(client.clone(), name.clone())
+        let changes_anything = match change {
+            ManagementChange::Partition(name, PartitionChange::Grant(client, role)) => {
+                self.role_in(client, self.partition_named(name).ok()?.0) > Some(*role)
             }
-            C::SetLogin { client, method: LoginMethod::Pin }
-                if self.access.login_method(&Principal::of_application(client)) != LoginMethod::Pin =>
-            {
-                Revocation::Credential(client.clone())
+            ManagementChange::SetLogin { client, method } => {
+                self.access.login_method(&Principal::of_application(client)) != *method
             }
-            C::RevokeOldKeys(client)
-            | C::Certify(client, _, Certification::ReplaceClient { keep_old: false })
-            | C::Client(client, ClientChange::Renew(_, None)) => Revocation::Credential(client.clone()),
-            C::RemoveOperator(name)
-            | C::SuspendOperator(name)
-            | C::SetOperatorScope(name, _)
-            | C::Certify(name, _, Certification::ReplaceOperator) => Revocation::Operator(name.clone()),
-            _ => return None,
-        })
+            _ => true,
+        };
+        change.revocation().filter(|_| changes_anything)
     }
 
     /// The current entry is a revocation.
