@@ -8,10 +8,8 @@ use keyraft_core::bounded_read;
 use new_member::check_address_free;
 pub use new_member::{NewMember, already_created, clear_attempt, existing_member, must_rejoin};
 
-use crate::addresses::LinuxHost;
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
-use crate::inputs::Inputs;
 use crate::process;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft::operations::ensure::{self, SetupError};
@@ -21,9 +19,8 @@ use keyraft_core::events::Event;
 use keyraft_core::group_size;
 use keyraft_core::limits;
 use keyraft_core::text;
-use keyraft_custody::admission::Domain;
 use keyraft_engine::member::{
-    DataDirError, Engine, MemberConfig, RecoveryPlan, SetupAttempt, StartError, data_dir, setup_attempt,
+    DataDirError, Engine, RecoveryPlan, SetupAttempt, StartError, data_dir, setup_attempt,
 };
 use keyraft_engine::raft::ConsensusError;
 use keyraft_engine::{member, virtual_slot};
@@ -31,9 +28,8 @@ use keyraft_migrate::MigrateError;
 use keyraft_protocol::{FailureKind, SecretBytes};
 use keyraft_storage::{RaftLog, Storage, StorageError};
 use keyraft_token as token;
-use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
+use keyraft_token::{Pin, TokenError};
 use std::path::Path;
-use std::sync::Arc;
 use zeroize::Zeroizing;
 
 pub use crate::socket_client::SocketClient;
@@ -82,18 +78,14 @@ pub fn create_first_token(config: &Config) -> Result<()> {
 }
 
 fn create_token(config: &Config, so_pin: &str, recovered_member: bool) -> Result<()> {
-    let pin = new_token_pin(read_token_pin(config)?)?;
+    let pin = new_token_pin(config.read_token_pin()?)?;
     let earlier = setup_attempt::load(&config.data)
         .map_err(data_dir_error)?
         .filter(|attempt| attempt.recovered_member == recovered_member);
     let attempt = earlier.unwrap_or(SetupAttempt { recovered_member, ..SetupAttempt::default() });
-    let token = token_config(config, slot_choice(config), Some(pin));
+    let token = config.token_config(Some(pin));
     let created = ensure::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
     created.map_err(new_member::setup_error)
-}
-
-fn token_label(config: &Config) -> String {
-    config.token.label.clone().unwrap_or_else(|| config.name.chars().take(32).collect())
 }
 
 fn new_token_pin(pin: Option<Pin>) -> Result<Pin> {
@@ -135,7 +127,7 @@ pub fn read_invitation_text(path: &Path) -> Result<Zeroizing<String>> {
 
 /// Requests the group's keys for a new token from the other members.
 pub async fn recover(config: &Config, storage: Storage) -> Result<CreatedMember> {
-    let member = member_config(config)?;
+    let member = config.member_config()?;
     let report =
         member::rejoin_with_new_token(&member, storage.log, storage.store).await.map_err(start_error)?;
     Ok(CreatedMember {
@@ -155,7 +147,7 @@ pub async fn examine_restore(
     discard_others: bool,
     storage: Storage,
 ) -> Result<Survivor> {
-    let member = member_config(config)?;
+    let member = config.member_config()?;
     let restore =
         RecoveryPlan::examine_restore(&member, key, discard_others, storage.log, storage.store).await;
     restore.map_err(start_error)
@@ -163,17 +155,17 @@ pub async fn examine_restore(
 
 /// Checks the token of a member that is not running.
 pub async fn check(config: &Config) -> Result<Findings> {
-    Ok(member::check(&member_config(config)?).await)
+    Ok(member::check(&config.member_config()?).await)
 }
 
 /// The same before a start, which uses the open token.
 pub async fn examine(config: &Config) -> Result<member::Examination> {
-    Ok(member::examine(&member_config(config)?, &member::StoredCertificates::default()).await)
+    Ok(member::examine(&config.member_config()?, &member::StoredCertificates::default()).await)
 }
 
 /// Sets the token's PIN to the configured one, unless the token accepts that.
 pub async fn unlock_token(config: &Config, so_pin: &str) -> Result<()> {
-    member::unlock_token(&member_config(config)?, Pin::new(so_pin.to_string())).await.map_err(|error| {
+    member::unlock_token(&config.member_config()?, Pin::new(so_pin.to_string())).await.map_err(|error| {
         let is_so_pin = matches!(
             error,
             StartError::Token(TokenError::WrongPin | TokenError::PinLocked) | StartError::PinRefusedBefore(_)
@@ -185,7 +177,7 @@ pub async fn unlock_token(config: &Config, so_pin: &str) -> Result<()> {
 
 /// Tests whether this process can use the token of a member that may be running.
 pub async fn try_token(config: &Config) -> Result<()> {
-    member::try_token(&member_config(config)?).await.map_err(start_error)
+    member::try_token(&config.member_config()?).await.map_err(start_error)
 }
 
 /// Decrypts the secrets of a member with `token.pin_key`. A device that is away is waited for like a token.
@@ -193,7 +185,7 @@ pub fn unseal_to_serve(config: &Config) -> Result<()> {
     if !config.domain_secret.is_sealed() {
         return Ok(());
     }
-    read_token_pin(config).map(drop).map_err(|error| match error.exit {
+    config.read_token_pin().map(drop).map_err(|error| match error.exit {
         Exit::TryAgain => CommandError { help: error.help, ..wait_for_token(&error.message) },
         _ => error,
     })
@@ -218,7 +210,7 @@ pub fn wait_for_address(reason: &str) -> CommandError {
 
 /// Checks the disk, the store and the token of a member that is not running.
 pub async fn check_stopped(config: &Config) -> Result<Findings> {
-    let member = member_config(config)?;
+    let member = config.member_config()?;
     let Ok(identity) = data_dir::load(&config.data) else {
         return Ok(member::check(&member).await);
     };
@@ -261,12 +253,12 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
 /// The store of a member that is not running, as the survivor of a lost majority.
 pub async fn examine_survivor(config: &Config) -> Result<Survivor> {
     let storage = open_member_storage(config).await?;
-    RecoveryPlan::examine(&member_config(config)?, storage.log, storage.store).await.map_err(start_error)
+    RecoveryPlan::examine(&config.member_config()?, storage.log, storage.store).await.map_err(start_error)
 }
 
 /// Starts a new cluster epoch with the survivor.
 pub async fn force_new_cluster(survivor: Survivor, config: &Config) -> Result<RecoveryCheck> {
-    survivor.force_new_cluster(&member_config(config)?).await.map_err(start_error)
+    survivor.force_new_cluster(&config.member_config()?).await.map_err(start_error)
 }
 
 /// A member that runs in this process.
@@ -283,7 +275,7 @@ impl RunningMember {
         token: Option<token::Token>,
         again: bool,
     ) -> Result<Self> {
-        let member = member_config(config)?;
+        let member = config.member_config()?;
         let files = Some(crate::setup::secret_files(&config.path));
         let started =
             Engine::start_after_check(member, formation, token, files, storage.log, storage.store).await;
@@ -318,80 +310,6 @@ impl RunningMember {
     pub async fn stop(self) {
         self.0.stop().await;
     }
-}
-
-fn module_source(config: &Config) -> ModuleSource {
-    match &config.token.module {
-        Some(path) => ModuleSource::Library { path: path.clone() },
-        None => ModuleSource::Embedded { dir: config.data.join("token") },
-    }
-}
-
-pub(crate) fn token_config(config: &Config, slot: SlotChoice, pin: Option<Pin>) -> TokenConfig {
-    let source = module_source(config);
-    TokenConfig {
-        source,
-        slot,
-        pin,
-        residency: config.token.residency,
-        fips: config.token.fips,
-        settings: config.token.settings.clone(),
-    }
-}
-
-pub(crate) fn slot_choice(config: &Config) -> SlotChoice {
-    match (&config.token.label, &config.token.serial) {
-        (_, Some(serial)) => SlotChoice::Serial(serial.clone()),
-        (Some(label), None) if config.token.module.is_some() => SlotChoice::Label(label.clone()),
-        _ => config.token.slot.map_or(SlotChoice::Only, SlotChoice::Number),
-    }
-}
-
-/// The token's PIN. None if the token has a protected authentication path.
-pub(crate) fn read_token_pin(config: &Config) -> Result<Option<Pin>> {
-    let Some(source) = &config.token.pin else { return Ok(None) };
-    let pin = source.read(SecretPurpose::TokenPin)?.to_string();
-    Ok(Some(if source.is_sealed() { Pin::from_device(pin) } else { Pin::new(pin) }))
-}
-
-pub(crate) fn member_config(config: &Config) -> Result<MemberConfig> {
-    let mut inputs = Inputs::default();
-    let member = read_member(config, &mut inputs);
-    inputs.check()?;
-    member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))
-}
-
-pub(crate) fn read_cloning_domain(config: &Config) -> Result<Domain> {
-    let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
-    let secret = Zeroizing::new(secret.as_bytes().to_vec());
-    Domain::new(config.domain.clone(), secret)
-        .map_err(|e| CommandError::new(Exit::Config, format!("{}: {e}", config.path.display()), ""))
-}
-
-/// Reads the configuration of a member with its secrets. None if one of them cannot be read, which is
-/// recorded in `inputs`.
-fn read_member(config: &Config, inputs: &mut Inputs) -> Option<MemberConfig> {
-    let pin = inputs.take(read_token_pin(config));
-    // A device that has just failed is not asked again.
-    if pin.is_none() && config.domain_secret.is_sealed() {
-        return None;
-    }
-    let domain = inputs.take(read_cloning_domain(config));
-    let (pin, domain) = (pin?, domain?);
-    Some(MemberConfig {
-        dir: config.data.clone(),
-        name: config.name.clone(),
-        listen: config.listen,
-        advertise: config.advertise.clone(),
-        socket: config.socket.clone(),
-        socket_users: config.socket_users.clone(),
-        token: token_config(config, slot_choice(config), pin),
-        domain,
-        timings: config.timings,
-        kmip: config.kmip.clone(),
-        monitored_interfaces: config.monitored_interfaces.clone(),
-        address_host: Some(Arc::new(LinuxHost::default())),
-    })
 }
 
 /// Opens the store of an existing member, which locks its data directory and its token for other processes.

@@ -15,6 +15,7 @@
 
 mod file; // the file as it is written
 mod formation; // the peers
+mod member; // the engine's settings, with the secrets
 mod schema; // the example, the reference, and errors about single keys
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,6 @@
 //! Reads what a new member needs, before anything is created, and explains why it could not be brought up.
 
-use super::{
-    CreatedMember, data_dir_error, new_token_pin, read_member, start_error, storage_error, token_label,
-};
+use super::{CreatedMember, data_dir_error, new_token_pin, start_error, storage_error};
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
@@ -22,7 +20,7 @@ impl NewMember {
     /// Reads the configured files and secrets, and records missing or invalid ones in `inputs`. Changes
     /// nothing.
     pub fn read(config: &Config, so_pin: Option<&str>, inputs: &mut Inputs) -> Option<Self> {
-        let member = read_member(config, inputs);
+        let member = config.read_member(inputs);
         if so_pin.is_some() && config.token.pin.is_none() {
             inputs.take(new_token_pin(None));
         }
@@ -80,7 +78,7 @@ pub(super) fn setup_error(error: SetupError) -> CommandError {
 
 /// The token that a command has to create.
 pub(super) fn new_token(config: &Config, so_pin: &str) -> NewToken {
-    NewToken { label: token_label(config), so_pin: Pin::new(so_pin.to_string()) }
+    NewToken { label: config.token_label(), so_pin: Pin::new(so_pin.to_string()) }
 }
 
 /// The member that an interrupted run of this command has already created. An error if the data directory

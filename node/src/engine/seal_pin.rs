@@ -1,7 +1,7 @@
 //! `token seal-pin`: gives the embedded token a random PIN that only `token.pin_key` decrypts. The token's
 //! database is replaced last and atomically, so an interrupted command can be repeated.
 
-use super::{data_dir_error, open_member_storage, start_error, token_config, token_label};
+use super::{data_dir_error, open_member_storage, start_error};
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::output::CommandOutput;
@@ -13,7 +13,7 @@ use keyraft_core::staged_file::{StagedFile, sync_directory_of};
 use keyraft_core::temporary::TemporaryPath;
 use keyraft_custody::admission::Domain;
 use keyraft_engine::member::data_dir;
-use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenError};
+use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
 use std::fs;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -97,7 +97,7 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
 
 /// After an interrupted command, the token still has its old PINs.
 fn check_sealed_pin(config: &Config, pin: &str) -> Result<()> {
-    let token = token_config(config, SlotChoice::Only, Some(Pin::new(pin.into())));
+    let token = TokenConfig { slot: SlotChoice::Only, ..config.token_config(Some(Pin::new(pin.into()))) };
     keyraft_token::try_operations(&token).map_err(|error| match error {
         TokenError::WrongPin | TokenError::PinLocked => CommandError::new(
             Exit::Token,
@@ -148,13 +148,15 @@ fn prepare_database(
     let source = ModuleSource::Embedded { dir: copy.clone() };
     if let Some(so_pin) = so_pin {
         // Opening the database rolls back a write that a crash has interrupted.
-        keyraft_token::identify(&token_config(config, SlotChoice::Only, None)).map_err(token_error)?;
+        keyraft_token::identify(&TokenConfig { slot: SlotChoice::Only, ..config.token_config(None) })
+            .map_err(token_error)?;
         fs::create_dir(&copy)
             .and_then(|()| fs::copy(dir.join(DATABASE), copy.join(DATABASE)))
             .map_err(io_error)?;
         keyraft_token::replace_pins(&copy, so_pin, &random_pin()?, pin).map_err(token_error)?;
     } else {
-        keyraft_token::initialize(&source, &token_label(config), &random_pin()?, pin).map_err(token_error)?;
+        keyraft_token::initialize(&source, &config.token_label(), &random_pin()?, pin)
+            .map_err(token_error)?;
     }
     bounded_read::file(copy.join(DATABASE), STORED_FILE_MAX_BYTES).map_err(io_error)
 }

@@ -8,7 +8,7 @@ use crate::cli::global::Global;
 use crate::command::report::{print, with_problem, write_out};
 use crate::config::{Config, LogSection};
 use crate::exit::{CommandError, Exit, Result};
-use crate::{engine, output, passwd, process, serve, signals};
+use crate::{output, passwd, process, serve, signals};
 use arguments::TokenCheck;
 use keyraft_core::limits;
 use keyraft_core::temporary::TemporaryPath;
@@ -86,7 +86,7 @@ async fn begin_pin_attempt(
     progress: &Progress,
 ) -> Result<Option<PinAttempt>> {
     let Some(pin) = token.pin.as_ref().filter(|_| config.data.is_dir()) else { return Ok(None) };
-    let Ok(domain) = engine::read_cloning_domain(config) else {
+    let Ok(domain) = config.read_cloning_domain() else {
         let detail = "their record is not used, because the domain's secret cannot be read";
         progress.report(Finding::ok("refused PINs", detail).limited());
         return Ok(None);
@@ -98,12 +98,12 @@ async fn begin_pin_attempt(
 /// The configured token. A temporary one replaces an embedded token that `init` or `join` has yet to create, or
 /// that would be written to: a second writer makes the calls of a running member fail.
 fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<TemporaryPath>)> {
-    let mut token = engine::token_config(config, engine::slot_choice(config), None);
+    let mut token = config.token_config(None);
     let has_no_member =
         !config.data.exists() || matches!(data_dir::load(&config.data), Err(DataDirError::Empty(_)));
     let is_replaced = |dir: &Path| if dir.exists() { write } else { has_no_member };
     if !matches!(&token.source, ModuleSource::Embedded { dir } if is_replaced(dir)) {
-        return Ok((TokenConfig { pin: engine::read_token_pin(config)?, ..token }, None));
+        return Ok((TokenConfig { pin: config.read_token_pin()?, ..token }, None));
     }
     let dir = TemporaryPath::directory_in(&std::env::temp_dir())
         .map_err(|e| CommandError::io("creating a temporary directory", &e))?;

@@ -100,9 +100,8 @@ fn warn_about_short_pin(global: &Global) {
         && global.operator.is_none()
         && let Ok(config) = Config::load(&global.config)
         && matches!(config.token.pin, Some(SecretSource::File(_)))
-        && let Ok(pin) = engine::read_token_pin(&config)
-        && let Some(note) =
-            engine::short_pin_note(&engine::token_config(&config, engine::slot_choice(&config), pin))
+        && let Ok(pin) = config.read_token_pin()
+        && let Some(note) = engine::short_pin_note(&config.token_config(pin))
     {
         eprintln!("note: {}", printable(&note));
     }

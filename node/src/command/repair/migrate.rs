@@ -1,7 +1,7 @@
 //! `migrate`: converts the data directory of a stopped member of commit b75852a.
 
 use crate::command::prelude::*;
-use crate::engine::{member_config, migrate_error};
+use crate::engine::migrate_error;
 use keyraft_migrate::{Migration, OtherMember, Summary};
 
 /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
@@ -52,7 +52,7 @@ impl Action for Migrate {
              term, then index, run 'keyraft migrate --discard-other-members'. See docs/reference/compatibility.md",
             ));
         }
-        runtime(true)?.block_on(migration.run(&member_config(config)?)).map_err(migrate_error)?;
+        runtime(true)?.block_on(migration.run(&config.member_config()?)).map_err(migrate_error)?;
         let text = format!("{contents}\n{} was migrated: start it with 'keyraft serve'", summary.member);
         Ok(CommandOutput::new(text, Migrated::new(&summary, true)))
     }
