@@ -32,7 +32,7 @@ use keyraft_token::{Pin, TokenError};
 use std::path::Path;
 use zeroize::Zeroizing;
 
-pub use crate::socket_client::SocketClient;
+pub use crate::member_client::socket::SocketClient;
 pub use keyraft::operations::ensure::{Ensured, Origin};
 pub use keyraft_custody::admission::Invitation;
 pub use keyraft_engine::member::{

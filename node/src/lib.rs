@@ -15,36 +15,27 @@ pub mod cli; // the command line
 mod client_folder; // keeps the list of members of this machine's applications up to date
 pub mod command; // the commands, one in each file
 pub mod config; // the configuration file
-mod confirmation; // asks before what cannot be undone
 pub mod declared; // `keyraft apply` and `keyraft export`
 pub mod demo; // `keyraft demo`
 pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures
 pub mod engine; // creates, starts, checks and recovers a member
-pub mod event_recorder; // keeps log events for the dashboard
 pub mod exit; // exit codes and errors
-mod exit_pipe; // tells the supervisor which exit code the member has chosen
 pub mod http; // the port for monitoring
 pub mod inputs; // reports all problems of the inputs at once
 pub mod kms_plugin; // `keyraft kms-plugin`
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them
-pub mod operator_client; // sends requests with an operator's certificate
 pub mod option_warning; // warnings about combinations of options (pure)
 pub mod output; // results as text and JSON
 mod output_file; // the files that --out names
-mod passwd; // the users and groups of this machine (pure)
 pub mod pin_key; // secrets that a device seals
 pub mod process; // environment, core files and signals
 mod recovery_key; // the recovery key in a file, in shares or in a token
-mod restart_note; // tells commands why the member is restarted
 pub mod run; // executes the command line
 pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member
 pub mod setup; // `keyraft setup`
-mod signals; // deletes temporary directories before a signal ends a command
-mod socket_client; // sends requests to the member on this machine
 pub mod status; // the views of the status: text and dashboard
-pub mod supervisor; // restarts a crashed member
 mod text_file; // creates and replaces files atomically
 mod token_check; // `keyraft token check`
 

@@ -90,7 +90,7 @@ mod tests {
     fn line(why: &str) -> String {
         let code = Event::MemberRestarted.code();
         format!(
-            "2026-01-01T00:00:00Z  WARN keyraft_node::supervisor: restarting the member's process in 100 \
+            "2026-01-01T00:00:00Z  WARN keyraft_node::serve::supervisor: restarting the member's process in 100 \
              ms: {why} code=\"{code}\"\n"
         )
     }

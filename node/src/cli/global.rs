@@ -1,12 +1,12 @@
 //! The options of all commands, and the member or the data directory that they name.
 
 use super::values;
+use crate::cli::confirmation::should_ask;
 use crate::config::Config;
-use crate::confirmation::should_ask;
 use crate::engine::{self, SocketClient};
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::MemberClient;
-use crate::operator_client::connect_as_operator;
+use crate::member_client::operator::connect_as_operator;
 use crate::process;
 use clap::Args;
 use keyraft_core::domain::{KeyAlgorithm, Name, PartitionId};

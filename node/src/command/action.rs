@@ -1,9 +1,9 @@
 //! What a command consists of, and the list that registers it.
 
+use crate::cli::confirmation::confirm;
 use crate::cli::global::Global;
 use crate::cli::help::{Help, Task};
 use crate::config::{Config, LogSection};
-use crate::confirmation::confirm;
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::Requests;
 use crate::output::{CommandOutput, printable};

@@ -6,7 +6,7 @@ use super::plan::{Context, Plan, Request, plan};
 use super::present::Present;
 use crate::command::host_config::describe_config;
 use crate::command::prelude::*;
-use crate::operator_client::connect_as_operator;
+use crate::member_client::operator::connect_as_operator;
 use crate::output::option_text;
 use keyraft_core::domain::{HostConfig, ManagementChange, OPTIONS, Server};
 use keyraft_protocol::GroupSettings;

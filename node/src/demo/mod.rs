@@ -96,7 +96,7 @@ fn receive_signals() -> impl Future<Output = &'static str> {
     let mut signal = Box::pin(async {
         tokio::select! {
             signal = process::stop_signal() => signal,
-            signal = crate::signals::hangup() => signal,
+            signal = crate::process::signals::hangup() => signal,
         }
     });
     match signal.as_mut().now_or_never() {

@@ -8,7 +8,7 @@ use crate::client_folder;
 use crate::config::Config;
 use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit, Result};
-use crate::passwd;
+use crate::process::passwd;
 use crate::recovery_key;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};

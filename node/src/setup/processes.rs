@@ -4,7 +4,7 @@ use super::files::{self, Installation};
 use super::plan::INVITATION_VARIABLE;
 use super::signals::{self, Watch};
 use crate::exit::{CommandError, Exit, Result};
-use crate::restart_note::RestartNote;
+use crate::serve::restart_note::RestartNote;
 use keyraft_core::limits;
 use keyraft_protocol::GroupStatus;
 use rustix::process::{Pid, Signal, kill_process};

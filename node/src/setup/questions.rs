@@ -3,7 +3,7 @@
 use super::arguments::Setup;
 use super::invitation::{SetupInvitation, peers, read_invitation};
 use super::{address, plan, recovery_key};
-use crate::confirmation::typed_line;
+use crate::cli::confirmation::typed_line;
 use crate::exit::{CommandError, Exit, Result};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;

@@ -5,7 +5,7 @@ use super::permissions::{Permission, least, service_section};
 use super::plan::Plan;
 use super::processes::{UNIT, start_error};
 use crate::exit::{CommandError, Exit, Result};
-use crate::passwd;
+use crate::process::passwd;
 use crate::text_file::{Access, replace_file};
 use keyraft_core::bounded_read;
 use keyraft_engine::member::REFUSED_PINS_FILE;

@@ -2,7 +2,7 @@
 //! handler. The handler has a thread of its own, because setup may be waiting for a name server or for its input.
 
 use crate::exit::{CommandError, Exit, Result};
-use crate::supervisor::StopSignals;
+use crate::serve::supervisor::StopSignals;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use parking_lot::Mutex;

@@ -1,8 +1,9 @@
 //! `serve`: the supervisor, and the process of the member that it starts.
 
 use crate::command::prelude::*;
-use crate::exit_pipe::ExitSender;
-use crate::{engine, process, serve, supervisor};
+use crate::serve::exit_pipe::ExitSender;
+use crate::serve::supervisor;
+use crate::{engine, process, serve};
 
 /// How long threads may take to end after the member has stopped.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);

@@ -5,7 +5,7 @@ use super::selection::ids_of;
 use crate::ceremony_file;
 use crate::command::ceremony::request::Written;
 use crate::command::prelude::*;
-use crate::operator_client::connect_as_operator;
+use crate::member_client::operator::connect_as_operator;
 use crate::output::receiver_name;
 use crate::secret::shell_quote;
 use crate::text_file::check_creatable;

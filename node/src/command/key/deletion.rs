@@ -2,8 +2,8 @@
 
 use super::lookup::{KeyLookup, KeyName, parse_key_name};
 use super::selection::ids_of;
+use crate::cli::confirmation::should_ask;
 use crate::command::prelude::*;
-use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
 use futures::future::join_all;
 use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, PartitionChange, RingVersion};

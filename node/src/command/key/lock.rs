@@ -2,8 +2,8 @@
 
 use super::lookup::{KeyLookup, KeyRole};
 use super::selection::ids_of;
+use crate::cli::confirmation::should_ask;
 use crate::command::prelude::*;
-use crate::confirmation::should_ask;
 use crate::output::{describe_object, describe_objects};
 use keyraft::operations::finality;
 use keyraft_core::domain::{

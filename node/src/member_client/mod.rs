@@ -1,6 +1,9 @@
 //! Sends requests to a member, and retries them with the same request id if the error allows that, until the
 //! deadline.
 
+pub mod operator; // sends requests with an operator's certificate
+pub(crate) mod socket; // sends requests to the member on this machine
+
 use crate::exit::Result;
 use crate::secret::fill_random;
 use futures::future::{BoxFuture, FutureExt};

@@ -2,7 +2,7 @@
 
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::{MemberClient, on_thread};
-use crate::restart_note::RestartNote;
+use crate::serve::restart_note::RestartNote;
 use keyraft_client::{CallError, Connection};
 use keyraft_core::clock::Clock;
 use keyraft_engine::transport::{LinkError, check_socket_path};

@@ -1,5 +1,6 @@
 //! Reads the command line.
 
+pub(crate) mod confirmation; // asks before what cannot be undone
 pub(crate) mod global; // the options of all commands
 pub(crate) mod help; // tasks and examples in the help
 pub(crate) mod names; // names in place of ids

@@ -13,7 +13,7 @@ pub fn main() -> ExitCode {
     let cli = Cli::read();
     // A member stops in order at SIGTERM and SIGINT, and leaves other signals to its token's library.
     if !matches!(cli.command, Command::Serve(_)) {
-        crate::signals::clean_up_at_signals();
+        crate::process::signals::clean_up_at_signals();
     }
     let Err(problem) = dispatch(&cli) else { return ExitCode::SUCCESS };
     let problem = match cli.command {

@@ -4,10 +4,10 @@
 
 use crate::addresses::release_addresses_of;
 use crate::exit::{CommandError, Exit, Result};
-use crate::exit_pipe::ExitReceiver;
 use crate::process::notify_systemd;
-use crate::restart_note::RestartNote;
-use crate::signals::receive;
+use crate::process::signals::receive;
+use crate::serve::exit_pipe::ExitReceiver;
+use crate::serve::restart_note::RestartNote;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;

@@ -1,8 +1,10 @@
 //! The process: its environment, core files, signals, and notifications for systemd.
 
+pub(crate) mod passwd; // the users and groups of this machine (pure)
+pub(crate) mod signals; // deletes temporary directories before a signal ends a command
+
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
-use crate::{passwd, signals};
 use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
