@@ -89,6 +89,13 @@ impl Action for KeyCommand {
         self.action.question()
     }
 
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        if let Key::Verify(verify) = &self.action {
+            verify.check_inputs()?;
+        }
+        self.at_member(global)
+    }
+
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let global = Global { partition: self.partition.clone(), ..global.clone() };
         self.action.run(client.in_partition(&global.partition()).await?, &global).await

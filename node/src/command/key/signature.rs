@@ -87,17 +87,19 @@ pub struct KeyVerify {
     pub encoding: Option<Encoding>,
 }
 
-impl Action for KeyVerify {
-    const TASK: Task = Task::UseKey(2);
-    const EXAMPLES: &[&str] = &["key verify web --in document --signature document.sig"];
-
-    fn start(&self, global: &Global) -> Result<CommandOutput> {
+impl KeyVerify {
+    pub(super) fn check_inputs(&self) -> Result<()> {
         if streams::file(self.input.as_deref()).or(streams::file(Some(&self.signature))).is_none() {
             let what = "--in and --signature would both read standard input";
             return Err(CommandError::usage(what, "give a file for one of them"));
         }
-        self.at_member(global)
+        Ok(())
     }
+}
+
+impl Action for KeyVerify {
+    const TASK: Task = Task::UseKey(2);
+    const EXAMPLES: &[&str] = &["key verify web --in document --signature document.sig"];
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Public).await?;
