@@ -1,5 +1,6 @@
 //! Opens the TCP connections of members and joining members, by the rules of [`Connector`]. Names are looked up on
-//! threads of their own, so that an answer is kept even if it comes after its caller has given up.
+//! threads of their own, so that an answer is kept even if it comes after its caller has given up. The answers are the
+//! connector's; this file only knows which lookups run.
 
 use super::LinkError;
 use keyraft_client::{Connector, Resolver, look_up, tcp};
@@ -33,8 +34,6 @@ static DIALERS: Mutex<BTreeMap<String, Arc<Dialer>>> = Mutex::new(BTreeMap::new(
 /// Connects to one `host:port`.
 pub(super) struct Dialer {
     connector: Connector,
-    /// Set if the host is an IP address.
-    literal: Option<SocketAddr>,
     last_lookup: Mutex<Option<Lookup>>,
 }
 
@@ -73,16 +72,13 @@ impl Dialer {
         }
         let new = || {
             let connector = Connector::new(address.into(), resolver);
-            Arc::new(Self { connector, literal: address.parse().ok(), last_lookup: Mutex::default() })
+            Arc::new(Self { connector, last_lookup: Mutex::default() })
         };
         dialers.entry(address.into()).or_insert_with(new).clone()
     }
 
     /// The addresses. Waits up to `patience` if none is known yet.
     pub async fn addresses(self: &Arc<Self>, patience: Duration) -> Result<Vec<SocketAddr>, LinkError> {
-        if let Some(address) = self.literal {
-            return Ok(vec![address]);
-        }
         let is_known = !self.connector.known_addresses().is_empty();
         if let Some(mut lookup) = self.start_lookup_if_due() {
             let until = if is_known { lookup.started + REFRESH_WAIT } else { Instant::now() + patience };
@@ -90,8 +86,8 @@ impl Dialer {
         }
         let addresses = self.connector.known_addresses();
         if addresses.is_empty() {
-            let reason =
-                self.lookup_problem().unwrap_or_else(|| "the name server has not answered yet".into());
+            let reason = self.connector.lookup_failure().or_else(|| self.lookup_problem());
+            let reason = reason.unwrap_or_else(|| "the name server has not answered yet".into());
             return Err(LinkError::Unreachable(format!("its name cannot be looked up: {reason}")));
         }
         Ok(addresses)
@@ -102,8 +98,8 @@ impl Dialer {
         let mut last = self.last_lookup.lock();
         if !last.as_ref().is_some_and(Lookup::is_running) && self.connector.is_lookup_due(true) {
             let ((sender, running), dialer) = (watch::channel(()), self.clone());
-            // Not a thread of the runtime, which would wait for the name server before the program ends. If none can
-            // be started, the next attempt tries again.
+            // Not tokio's `lookup_host`, whose runtime would wait for the name server before the program ends. If no
+            // thread can be started, the next attempt tries again.
             let _ = std::thread::Builder::new().name("lookup".into()).spawn(move || {
                 let _ = dialer.connector.addresses(true);
                 drop(sender);

@@ -1,8 +1,7 @@
 //! A blocking connection to one member, over its Unix socket or over TLS with a client certificate. It
 //! executes one call at a time. After an error its owner drops it and opens a new one.
 
-mod connector; // the order and the time in which addresses are tried
-mod dns_cache; // resolves host names
+mod connector; // looks names up, and decides in which order addresses are tried
 mod pending_connect; // connects without blocking
 mod pool; // sends calls over the connections to one member
 mod queue; // hands those connections out

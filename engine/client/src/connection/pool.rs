@@ -1,7 +1,7 @@
 //! The connections to one member. Each is used by one call at a time. Idle connections are kept for a while
 //! and reused.
 
-use super::connector::look_up_or_recall;
+use super::connector::look_up;
 use super::queue::{ConnectionQueue, Turn};
 use super::wait::Deadlines;
 use super::{
@@ -39,7 +39,7 @@ pub(super) struct ConnectionPool {
 impl ConnectionPool {
     pub fn new(address: MemberAddress, size: PoolSize) -> Self {
         Self {
-            connector: Connector::new(address.to_string(), look_up_or_recall),
+            connector: Connector::new(address.to_string(), look_up),
             address,
             size,
             queue: ConnectionQueue::new(size),
