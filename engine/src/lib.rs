@@ -31,6 +31,7 @@ mod logins; // PINs and tickets
 pub mod member; // a complete member
 mod objects; // creates, uses and deletes objects
 mod own_slot; // a member's own slot, and `synchronize`
+mod pauses; // the pauses between retries
 mod primary; // what the primary does
 mod quorum; // the read index
 mod quotas; // the quotas of clients

@@ -3,6 +3,7 @@
 
 use super::choice::choose_without_quorum;
 use super::host::AddressHost;
+use crate::pauses::Pauses;
 use keyraft_core::clock::BootTime;
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
 use keyraft_core::events::Event;
@@ -50,8 +51,9 @@ struct Entry {
     /// The last error of the host, and when the address is tried again.
     #[new(default)]
     failure: Option<(String, BootTime)>,
+    /// None until the host fails.
     #[new(default)]
-    backoff: Duration,
+    backoff: Option<Pauses>,
 }
 
 #[derive(Clone, Copy)]
@@ -249,7 +251,7 @@ impl Entry {
         if let Err(error) = result {
             return self.fail(&error, now);
         }
-        self.backoff = Duration::ZERO;
+        self.backoff = None;
         let address = &self.address;
         if is_new && lease.is_some() {
             info!(code = Event::AddressHeld.code(), %address, "this member holds a virtual address");
@@ -265,8 +267,9 @@ impl Entry {
     /// keeps this member from taking the address away from a working backup again and again.
     fn fail(&mut self, error: &io::Error, now: BootTime) {
         self.release(&error.to_string());
-        self.failure = Some((error.to_string(), BootTime(now.0 + self.backoff)));
-        self.backoff = (self.backoff * 2).clamp(limits::ADDRESS_RETRY_MIN, limits::ADDRESS_RETRY_MAX);
+        let pause = self.backoff.as_mut().map_or(Duration::ZERO, Pauses::next_pause);
+        self.failure = Some((error.to_string(), BootTime(now.0 + pause)));
+        self.backoff.get_or_insert_with(|| Pauses::new(limits::ADDRESS_RETRY_MIN, limits::ADDRESS_RETRY_MAX));
     }
 
     fn release(&mut self, reason: &str) {

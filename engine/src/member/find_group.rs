@@ -4,6 +4,7 @@ use super::join::{join_through, reuse_or_create_tls_key};
 use super::{InitGroup, MemberConfig, StartError, data_dir};
 use crate::context::internal;
 use crate::formation::{Decision, EmptyPeer, Formation, Responder, ask, decide};
+use crate::pauses::Pauses;
 use crate::transport::{PeerNetwork, pki};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -63,7 +64,7 @@ pub async fn find_group(
     let (address, peers) = (config.advertise.clone(), formation.peers.clone());
     let answer = PeerAnswer::Empty { address, peers, expects: applicant.expects.clone() };
     let empty = Arc::new(EmptyPeer(Responder::new(formation.secret.clone())?, answer));
-    let (mut pause, mut refusals) = (ROUND_PAUSE, 0);
+    let (mut pauses, mut refusals) = (Pauses::new(ROUND_PAUSE, JOIN_PAUSE_MAX), 0);
     loop {
         // The port closes before the join begins, so this machine never says that it is empty while it joins.
         let invited = tokio::select! {
@@ -85,8 +86,7 @@ pub async fn find_group(
             }
             Err(error) => return Err(error),
         }
-        sleep(pause).await;
-        pause = JOIN_PAUSE_MAX.min(2 * pause);
+        sleep(pauses.next_pause()).await;
     }
 }
 

@@ -1,15 +1,16 @@
 //! The pauses between the restarts of a member.
 
+use crate::pauses::Pauses;
 use keyraft_core::limits;
 use std::time::Duration;
 
 /// The next pause. It doubles until the member stays up.
 #[derive(Debug)]
-pub struct RestartBackoff(Duration);
+pub struct RestartBackoff(Pauses);
 
 impl Default for RestartBackoff {
     fn default() -> Self {
-        Self(limits::RESTART_MIN)
+        Self(Pauses::new(limits::RESTART_MIN, limits::RESTART_MAX))
     }
 }
 
@@ -19,8 +20,6 @@ impl RestartBackoff {
         if uptime >= limits::RESTART_PAUSE_RESET {
             *self = Self::default();
         }
-        let pause = self.0;
-        self.0 = (pause * 2).min(limits::RESTART_MAX);
-        pause
+        self.0.next_pause()
     }
 }

@@ -3,6 +3,7 @@
 
 use super::MemberConfig;
 use super::token_login::try_token;
+use crate::pauses::Pauses;
 use crate::reconciler::Progress;
 use futures::future::BoxFuture;
 use keyraft_core::events::Event;
@@ -19,10 +20,11 @@ pub(super) async fn wait_until_needed(
     probe: &TokenProbe,
 ) -> String {
     let mut failure = progress.lasting_failure();
-    let (mut pause, mut logged) = (limits::HEALTH_CHECK_INTERVAL, None);
+    let new_pauses = || Pauses::new(limits::HEALTH_CHECK_INTERVAL, limits::RESTART_MAX);
+    let (mut pauses, mut logged) = (new_pauses(), None);
     loop {
         if failure.borrow_and_update().is_none() {
-            (pause, logged) = (limits::HEALTH_CHECK_INTERVAL, None);
+            (pauses, logged) = (new_pauses(), None);
             // `progress` has the sender, so this ends only with a change.
             let _ = failure.changed().await;
             continue;
@@ -47,8 +49,7 @@ pub(super) async fn wait_until_needed(
             );
         }
         logged = Some(obstacle);
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(limits::RESTART_MAX);
+        tokio::time::sleep(pauses.next_pause()).await;
     }
 }
 
