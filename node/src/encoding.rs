@@ -23,7 +23,6 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// Encodes bytes.
     pub fn encode(self, bytes: &[u8]) -> Vec<u8> {
         match self {
             Self::Raw => bytes.to_vec(),
@@ -39,15 +38,19 @@ impl Encoding {
 
     /// Decodes bytes. Text may have white space, and hexadecimal also `0x` and colons. `name` is used in errors.
     pub fn decode(self, text: &[u8], name: &str) -> Result<Vec<u8>> {
-        let compact = || text::without_blanks(&text::decode(text));
+        let compact = || {
+            text::check_encoding(text)
+                .map_err(|error| CommandError::usage(format!("{name}: {error}"), ""))?;
+            Ok::<_, CommandError>(text::without_blanks(&text::decode(text)))
+        };
         let decoded = match self {
             Self::Raw => return Ok(text.to_vec()),
             Self::Hex => {
-                let mut digits = compact();
+                let mut digits = compact()?;
                 digits.retain(|character| character != ':');
                 HEXLOWER_PERMISSIVE.decode(digits.strip_prefix("0x").unwrap_or(&digits).as_bytes())
             }
-            Self::Base64 => BASE64.decode(compact().as_bytes()),
+            Self::Base64 => BASE64.decode(compact()?.as_bytes()),
         };
         decoded.map_err(|error| self.invalid(name, error))
     }
@@ -90,13 +93,13 @@ impl Encoding {
 
 /// True if a file has only printable ASCII characters and white space, and is not empty.
 pub fn is_text(file: &[u8]) -> bool {
-    let text = text::decode(file);
+    let text = text::decode_secret(file);
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
 }
 
 /// True if a file could be hexadecimal, also with `0x` or separators, or lines of base64 in either alphabet.
 pub fn looks_encoded(file: &[u8]) -> bool {
-    let text = text::decode(file);
+    let text = text::decode_secret(file);
     let is_hex = |c: char| c.is_ascii_hexdigit() || c.is_ascii_whitespace() || "xX:,-".contains(c);
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/-_=".contains(c);
     !text.trim_ascii().is_empty()
@@ -139,11 +142,12 @@ mod tests {
     }
 
     #[test]
-    fn utf16_without_a_byte_order_mark_is_text() {
+    fn utf16_without_a_byte_order_mark_is_not_taken_for_a_key() {
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            let file: Vec<u8> = "0123456789abcdef".encode_utf16().flat_map(bytes).collect();
-            assert!(looks_encoded(&file));
-            assert_eq!(Encoding::Hex.decode(&file, "x").map(|key| key.len()), Ok(8));
+            let file: Vec<u8> = "0123456789abcdef".repeat(4).encode_utf16().flat_map(bytes).collect();
+            assert!(looks_encoded(&file) && looks_encoded(&file[..8]));
+            assert!(Encoding::Hex.decode(&file, "x").is_err_and(|it| it.message.contains("byte order mark")));
+            assert!(Encoding::Hex.decode(&file[..8], "x").is_err());
         }
         assert!(!looks_encoded(&[0; 32]) && !is_text(&[0; 32]));
     }

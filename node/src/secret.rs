@@ -171,7 +171,7 @@ fn secret_text(
     purpose: SecretPurpose,
 ) -> Result<Zeroizing<String>, CommandError> {
     let utf8 = str::from_utf8(file).ok().map(|text| Zeroizing::new(text.to_string()));
-    let utf16 = text::decode_utf16(file).filter(|text| {
+    let utf16 = text::decode_utf16_secret(file).filter(|text| {
         file.len().is_multiple_of(2) && !text.is_empty() && !text.contains(['\0', '\u{fffd}'])
     });
     let text = if purpose.is_new_pin() { utf16.or(utf8) } else { utf8.or(utf16) };
@@ -304,6 +304,33 @@ mod tests {
         let read = |purpose| source.read_from(purpose, |_| Some("\u{feff}1234\r\n".into())).expect("reads");
         assert_eq!(*read(SecretPurpose::NewPin), "1234");
         assert_eq!(*read(SecretPurpose::TokenPin), "\u{feff}1234");
+    }
+
+    /// Tokens and groups have been set up with these results, and would not open with others.
+    #[test]
+    fn files_keep_giving_the_same_secret() {
+        let cases: [(&[u8], Option<[&str; 2]>); 12] = [
+            (b"ab\r\n", Some(["ab", "ab"])),
+            (b" ab\n\n", Some([" ab\n", " ab\n"])),
+            (b"ab\r", Some(["ab\r", "ab\r"])),
+            (b"\xEF\xBB\xBFa\xC3\xBC\n", Some(["\u{feff}aü", "aü"])),
+            (b"\xFF\xFEa\0\xFC\0\r\0\n\0", Some(["aü", "aü"])),
+            (b"\xFE\xFF\0a\0\xFC", Some(["aü", "aü"])),
+            (b"a\0b\0", Some(["a\0b\0", "ab"])),
+            (b"\0a\0b\0\n", Some(["\0a\0b\0", "ab"])),
+            (b"abc\0", Some(["abc\0", "abc\0"])),
+            (b"ab\x1a", Some(["ab\x1a", "ab\x1a"])),
+            (b"a\xFC", None),
+            (b"\xFF\xFEa\0\n", None),
+        ];
+        let dir = tempfile::tempdir().expect("creates a directory");
+        for (bytes, expected) in cases {
+            let source = SecretSource::File(file(dir.path(), "pin", bytes, 0o600));
+            let read = |purpose| source.read(purpose).ok().map(|secret| secret.to_string());
+            let [existing, new] = [SecretPurpose::TokenPin, SecretPurpose::NewPin].map(read);
+            assert_eq!(existing.as_deref(), expected.map(|both| both[0]), "{bytes:?}");
+            assert_eq!(new.as_deref(), expected.map(|both| both[1]), "{bytes:?}");
+        }
     }
 
     #[test]

@@ -1,53 +1,78 @@
 //! Text files as editors and tools save them, and the PEM blocks in them. Everything that reads a key, a certificate
 //! or a secret from a person's file uses this module.
+//!
+//! Text is UTF-8, unless a byte order mark says UTF-16. Nothing is guessed: a file that is neither is refused. Only
+//! [`decode_secret`] knows more, because tokens and groups already depend on what it has returned.
+//!
+//! `pem-rfc7468` decodes and encodes each block, in constant time and without a copy that could not be wiped. It takes
+//! one block in the strict form, so [`PemBlock`] cuts the blocks out of their file. That also notices a block that is
+//! cut off, which the crates for whole files pass over.
 
-use data_encoding::{BASE64, BASE64_NOPAD};
+use data_encoding::{BASE64_NOPAD, Encoding, Translate};
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
+use pem_rfc7468::{Decoder, LineEnding};
+use std::sync::LazyLock;
 use zeroize::Zeroizing;
 
 const BEGIN: &str = "-----BEGIN";
 const END: &str = "-----END";
 const DASHES: &str = "-----";
-/// What each public key of OpenSSH contains, and each JWK.
-const KEY_MARKS: [&str; 2] = [" AAAA", "\"kty\""];
 /// Longer text is not a label, and must not appear in an error: it could be a part of a key.
 const LABEL_MAX_BYTES: usize = 40;
-/// These bytes fill a line of 64 characters (RFC 7468).
-const PEM_LINE_BYTES: usize = 48;
+/// A key of 256 bits has more characters than this in base64, and a word of a language has fewer.
+const ENCODED_WORD_MIN: usize = 40;
 
-/// The text of a file in UTF-16, which needs no byte order mark if it is all ASCII. None for other files.
-pub fn decode_utf16(file: &[u8]) -> Option<Zeroizing<String>> {
-    [u16::from_le_bytes, u16::from_be_bytes].into_iter().find_map(|order| {
-        let (units, rest) = file.as_chunks();
-        let mut units = units.iter().copied().map(order).peekable();
-        let is_utf16 = units.next_if_eq(&0xFEFF).is_some()
-            || rest.is_empty() && units.clone().all(|unit| (9..127).contains(&unit));
-        let characters = char::decode_utf16(units).map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER));
-        is_utf16.then(|| collect(2 * file.len(), characters))
-    })
-}
-
-/// The text of a file in UTF-8 or UTF-16, without a byte order mark. Invalid characters are replaced.
+/// The text of a file, without a byte order mark. Invalid characters are replaced.
 pub fn decode(file: &[u8]) -> Zeroizing<String> {
-    let mut text = decode_utf16(file).unwrap_or_else(|| {
-        String::from_utf8_lossy(file.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(file)).into_owned().into()
-    });
-    // The end of a C string, or of a DOS file.
-    if text.ends_with(['\0', '\x1A']) {
-        text.pop();
-    }
-    text
+    without_end_mark(UTF_8.decode(file).0.into_owned().into())
 }
 
-/// The same with LF at the end of each line, and without white space around the lines.
+/// The same for a PIN, a password or a join secret. The result for a file must never change.
+pub fn decode_secret(file: &[u8]) -> Zeroizing<String> {
+    decode_utf16_secret(file).map_or_else(|| decode(file), without_end_mark)
+}
+
+/// A secret in UTF-16, which needs no byte order mark if it is all ASCII. None for other files.
+pub fn decode_utf16_secret(file: &[u8]) -> Option<Zeroizing<String>> {
+    let (units, rest) = file.as_chunks();
+    let is_in = |order: fn([u8; 2]) -> u16| {
+        let mut units = units.iter().copied().map(order);
+        units.clone().next() == Some(0xFEFF) || rest.is_empty() && units.all(|unit| (9..127).contains(&unit))
+    };
+    let encoding = is_in(u16::from_le_bytes).then_some(UTF_16LE);
+    let encoding = encoding.or_else(|| is_in(u16::from_be_bytes).then_some(UTF_16BE))?;
+    Some(encoding.decode_with_bom_removal(units.as_flattened()).0.into_owned().into())
+}
+
+/// A file has text that [`decode`] cannot read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the text is in UTF-16 without a byte order mark, or in two encodings: save it as UTF-8")]
+pub struct EncodingError;
+
+/// Refuses a file in which [`decode`] would hide a key, such as one to which PowerShell has appended another.
+///
+/// # Errors
+/// Without its zero bytes, the file has more base64 than its text has.
+pub fn check_encoding(file: &[u8]) -> Result<(), EncodingError> {
+    let count_words = |bytes: &[u8], ignored: &[u8]| {
+        let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/-_".contains(byte);
+        let words = bytes.split(|byte| !is_base64(byte) && !ignored.contains(byte));
+        words.filter(|word| word.iter().filter(|byte| is_base64(byte)).count() >= ENCODED_WORD_MIN).count()
+    };
+    if count_words(file, &[0]) > count_words(decode(file).as_bytes(), &[]) {
+        Err(EncodingError)
+    } else {
+        Ok(())
+    }
+}
+
+/// The text of a file with LF at the end of each line, and without white space around the lines.
 pub fn normalize(file: &[u8]) -> Zeroizing<String> {
-    // Files in different encodings get concatenated. Their ASCII characters differ only in zero bytes.
-    let mut narrow = Zeroizing::new(file.to_vec());
-    narrow.retain(|byte| *byte != 0);
-    let narrow = Zeroizing::new(String::from_utf8_lossy(&narrow).into_owned());
-    let decoded = decode(file);
-    let has_more = |mark: &str| narrow.matches(mark).count() > decoded.matches(mark).count();
-    let is_narrow = narrow.contains(BEGIN) || KEY_MARKS.into_iter().any(has_more);
-    let text = if is_narrow { narrow } else { decoded };
+    trim_lines(&decode(file))
+}
+
+/// The same for a text.
+pub fn trim_lines(text: &str) -> Zeroizing<String> {
     let lines = text.lines().flat_map(|line| line.split('\r'));
     let lines = lines.map(|line| line.trim_matches(|c| is_blank(c) || c == char::REPLACEMENT_CHARACTER));
     collect(text.len() + 1, lines.flat_map(|line| line.chars().chain(['\n'])))
@@ -60,13 +85,20 @@ pub fn without_blanks(text: &str) -> Zeroizing<String> {
 
 /// Decodes base64 in either alphabet, with or without padding and white space.
 pub fn base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
-    let standard = |c| match c {
-        '-' => '+',
-        '_' => '/',
-        other => other,
-    };
-    let text = collect(text.len(), without_blanks(text).trim_end_matches('=').chars().map(standard));
-    BASE64_NOPAD.decode(text.as_bytes()).ok().map(Zeroizing::new)
+    static EITHER_ALPHABET: LazyLock<Encoding> = LazyLock::new(|| {
+        let mut alphabet = BASE64_NOPAD.specification();
+        alphabet.translate = Translate { from: "-_".into(), to: "+/".into() };
+        alphabet.encoding().expect("the specification is valid")
+    });
+    EITHER_ALPHABET.decode(without_blanks(text).trim_end_matches('=').as_bytes()).ok().map(Zeroizing::new)
+}
+
+/// Drops the end of a C string, or of a DOS file.
+fn without_end_mark(mut text: Zeroizing<String>) -> Zeroizing<String> {
+    if text.ends_with(['\0', '\x1A']) {
+        text.pop();
+    }
+    text
 }
 
 fn is_blank(character: char) -> bool {
@@ -83,38 +115,35 @@ fn collect(capacity: usize, characters: impl Iterator<Item = char>) -> Zeroizing
 /// Why a PEM file cannot be read. It quotes nothing of the file but labels.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    /// A block does not begin properly.
+    #[error(transparent)]
+    Encoding(#[from] EncodingError),
     #[error("the BEGIN line of a PEM block is missing or damaged")]
     NoBegin,
-    /// A block does not end, or ends with another label.
     #[error("the PEM block {0} is cut off: its END line is missing or damaged")]
     NoEnd(String),
-    /// The content of a block cannot be decoded.
     #[error("the PEM block {0} is damaged: it is not valid base64")]
     NotBase64(String),
-    /// The wanted block needs a password.
+    #[error(
+        "the PEM block {0} has backslashes, as a string in JSON has: extract it, for example with 'jq -r'"
+    )]
+    Escaped(String),
     #[error("the {0} is encrypted, and no password can be given here: decrypt it with 'openssl pkey'")]
     Encrypted(&'static str),
-    /// No block has the wanted label.
     #[error("it has no {} in PEM", .0.to_lowercase())]
     Missing(&'static str),
-    /// There are only blocks with other labels.
     #[error("it has no {} in PEM: its block {found} cannot be used here", .wanted.to_lowercase())]
     OtherLabel {
-        /// The wanted label.
         wanted: &'static str,
         /// The label of the first block.
         found: String,
     },
 }
 
-/// A PEM block.
 pub struct PemBlock<'a> {
-    /// What follows BEGIN.
     pub label: &'a str,
     /// The text before the block.
     pub before: &'a str,
-    body: Zeroizing<String>,
+    body: &'a str,
 }
 
 impl<'a> PemBlock<'a> {
@@ -132,10 +161,6 @@ impl<'a> PemBlock<'a> {
         let (body, rest) =
             rest.split_once(END).filter(|(body, _)| !body.contains(BEGIN)).ok_or_else(no_end)?;
         (_, *text) = split_label(rest).filter(|(end, _)| *end == label).ok_or_else(no_end)?;
-        // JSON and environment files escape line breaks, and RFC 4716 continues headers.
-        let escapes = [("\\\n", ""), ("\\r", ""), ("\\n", "\n"), ("\\/", "/")];
-        let body = Zeroizing::new(body.to_string());
-        let body = escapes.iter().fold(body, |body, (from, to)| body.replace(from, to).into());
         Ok(Some(Self { label, before, body }))
     }
 
@@ -144,29 +169,27 @@ impl<'a> PemBlock<'a> {
         self.body.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
     }
 
-    /// The decoded content.
-    ///
     /// # Errors
     /// It is not base64.
     pub fn content(&self) -> Result<Zeroizing<Vec<u8>>, PemError> {
         let lines = self.body.lines().skip_while(|line| line.is_empty() || line.contains(':'));
-        base64(&collect(self.body.len(), lines.flat_map(str::chars)))
-            .ok_or_else(|| PemError::NotBase64(self.label.into()))
+        let base64 = collect(self.body.len(), lines.flat_map(str::chars).filter(|c| !is_blank(*c)));
+        // The crate permits no hyphen in a label, but OpenSSL writes RSA-PSS PRIVATE KEY.
+        let label = self.label.replace('-', "");
+        let strict = [BEGIN, " ", &label, "-----\n", &base64, "\n", END, " ", &label, DASHES].concat();
+        let (strict, mut content) = (Zeroizing::new(strict), Zeroizing::new(Vec::new()));
+        let decoder = Decoder::new_detect_wrap(strict.as_bytes());
+        match decoder.and_then(|mut decoder| decoder.decode_to_end(&mut content).map(drop)) {
+            Ok(()) => Ok(content),
+            Err(_) if self.body.contains('\\') => Err(PemError::Escaped(self.label.into())),
+            Err(_) => Err(PemError::NotBase64(self.label.into())),
+        }
     }
 }
 
 /// Encodes DER as PEM with this label. It leaves no other copy in memory, because the DER may be a private key.
 pub fn to_pem(label: &str, der: &[u8]) -> String {
-    let (first, last) = (format!("{BEGIN} {label}{DASHES}\n"), format!("{END} {label}{DASHES}\n"));
-    let lines = der.chunks(PEM_LINE_BYTES);
-    let mut pem =
-        String::with_capacity(first.len() + BASE64.encode_len(der.len()) + lines.len() + last.len());
-    pem.push_str(&first);
-    for line in lines {
-        BASE64.encode_append(line, &mut pem);
-        pem.push('\n');
-    }
-    pem + &last
+    pem_rfc7468::encode_string(label, LineEnding::LF, der).expect("the labels in this program are valid")
 }
 
 fn split_label(text: &str) -> Option<(&str, &str)> {
@@ -201,6 +224,7 @@ pub fn pem_contents(
     label: &'static str,
     max: usize,
 ) -> Result<Vec<Zeroizing<Vec<u8>>>, PemError> {
+    check_encoding(file)?;
     let text = without_comments(file);
     let (mut rest, mut found, mut problem) = (text.as_str(), Vec::new(), PemError::Missing(label));
     while found.len() < max
@@ -226,4 +250,57 @@ pub fn pem_contents(
 /// Those of [`pem_contents`].
 pub fn pem_content(file: &[u8], label: &'static str) -> Result<Zeroizing<Vec<u8>>, PemError> {
     pem_contents(file, label, 1)?.pop().ok_or(PemError::Missing(label))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn utf16(text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
+    #[test]
+    fn secrets_keep_their_bytes() {
+        let cases: [(&[u8], &str); 10] = [
+            (b"ab \r\n", "ab \r\n"),
+            (b"\xEF\xBB\xBFab", "ab"),
+            (b"\xFF\xFEa\0\xFC\0", "a\u{FC}"),
+            (b"\xFE\xFF\0a\0b\n", "ab"),
+            (b"\xFF\xFE\xFF\xFEa\0", "\u{FEFF}a"),
+            (b"a\0b\0", "ab"),
+            (b"\0a\0b", "ab"),
+            (b"abc\0", "abc"),
+            (b"ab\x1A", "ab"),
+            (b"a\xFCb", "a\u{FFFD}b"),
+        ];
+        for (file, secret) in cases {
+            assert_eq!(*decode_secret(file), secret, "{file:?}");
+        }
+    }
+
+    #[test]
+    fn blocks_of_any_length_round_trip_however_their_lines_are_broken() {
+        for der in (1..200).map(|length| Vec::from_iter(0..length)) {
+            let pem = to_pem("CERTIFICATE", &der);
+            for text in [pem.replace('\n', " "), pem.replace('\n', "\r"), pem.replace('Q', "\nQ"), pem] {
+                assert_eq!(*pem_content(text.as_bytes(), "CERTIFICATE").expect("is read"), der);
+            }
+        }
+    }
+
+    #[test]
+    fn no_block_is_lost_to_its_encoding() {
+        let pem = to_pem("CERTIFICATE", &[7; 100]);
+        let (plain, marked) = (pem.clone().into_bytes(), utf16(&format!("\u{FEFF}{pem}")));
+        let read = |parts: &[&[u8]]| pem_contents(&parts.concat(), "CERTIFICATE", 2).map(|all| all.len());
+        assert_eq!([read(&[&plain, &plain]), read(&[&marked, &marked])], [Ok(2), Ok(2)]);
+        for parts in [[&plain[..], &marked], [&marked, &plain], [&utf16(&pem), &[]]] {
+            assert_eq!(read(&parts), Err(EncodingError.into()));
+        }
+        assert_eq!(
+            read(&[pem.replace('\n', "\\n").as_bytes()]),
+            Err(PemError::Escaped("CERTIFICATE".into()))
+        );
+    }
 }

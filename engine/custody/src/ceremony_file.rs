@@ -9,7 +9,6 @@ use keyraft_core::codec;
 use keyraft_core::domain::Receiver;
 use keyraft_core::text::{self, PemBlock};
 use keyraft_protocol::{CeremonyAnswer, CeremonyRequest, CopyAnswer, CopyRequest};
-use pem_rfc7468::LineEnding;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -127,7 +126,7 @@ pub fn encode<T: FileContent>(value: &T) -> Result<Zeroizing<String>, FileError>
 /// The block for an encoded value.
 pub fn to_block(kind: FileKind, version: u8, value: &[u8]) -> Zeroizing<String> {
     let bytes = Zeroizing::new([&[version][..], value, &checksum(kind, version, value)].concat());
-    pem_rfc7468::encode_string(kind.label(), LineEnding::LF, &bytes).expect("the labels are valid").into()
+    text::to_pem(kind.label(), &bytes).into()
 }
 
 fn checksum(kind: FileKind, version: u8, value: &[u8]) -> [u8; 32] {
@@ -136,6 +135,7 @@ fn checksum(kind: FileKind, version: u8, value: &[u8]) -> [u8; 32] {
 
 /// The values of this kind in a file. There is at least one.
 pub fn decode_all<T: FileContent>(file: &[u8]) -> Result<Vec<T>, FileError> {
+    text::check_encoding(file).map_err(|error| FileError::new(error, ""))?;
     let mut text = text::normalize(file);
     // Mail programs put this before the lines that they quote.
     text.retain(|character| character != '>');

@@ -47,6 +47,7 @@ pub(super) fn read(text: &str, file: &mut KeyFile) -> Result<()> {
 /// The key and the key tag of each DNSKEY record in a file.
 pub fn dnskeys(file: &[u8]) -> Result<Vec<(PublicKey, u16)>, FileError> {
     keyraft_token::key_math::init();
+    text::check_encoding(file).map_err(|error| Problem::from(error).explain::<FileError>())?;
     records(&text::normalize(file)).collect::<Result<_>>().map_err(Problem::explain)
 }
 

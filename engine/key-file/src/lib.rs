@@ -87,7 +87,9 @@ pub fn read_all<E: From<FileError>>(
 pub fn is_recognized(bytes: &[u8]) -> bool {
     let mut file = KeyFile::default();
     let bytes = &bytes[..bytes.len().min(FILE_MAX_BYTES)];
-    read_any(bytes, &mut Passwords::none(), &mut file).is_err() || file.count() > 0
+    let read = read_any(bytes, &mut Passwords::none(), &mut file);
+    // A file in base64 is in no format until the caller has decoded it.
+    read.is_err_and(|problem| !matches!(problem, Problem::Base64)) || file.count() > 0
 }
 
 /// True if the bytes seem to have a private or secret key, even one that is encrypted, damaged or not supported.
@@ -96,16 +98,21 @@ pub fn may_hold_key(bytes: &[u8]) -> bool {
         ["PRIVATE KEY--", "PRIVATE KEY BLOCK--", dnssec::PRIVATE_MARK, "AGE-SECRET-KEY-1", "<InverseQ>"];
     let (mut file, bytes) = (KeyFile::default(), &bytes[..bytes.len().min(FILE_MAX_BYTES)]);
     // A damaged PEM block still has its label.
-    let is_unreadable = read_any(bytes, &mut Passwords::none(), &mut file)
-        .is_err_and(|it| !matches!(it, Problem::Mislabelled(..) | Problem::Pem(_) | Problem::Certificate(_)));
+    let is_unreadable = read_any(bytes, &mut Passwords::none(), &mut file).is_err_and(|it| {
+        !matches!(it, Problem::Mislabelled(..) | Problem::Pem(_) | Problem::Certificate(_) | Problem::Base64)
+    });
     let text = text::normalize(bytes);
-    // A Kubernetes secret has a whole file as one word. The lines of a PEM block are only parts of one.
+    // Cloud consoles encode whole files, and a Kubernetes secret has one as a word. The lines of a PEM block are only
+    // parts of one. The recursion ends because decoding shortens them.
+    let hex = HEXLOWER_PERMISSIVE.decode(text::without_blanks(&text).as_bytes()).ok().map(Zeroizing::new);
+    let whole = hex.or_else(|| text::base64(&text)).filter(|decoded| !decoded.is_empty());
     let values =
         text.lines().filter_map(|line| line.split_once([':', '='])).flat_map(|(_, rest)| words(rest));
+    let values = values.filter(|word| encodes_an_object(word)).filter_map(text::base64);
     is_unreadable
         || file.items.iter().any(Item::is_confidential)
         || MARKS.iter().any(|mark| text.contains(mark))
-        || values.filter(|word| encodes_an_object(word)).filter_map(text::base64).any(|it| may_hold_key(&it))
+        || whole.into_iter().chain(values).any(|decoded| may_hold_key(&decoded))
 }
 
 /// The parts of a line that may be base64.
@@ -126,6 +133,7 @@ fn read_any(bytes: &[u8], passwords: &mut Passwords<'_>, file: &mut KeyFile) -> 
         return Err(Problem::Damaged("the DER object"));
     }
     other_formats::refuse(rest)?;
+    text::check_encoding(rest)?;
     let before = file.count();
     let mut text = text::normalize(rest);
     // Only a missing line end shows that the last line may be cut off.
@@ -159,26 +167,18 @@ fn read_text(text: &str, passwords: &mut Passwords<'_>, file: &mut KeyFile) -> R
     let text = ssh::with_pem_boundaries(text);
     let mut rest = text.as_str();
     while let Some(block) = PemBlock::take(&mut rest)? {
-        read_outside_blocks(block.before, passwords, file)?;
+        read_outside_blocks(block.before, file)?;
         if block.before.rsplit('\n').next().is_some_and(|line| line.trim() == "#") {
             file.skip(format_args!("a PEM block {} in a comment", block.label))?;
         } else {
             read_block(&block, passwords, file)?;
         }
     }
-    read_outside_blocks(rest, passwords, file)
+    read_outside_blocks(rest, file)
 }
 
-fn read_outside_blocks(text: &str, passwords: &mut Passwords<'_>, file: &mut KeyFile) -> Result<()> {
+fn read_outside_blocks(text: &str, file: &mut KeyFile) -> Result<()> {
     let before = file.count();
-    // Cloud consoles and Kubernetes encode whole files. The recursion ends because decoding shortens them.
-    let hex = HEXLOWER_PERMISSIVE.decode(text::without_blanks(text).as_bytes()).ok().map(Zeroizing::new);
-    if let Some(decoded) = hex.or_else(|| text::base64(text)).filter(|decoded| !decoded.is_empty()) {
-        read_any(&decoded, passwords, file)?;
-    }
-    if file.count() > before {
-        return Ok(());
-    }
     dnssec::read(text, file)?;
     jwk::read(text, file)?;
     // A JWK has its certificates in base64.
@@ -190,7 +190,7 @@ fn read_outside_blocks(text: &str, passwords: &mut Passwords<'_>, file: &mut Key
             continue;
         }
         if encodes_an_object(line) {
-            return Err(text::PemError::NoBegin.into());
+            return Err(Problem::Base64);
         }
         if words(line).any(|word| ssh::encodes_a_public_key(word) || (!has_jwk && encodes_an_object(word))) {
             file.skip("a key or certificate in base64 within other text. It needs a file of its own")?;

@@ -68,7 +68,7 @@ impl<'a> Passwords<'a> {
 
     /// What an editor adds to a password's file is a part of the password if `openssl -passout file:` has read it.
     fn add_readings(&mut self, given: &[u8]) {
-        let text = text::decode(given);
+        let text = text::decode_secret(given);
         let line = text.split(['\r', '\n']).next().unwrap_or_default();
         let raw_line = given.split(|byte| *byte == b'\n').next().unwrap_or_default();
         for reading in [line.as_bytes(), line.trim().as_bytes(), text.trim().as_bytes(), raw_line, given] {

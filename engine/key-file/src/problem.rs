@@ -1,6 +1,6 @@
 //! Why a file is refused. No message quotes a part of the file that could be secret.
 
-use keyraft_core::text::PemError;
+use keyraft_core::text::{EncodingError, PemError};
 use keyraft_custody::FileError;
 use keyraft_custody::certificate::NotACertificate;
 
@@ -50,6 +50,10 @@ pub(super) enum Problem {
     JwkMember(&'static str),
     #[error("the JWK is not valid JSON: {0}")]
     Json(#[from] serde_json::Error),
+    #[error("the file has a key or certificate in base64, but no BEGIN line of PEM before it")]
+    Base64,
+    #[error(transparent)]
+    Encoding(#[from] EncodingError),
     #[error(transparent)]
     Pem(#[from] PemError),
     #[error("a certificate is refused: {0}")]
@@ -69,7 +73,12 @@ impl Problem {
             Problem::Format(_, advice) => advice,
             Problem::TooLarge(_) | Problem::TooMany(_) => "check that it is the right file, or split it",
             Problem::Empty | Problem::Unrecognized | Problem::NothingToImport(_) => {
-                "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, a JWK, or a key file of BIND"
+                "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, a JWK, or a key file of \
+                 BIND. Decode it first if the whole file is in hexadecimal or base64"
+            }
+            Problem::Base64 => "copy it with its lines BEGIN and END, or decode it with 'base64 -d'",
+            Problem::Encoding(_) => {
+                "convert each part on its own, for example with 'iconv -f UTF-16LE -t UTF-8'"
             }
             Problem::KeyType(_) => "use another key: 'keyraft key create --help' lists the types",
             Problem::Encryption(_) | Problem::TooExpensive | Problem::SecondPassword => {

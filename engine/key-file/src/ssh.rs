@@ -16,9 +16,10 @@ pub(super) const MAGIC: &[u8] = b"openssh-key-v1\0";
 /// A round of bcrypt takes about as long as this many iterations of PBKDF2.
 const ITERATIONS_PER_ROUND: u64 = 10_000;
 
-/// The blocks of RFC 4716 differ from PEM in their first and last line.
+/// The blocks of RFC 4716 differ from PEM in their first and last line, and may continue a header after a backslash.
 pub(super) fn with_pem_boundaries(text: &str) -> Zeroizing<String> {
-    ["BEGIN", "END"].iter().fold(text.to_string().into(), |text: Zeroizing<String>, word| {
+    let joined = if text.contains(PUBLIC_LABEL) { text.replace("\\\n", "") } else { text.to_string() };
+    ["BEGIN", "END"].iter().fold(joined.into(), |text: Zeroizing<String>, word| {
         text.replace(&format!("---- {word} {PUBLIC_LABEL} ----"), &format!("-----{word} {PUBLIC_LABEL}-----"))
             .into()
     })

@@ -77,7 +77,7 @@ pub(crate) async fn invite(
     let secret = config.domain_secret.read(SecretPurpose::DomainSecret)?;
     let path = config.path.with_file_name(USER_PIN);
     let pin = match bounded_read::file(&path, SECRET_FILE_MAX_BYTES) {
-        Ok(pin) => keyraft_core::text::decode(&pin),
+        Ok(pin) => keyraft_core::text::decode_secret(&pin),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             eprintln!("note: there is no {}, so the invitation contains no user PIN", path.display());
             Zeroizing::default()

@@ -50,7 +50,7 @@ impl Binding<'_> {
 impl JoinSecret {
     /// Derives the key, which takes tens of milliseconds. The encoding of the text and its white space do not count.
     pub fn new(secret: &[u8]) -> Result<Self, InvalidJoinSecret> {
-        let secret = text::without_blanks(&text::normalize(secret));
+        let secret = text::without_blanks(&text::trim_lines(&text::decode_secret(secret)));
         let domain = Domain::new("join", Zeroizing::new(secret.as_bytes().to_vec())).ok();
         let domain = domain.filter(|_| secret.len() >= MIN_BYTES).ok_or(InvalidJoinSecret)?;
         Ok(Self(EnvelopeKey::from_bytes(*domain.stretch(b"keyraft/join secret/1"))))
@@ -138,7 +138,8 @@ mod tests {
     fn editors_do_not_change_a_secret() {
         let saved = format!("\u{feff}{SECRET} \r\n\r\n");
         let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for file in [SECRET.into(), saved.into_bytes(), utf16] {
+        let unmarked = SECRET.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for file in [SECRET.into(), format!("{SECRET}\0").into(), saved.into_bytes(), utf16, unmarked] {
             // Members of different releases must derive the same.
             assert_eq!(*secret(file).default_user_pin(), "c6992f13a2dba17f7456ba11");
         }

@@ -121,7 +121,7 @@ pub(crate) fn given_password(file: Option<&Path>) -> Result<Option<Zeroizing<Str
     if file.is_none() && std::env::var_os(KEY_PASSWORD_VARIABLE).is_none() {
         return Ok(None);
     }
-    let text = text::decode(&secret::key_file_password(file)?);
+    let text = text::decode_secret(&secret::key_file_password(file)?);
     let line = text.lines().next().unwrap_or_default();
     if line.is_empty() || !line.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         let what =

@@ -278,6 +278,7 @@ fn read_formatted(
 /// A key that is not imported needs no password, and may have any type. None unless there are certificates and keys.
 fn without_pem_keys(file: &[u8]) -> Option<Zeroizing<String>> {
     const BEGIN: &str = "-----BEGIN ";
+    keyraft_core::text::check_encoding(file).ok()?;
     let text = keyraft_core::text::normalize(file);
     let is_key = |block: &&str| block.split('-').next().is_some_and(|label| label.ends_with("PRIVATE KEY"));
     let (keys, rest): (Vec<_>, Vec<_>) = text.split(BEGIN).partition(is_key);

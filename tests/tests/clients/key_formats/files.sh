@@ -44,14 +44,11 @@ plain() {
     (openssl req -new -key ec.pem -subj /CN=a && cat ec.pem) >ec+note.request.pem
     cat ec_crt.pem ec.pem rsa.pem >ec_crt+ec+rsa.pem
     cat ec_crt.der rsa.pkcs8.der ed.pem >ec_crt+rsa+ed.mixed
-    (iconv -t UTF-16 ec.pem && cat rsa.pem) >ec+rsa.mixed
     tr '\n' ' ' <ec.pem >ec.one-line.pem
-    printf '{"private_key": "%s"}' "$(sed -z 's/\n/\\n/g' ec.pem)" >ec.json.pem
-    base64 ec.pkcs8.der >ec.base64
-    base64 ec.pem >ec.pem.base64
     pfx ec_crt+ec.clear.p12 -keypbe NONE -certpbe NONE -nomac
     ssh-keygen -y -f ec.pem >ec_pub.ssh.txt
     ssh-keygen -e -f rsa.pem >rsa_pub.rfc4716.txt
+    sed '2s/ /\\\n /2' rsa_pub.rfc4716.txt >rsa_pub.continued.rfc4716
     cp ec.pem ec.ssh.pem && ssh-keygen -p -N '' -f ec.ssh.pem
 }
 
@@ -63,7 +60,8 @@ types() {
     for type in ED448 X25519 X448; do key $type $type; done
     key odd RSA -pkeyopt bits:2050 -pkeyopt e:3
     openssl genpkey -quiet -algorithm RSA-PSS -pkeyopt rsa_pss_keygen_md:sha256 -out pss+note.pem
-    openssl rsa -in pss+note.pem -traditional | sed s/RSA-PSS/RSA/ >pss.pem
+    openssl rsa -in pss+note.pem -traditional -out pss.traditional.pem
+    sed s/RSA-PSS/RSA/ pss.traditional.pem >pss.pem
     openssl pkey -in pss.pem -pubout -outform DER -out pss_pub.der
 }
 
@@ -72,8 +70,6 @@ pasted() {
     (cat ec_crt.pem && sed s/-----/----/g ec.pem | tr '\n' ' ') >ec_crt+note.dashes.txt
     (ssh-keygen -y -f ec.pem && ssh-keygen -y -f rsa.pem | tr ' ' '\n') >ec_pub+note.wrapped.txt
     (ssh-keygen -y -f rsa.pem && echo "\"$(ssh-keygen -y -f ec.pem)\"") >rsa_pub+note.quoted.txt
-    (ssh-keygen -y -f ec.pem && ssh-keygen -y -f rsa.pem | iconv -t UTF-16LE) >ec_pub+rsa_pub.mixed
-    (ssh-keygen -y -f rsa.pem | iconv -t UTF-16 && ssh-keygen -y -f ec.pem) >rsa_pub+ec_pub.mixed
 }
 
 encrypted() {
@@ -126,6 +122,11 @@ refused() {
     (cat ec.pem && tail -n +2 ec_crt.pem) >'BEGIN line'
     (cat ec_crt.der && echo more) >'5 bytes'
     cat ec.pem ec_crt.der >'binary object within text'
+    (iconv -t UTF-16 ec.pem && cat rsa.pem) >'two encodings'
+    (ssh-keygen -y -f ec.pem && ssh-keygen -y -f rsa.pem | iconv -t UTF-16LE) >'or in two encodings'
+    (ssh-keygen -y -f rsa.pem | iconv -t UTF-16 && ssh-keygen -y -f ec.pem) >'in two encodings'
+    iconv -t UTF-16LE ec.pem >'without a byte order mark'
+    printf '{"private_key": "%s"}' "$(sed -z 's/\n/\\n/g' ec.pem)" >'a string in JSON'
     sed '2s/./*/' ec.pem >'not valid base64'
     sed 's/PRIVATE KEY/CERTIFICATE/' ec.pem >'contains a private key'
     head -c 100 ec_crt.der >'damaged or cut off'

@@ -118,6 +118,14 @@ fn refusals_name_their_cause() {
         assert_refused(bytes, cause);
         assert!(key_file::is_recognized(bytes), "{cause}");
     }
+    for (name, is_key) in [("ec.pem", true), ("ec_crt.der", false)] {
+        let (base64, hex) = (BASE64.encode(&files.0[name]), HEXLOWER.encode(&files.0[name]));
+        for (encoded, cause) in [(base64, "in base64"), (hex, "known format")] {
+            assert_refused(encoded.as_bytes(), cause);
+            assert!(!key_file::is_recognized(encoded.as_bytes()), "--encoding applies to {name}");
+            assert_eq!(key_file::may_hold_key(encoded.as_bytes()), is_key, "{name}");
+        }
+    }
     assert_refused(b"", "empty");
     assert_refused(b"\xFE\xED\xFE\xED\0\0\0\x02", "Java keystore");
     assert_refused(&files.0["ec_crt.pem"].repeat(key_file::OBJECTS_MAX + 1), "more than 512 objects");

@@ -23,14 +23,12 @@ impl Signed {
         if let Some(document) = Self::of_document(file, false) {
             return Ok(document);
         }
+        text::check_encoding(file).map_err(|error| format!("cannot be read: {error}"))?;
         if !text::pem_labels(file).is_empty() {
             return Self::of_pem(&text::normalize(file));
         }
         let signature = if is_text(file) {
-            let base64 = || {
-                let text = text::without_blanks(&text::decode(file)).replace('-', "+").replace('_', "/");
-                data_encoding::BASE64_NOPAD.decode(text.trim_end_matches('=').as_bytes()).ok()
-            };
+            let base64 = || text::base64(&text::decode(file)).map(|bytes| bytes.to_vec());
             Encoding::Hex
                 .decode(file, "")
                 .ok()
