@@ -10,7 +10,6 @@ use std::fmt::Display;
 /// The maximum number of items in a file, and of notes.
 pub const OBJECTS_MAX: usize = 512;
 
-/// The contents of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyFile {
     /// What can be imported, in the order of the file.
@@ -21,17 +20,14 @@ pub struct KeyFile {
     pub requests: Vec<Vec<u8>>,
 }
 
-/// A key or a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     /// Its friendly name (PKCS#12), key id (JWK) or comment (OpenSSH).
     pub name: Option<String>,
-    /// The object.
     pub content: Content,
 }
 
 impl Item {
-    /// True for a private or secret key.
     pub fn is_confidential(&self) -> bool {
         matches!(self.content, Content::PrivateKey { .. } | Content::Secret { .. })
     }
@@ -40,22 +36,17 @@ impl Item {
 /// An object in a form that does not depend on the format of its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// A private key.
     PrivateKey {
         /// The key in PKCS#8, without optional fields.
         pkcs8: SecretBytes,
-        /// Its type.
         algorithm: KeyAlgorithm,
         /// None for a post-quantum key in a build without them.
         public: Option<PublicKey>,
     },
-    /// A public key.
     PublicKey(PublicKey),
     /// An X.509 certificate in DER.
     Certificate(Vec<u8>),
-    /// A secret key.
     Secret {
-        /// Its bytes.
         value: SecretBytes,
         /// Its type, if the file names one.
         algorithm: Option<KeyAlgorithm>,

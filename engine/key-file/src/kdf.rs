@@ -92,7 +92,6 @@ impl Kdf {
     }
 }
 
-/// PBKDF1.
 pub(super) fn pbkdf1(
     digest: MessageDigest,
     password: &Password,
@@ -103,7 +102,6 @@ pub(super) fn pbkdf1(
     (0..iterations.max(1)).try_fold(first, |value, _| Ok(hash(digest, &value)?.to_vec().into()))
 }
 
-/// The key derivation of PKCS#12.
 pub(super) struct Pkcs12Kdf<'a> {
     pub digest: MessageDigest,
     pub salt: &'a [u8],

@@ -1,10 +1,47 @@
-//! Reads the files in which people have their keys and certificates. A file says what it is. Everything in it
-//! becomes an item, a note or an error, and a key has the same bytes whichever format it came in.
+//! Reads the files in which people have their keys and certificates, for `key import`, the recovery key and the
+//! certificate requests of clients.
+//!
+//! # What a caller can rely on
+//!
+//! Whoever imports a file often deletes it afterwards, so a key that was passed over is lost. Therefore everything in a
+//! file becomes one of three things: an [`Item`], a note that says what was left out, or an error that refuses the whole
+//! file. A file is never read in part without a word.
+//!
+//! A key has the same bytes whichever format it came in. That is how the group recognizes a key that it already has, and
+//! gives a private key, its public key and its certificate the same names.
+//!
+//! # How a file is read
+//!
+//! A file says what it is. Its name does not count, because names such as `.key` and `.crt` stand for many formats.
+//!
+//! 1. Binary objects are taken from its start. `asn1` tells them apart by the tags of their first fields, and `binary`
+//!    reads each one. They come first because a field of a certificate can contain text that looks like PEM.
+//! 2. `other_formats` names the binary formats that are not read, with the command that converts them.
+//! 3. The rest is text, which [`keyraft_core::text`] decodes. Each PEM block holds a binary object of step 1, or a key of
+//!    OpenSSH. The content decides which, because many programs confuse the labels. But a label that promises another kind
+//!    of object is an error: a private key must not be stored as a certificate, which everybody may read.
+//! 4. The text between the blocks goes to `dnssec`, `jwk` and `ssh`, each of which takes what has its marks. Other text is
+//!    a comment, unless it begins like a key in base64. Then it becomes a note or an error.
+//!
+//! Encrypted parts ask `password` for candidates. It asks the caller once, and only when the first such part is found.
+//! `kdf` and `pbe` then derive the key and decrypt, and the plaintext is read like any other object. At the end of every
+//! way, `keys` checks that the parts of a key fit together, and gives it its one form.
+//!
+//! A token of SoftHSM is a directory and not a file, so [`softhsm`] has an interface of its own.
+//!
+//! # What is not guessed
+//!
+//! The bare bytes of a secret have no marks, and any bytes may be one. So they are not a format: the caller names their
+//! type, and [`is_recognized`] keeps a file of a known format from being taken for them. Likewise, the caller decodes a
+//! file that is in hexadecimal or base64 as a whole. Only [`may_hold_key`] looks into such files, because all that follows
+//! from its answer is a warning.
+//!
+//! # Hostile input
 //!
 //! This crate sees imported keys in clear, and its input may be hostile. It has no `unsafe`, opens no file and asks for
 //! the password through its caller, so a key leaves it only in the result. The size of a file, the number and depth of
-//! its objects, and the work for its password are bounded. Old ciphers such as RC2, RC4 and DES are here only to
-//! decrypt what other tools have written.
+//! its objects, and the work for its password are bounded. No message quotes a part of a file that could be secret. Old
+//! ciphers such as RC2, RC4 and DES are here only to decrypt what other tools have written.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
@@ -37,7 +74,6 @@ use password::Passwords;
 use problem::{Problem, Result};
 use zeroize::Zeroizing;
 
-/// The maximum size of a file, bytes.
 pub const FILE_MAX_BYTES: usize = 1 << 20;
 
 const EC_PARAMETERS: &str = "EC PARAMETERS";

@@ -62,9 +62,7 @@ impl Drop for Object {
 
 /// The content of `token.object`.
 pub struct Token {
-    /// Its label.
     pub label: String,
-    /// Its serial number.
     pub serial: String,
     stored: Object,
 }
