@@ -9,7 +9,7 @@ use crate::transport::NoContact;
 use futures::future::{FusedFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use keyraft_core::domain::{Feature, MemberId, Release};
+use keyraft_core::domain::{Feature, HostPort, MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -135,13 +135,7 @@ impl Processes {
         if !members.contains(&member) {
             return Err(rejection_failure(&Rejection::NoSuchMember(member)));
         }
-        let is_address = address
-            .rsplit_once(':')
-            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0));
-        if !is_address
-            || address.len() > limits::TEXT_MAX_BYTES
-            || !address.bytes().all(|b| b.is_ascii_graphic())
-        {
+        if HostPort::parse_advertised(&address).is_none() || !address.bytes().all(|b| b.is_ascii_graphic()) {
             let text = "the address is not of the form host:port: write it like 192.0.2.7:7400";
             return Err(ApiError::new(FailureKind::BadRequest, text));
         }

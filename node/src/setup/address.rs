@@ -1,6 +1,7 @@
 //! The addresses of a new member, as far as the options do not name them.
 
 use crate::exit::{CommandError, Result};
+use keyraft_core::domain::HostPort;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 const DEFAULT_PORT: u16 = 7400;
@@ -55,7 +56,7 @@ pub(super) fn own_peer(peers: &[String], name: &str) -> Result<String> {
 
 /// Where a member with this advertised address listens. An invalid one is reported with the configuration.
 pub(super) fn listening(advertised: &str) -> SocketAddr {
-    let port = advertised.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(DEFAULT_PORT);
+    let port = HostPort::parse(advertised).map_or(DEFAULT_PORT, |address| address.port);
     match advertised.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => address,
         // This includes IPv4, also on a machine without IPv6.

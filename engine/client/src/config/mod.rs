@@ -14,7 +14,7 @@ use crate::trust::KnownMembers;
 use crate::{Credentials, MemberAddress};
 use file::GroupTable;
 use keyraft_core::bounded_read;
-use keyraft_core::domain::Fingerprint;
+use keyraft_core::domain::{Fingerprint, HostPort};
 use keyraft_core::limits;
 use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
 use rustix::process::geteuid;
@@ -456,10 +456,7 @@ fn remote(table: &GroupTable, clusters: &Clusters, dir: &Path) -> Result<Option<
                 .into(),
         ));
     }
-    let is_address = |text: &str| {
-        text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
-    };
-    if let Some(invalid) = table.members.iter().find(|address| !is_address(address)) {
+    if let Some(invalid) = table.members.iter().find(|address| HostPort::parse(address).is_none()) {
         return Err((
             "members",
             format!("group.members: '{invalid}' is not an address of the form host:port"),

@@ -12,6 +12,7 @@ pub mod conflict; // what a member with another history knows
 mod domain_overlap; // which members have cloning domains in common
 mod finality; // revocations, and the machines that may lack them
 pub mod group; // a group and its members
+mod host_port; // addresses as text
 pub mod ids; // identifiers and counters
 mod keys; // keys, objects and attributes
 pub mod lock; // the SMK of a locked group
@@ -25,7 +26,7 @@ pub mod rotation; // the rotation of the SMK
 mod tokens; // mechanisms and capabilities
 mod value; // the revisions of values
 
-pub use self::{clients::*, keys::*, tokens::*};
+pub use self::{clients::*, host_port::HostPort, keys::*, tokens::*};
 
 pub use crate::compat::{features::*, release::*};
 pub use ability::{Ability, members_by_ability};

@@ -3,7 +3,7 @@
 use super::{PkiError, authority_named, name, parameters, read_certificate, serial, sign_as};
 use keyraft_client::tls::{self, SERVER_NAME};
 use keyraft_core::clock::{Clock, UnixMillis};
-use keyraft_core::domain::GroupId;
+use keyraft_core::domain::{GroupId, HostPort};
 use keyraft_core::limits::{CERTIFICATE_LIFE, TEXT_MAX_BYTES};
 use keyraft_protocol::{Expiry, ExpiryKind};
 use rcgen::{ExtendedKeyUsagePurpose, IsCa, KeyPair, SanType};
@@ -40,8 +40,8 @@ pub fn host_names<'a>(
     let (machine, listen) = (rustix::system::uname(), listen.to_canonical());
     let mut names = configured.to_vec();
     names.extend([SERVER_NAME.into(), machine.nodename().to_string_lossy().into(), listen.to_string()]);
-    let addresses = addresses.into_iter().filter_map(|text| text.rsplit_once(':'));
-    names.extend(addresses.map(|(host, _)| host.trim_matches(['[', ']', '.']).to_string()));
+    let addresses = addresses.into_iter().filter_map(|text| HostPort::parse(text));
+    names.extend(addresses.map(|address| address.bare_host().trim_matches('.').to_string()));
     if listen.is_loopback() || listen.is_unspecified() {
         names.extend(["localhost", "127.0.0.1", "::1"].map(String::from));
     }

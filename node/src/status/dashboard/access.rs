@@ -2,6 +2,7 @@
 
 use crate::encoding::hex;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use keyraft_core::domain::HostPort;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const COOKIE: &str = "keyraft_session";
@@ -53,8 +54,7 @@ fn is_same(text: &str, secret: &str) -> bool {
 /// True if the value of a Host header names this machine. Another name means DNS rebinding: a foreign site that
 /// resolves to 127.0.0.1. Any port is accepted, because ssh may forward another one.
 pub(super) fn is_loopback_host(host: &str) -> bool {
-    let name =
-        host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    let name = HostPort::parse(host).map_or(host, |address| address.host);
     matches!(name, "127.0.0.1" | "localhost" | "[::1]")
 }
 
