@@ -1,9 +1,7 @@
 //! The status of a group, as a program gets it.
 
 use crate::Verdict;
-use crate::operations::status::gather::Answers;
 use crate::operations::status::{Cause, Finding, MemberRow, StatusReport};
-use keyraft_client::clock::UnixMillis;
 use keyraft_client::domain::{MemberId, ServingRole};
 use keyraft_client::protocol::GroupStatus;
 
@@ -56,10 +54,6 @@ impl StatusReport {
 }
 
 impl Status {
-    pub(crate) fn new(answers: &Answers, now: UnixMillis) -> Self {
-        StatusReport::new(answers, now).to_status()
-    }
-
     /// True only for [`Verdict::Ok`], like the field `well` of `keyraft status --json`.
     ///
     /// ```

@@ -2,8 +2,8 @@
 
 use crate::calls::Call;
 use crate::group::Admin;
-use crate::operations::status::Vacancy;
 use crate::operations::status::gather::gather;
+use crate::operations::status::{StatusReport, Vacancy};
 use crate::operations::{members, request};
 use crate::status::member_name;
 use crate::{Error, MemberStatus, Status};
@@ -60,7 +60,7 @@ impl Admin {
                         ConnectOptions::operator";
             return Err(Error::Refused(text.into()));
         }
-        Ok(Status::new(&answers, Clock.unix()))
+        Ok(StatusReport::new(&answers, Clock.unix()).to_status())
     }
 
     /// The members in the [status](Self::status).

@@ -2,11 +2,11 @@
 
 use super::members::with_refused_keys;
 use crate::operations::request;
-use crate::operations::requests::{SendLimited, request_within, try_join};
+use crate::operations::requests::{SendLimited, request_if_allowed, request_within, try_join};
 use keyraft_client::domain::{ApprovalRules, CeremonyPurpose, Feature, MemberId, Places, VirtualAddress};
 use keyraft_client::limits;
 use keyraft_client::objects::SendRequest;
-use keyraft_client::protocol::typed::{self, TypedRequest};
+use keyraft_client::protocol::typed;
 use keyraft_client::protocol::{
     ApiError, BackupStatus, Callers, CertificateReport, Dependencies, DependentApplication, FailedLookup,
     FailureKind, GroupStatus, LockStatus, MemberHealth, ScrubStatus, Standing,
@@ -91,18 +91,18 @@ async fn details(client: &impl SendLimited, group: &GroupStatus) -> Result<Detai
     };
     // The member has not reached its group yet, or the group waits for its upgrade. The state says nothing yet.
     if !group.supports(Feature::Base) {
-        let (standing, failed_lookups) =
-            try_join(if_allowed(client, typed::standing()), failed_lookups).await?;
-        return Ok(Details { standing, failed_lookups, ..Details::default() });
+        let (standing, failed_lookups) = try_join(request(client, typed::standing()), failed_lookups).await?;
+        return Ok(Details { standing: Some(standing), failed_lookups, ..Details::default() });
     }
     // An error of this future ends the others, and contains the result.
     let own_state = async {
-        let (is_copy, copies) = if_allowed(client, typed::copies()).await.map_err(Err)?.unwrap_or_default();
+        let (is_copy, copies) =
+            request_if_allowed(client, group, typed::copies()).await.map_err(Err)?.unwrap_or_default();
         // A copy refuses the other requests, which would be repeated until their deadline.
         if is_copy {
             return Err(Ok(Details { is_copy, copies, ..Details::default() }));
         }
-        let standing = if_allowed(client, typed::standing()).await.map_err(Err)?;
+        let standing = request_if_allowed(client, group, typed::standing()).await.map_err(Err)?;
         // All other findings of such a member are about a history that is not the group's.
         if standing.as_ref().is_some_and(|standing| standing.conflicts.contains(&group.answered_by)) {
             return Err(Ok(Details { standing, copies, ..Details::default() }));
@@ -111,10 +111,13 @@ async fn details(client: &impl SendLimited, group: &GroupStatus) -> Result<Detai
     };
     // Their errors wait for the answer about copies, which may explain them. Some take turns, because a command has five
     // connections.
-    let dependents = async { Ok(if_allowed(client, typed::dependent_applications()).await) };
+    let dependents = async { Ok(request_if_allowed(client, group, typed::dependent_applications()).await) };
     let keys = async { Ok((places(client, group).await, dependencies(client, group).await)) };
     let service = async {
-        Ok((if_allowed(client, typed::callers()).await, if_allowed(client, typed::addresses()).await))
+        Ok((
+            request_if_allowed(client, group, typed::callers()).await,
+            request_if_allowed(client, group, typed::addresses()).await,
+        ))
     };
     let (((copies, standing), dependents), ((places, dependencies), (callers, addresses))) =
         match try_join(try_join(own_state, dependents), try_join(keys, service)).await {
@@ -130,13 +133,13 @@ async fn details(client: &impl SendLimited, group: &GroupStatus) -> Result<Detai
         dependencies: dependencies?,
         callers: callers?.unwrap_or_default(),
         addresses: addresses?.unwrap_or_default(),
-        backup: if_allowed(client, typed::backup_status()).await?,
-        approval_rules: if_allowed(client, typed::approval_rules()).await?.unwrap_or_default(),
+        backup: request_if_allowed(client, group, typed::backup_status()).await?,
+        approval_rules: request_if_allowed(client, group, typed::approval_rules()).await?.unwrap_or_default(),
         ..Details::default()
     };
     let ((certificates, lock), (failed_lookups, scrubs)) = try_join(
-        try_join(if_allowed(client, typed::certificates()), lock_status(client, group)),
-        try_join(failed_lookups, if_allowed(client, typed::scrub_status())),
+        try_join(request_if_allowed(client, group, typed::certificates()), lock_status(client, group)),
+        try_join(failed_lookups, request_if_allowed(client, group, typed::scrub_status())),
     )
     .await?;
     Ok(Details { certificates, lock, failed_lookups, scrubs: scrubs.unwrap_or_default(), ..first })
@@ -144,7 +147,7 @@ async fn details(client: &impl SendLimited, group: &GroupStatus) -> Result<Detai
 
 /// What depends on some of the members. Empty if the caller has no permission.
 pub async fn dependencies(client: &impl SendRequest, group: &GroupStatus) -> Result<Dependencies, ApiError> {
-    Ok(of_group(client, group, typed::dependencies()).await?.unwrap_or_default())
+    Ok(request_if_allowed(client, group, typed::dependencies()).await?.unwrap_or_default())
 }
 
 /// The state of a locked group. None for an ordinary one, or if the caller has no permission.
@@ -152,7 +155,7 @@ pub async fn lock_status(
     client: &impl SendRequest,
     group: &GroupStatus,
 ) -> Result<Option<LockStatus>, ApiError> {
-    let lock = of_group(client, group, typed::lock_status()).await?.flatten();
+    let lock = request_if_allowed(client, group, typed::lock_status()).await?.flatten();
     // An ordinary group also holds a ceremony to receive a key from a locked one.
     Ok(lock.filter(|lock| {
         lock.smk.is_some() || lock.ceremony.as_ref().is_some_and(|it| it.purpose == CeremonyPurpose::Lock)
@@ -161,21 +164,5 @@ pub async fn lock_status(
 
 /// The places of the members. Empty if the caller has no permission.
 pub async fn places(client: &impl SendRequest, group: &GroupStatus) -> Result<Places, ApiError> {
-    Ok(of_group(client, group, typed::places()).await?.unwrap_or_default())
-}
-
-/// `member remove` asks these too, and has to work while the group waits for its upgrade.
-async fn of_group<T>(
-    client: &impl SendRequest,
-    group: &GroupStatus,
-    typed: TypedRequest<T>,
-) -> Result<Option<T>, ApiError> {
-    if group.supports(Feature::Base) { if_allowed(client, typed).await } else { Ok(None) }
-}
-
-async fn if_allowed<T>(client: &impl SendRequest, typed: TypedRequest<T>) -> Result<Option<T>, ApiError> {
-    match request(client, typed).await {
-        Err(failure) if failure.kind == FailureKind::Forbidden => Ok(None),
-        result => result.map(Some),
-    }
+    Ok(request_if_allowed(client, group, typed::places()).await?.unwrap_or_default())
 }
