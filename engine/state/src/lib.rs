@@ -10,12 +10,12 @@ mod access; // clients, operators, PINs and certificate authorities
 mod apply; // applies a command
 mod approvals; // rules that demand several operators, and their requests
 pub mod command; // commands and their results
-mod compat; // released formats, and feature levels
 mod history; // the digest of the applied entries
 mod members; // members, invitations and the in-sync set
 mod objects; // objects
 mod partitions; // partitions and their objects
 pub mod raft; // openraft's types
+mod released; // stored formats, and the rules of earlier feature levels
 mod retirements; // revoked TLS keys, and labels that keys have left
 mod shared; // deserializes maps
 mod smk; // generations of the SMK, and locked groups
@@ -184,7 +184,7 @@ pub struct Group {
 }
 
 /// The replicated state. Cloning is cheap, because maps share their structure. So a checkpoint is written
-/// from a clone while further entries are applied. `compat/checkpoint.rs` has its encoding.
+/// from a clone while further entries are applied. `released/checkpoint.rs` has its encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     group: Option<Group>,

@@ -1,4 +1,4 @@
-//! The commands in the log, and their results. `compat/log.rs` has the number and the feature of each command. In the
+//! The commands in the log, and their results. `released/log.rs` has the number and the feature of each command. In the
 //! other enums, the order of the variants is the log format: add new ones at the end, never behind a cfg.
 
 pub(crate) mod rejection; // why a command is rejected
