@@ -62,9 +62,8 @@ pub use keyraft_core::{
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ClusterEpoch, ContentKey, Envelope, FeatureLevel, Generation, GroupId, InviteId, KeyAlgorithm,
-    LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, Options, Places, RejoinAttempts,
-    RequestId, ServingRole,
+    ClusterEpoch, ContentKey, Envelope, Generation, GroupId, InviteId, KeyAlgorithm, LeaveReason, LogIndex,
+    MemberId, MemberInfo, ObjectClass, ObjectId, Options, Places, RejoinAttempts, RequestId, ServingRole,
 };
 use keyraft_core::limits::PRIORITY_DEFAULT;
 use serde::{Deserialize, Serialize};
@@ -189,7 +188,7 @@ pub struct Group {
 pub struct State {
     group: Option<Group>,
     options: Options,
-    feature_level: FeatureLevel,
+    level: released::Level,
     applied: LogIndex,
     history: history::History,
     requests: RequestTable,

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
     use crate::Command;
     use crate::access::management::tests::command;
-    use crate::tests::fixtures::{apply, group_of_three};
+    use crate::tests::fixtures::{apply, group_at};
     use keyraft_core::codec::{decode, encode};
     use keyraft_core::domain::{Certification, ManagementChange as M, Name};
 
@@ -120,8 +120,8 @@ mod tests {
 
     #[test]
     fn every_end_of_a_tls_key_is_remembered_from_level_9_on() {
-        for (feature, remembers) in [(Feature::Formation, false), (Feature::Retirements, true)] {
-            let mut state = State { feature_level: feature.level(), ..group_of_three() };
+        for (feature, remembers) in [(Feature::Base, false), (Feature::Retirements, true)] {
+            let mut state = group_at(feature.level());
             let name: Name = "web".parse().expect("is a name");
             let manage = |change| move |state: &State| command(state.applied().0, M::clone(&change));
             let replace = |number, purpose| manage(M::Certify(name.clone(), key(number), purpose));

@@ -2,7 +2,7 @@
 
 use crate::apply::{Applied, malformed};
 use crate::{Authority, Effects, Rejection, State};
-use keyraft_core::domain::{Feature, Generation};
+use keyraft_core::domain::Generation;
 use keyraft_core::limits::CERTIFICATE_MAX_BYTES;
 
 impl State {
@@ -18,10 +18,6 @@ impl State {
 
     /// The generation for which the primary has to create a CA now, if any.
     pub fn authority_rotation_due(&self) -> Option<Generation> {
-        // Only level 6 keeps the old CA for KMIP clients. An older backup gets there a moment after its restore.
-        if self.is_about_to_support(Feature::KmipAuthority) {
-            return None;
-        }
         let generation = self.writable_generation()?;
         (self.authority()?.generation < generation && self.is_generation_distributed()).then_some(generation)
     }

@@ -121,9 +121,7 @@ mod tests {
     use crate::access::management::tests::command;
     use crate::tests::fixtures::{apply, bootstrap, invite};
     use crate::{Command, CommandResult, RequestState};
-    use keyraft_core::domain::{
-        Feature, InviteId, LoginMethod, ManagementChange, PartitionChange, PartitionSettings,
-    };
+    use keyraft_core::domain::{InviteId, LoginMethod, ManagementChange, PartitionChange, PartitionSettings};
 
     fn name(text: &str) -> Name {
         text.parse().expect("a name")
@@ -150,7 +148,6 @@ mod tests {
     fn group() -> (State, Principal) {
         let mut state = State::default();
         apply(&mut state, bootstrap());
-        state.feature_level = Feature::Partitions.level();
         let create = PartitionChange::Create(PartitionSettings::default());
         assert!(manage(&mut state, ManagementChange::Partition(name("ca"), create)));
         (state, Principal::of_application(&name("web")))
@@ -162,7 +159,6 @@ mod tests {
         assert!(!manage(state, add("none", None)) && !manage(state, add("ca", Some("none"))));
         assert_eq!((state.applications().all().count(), state.grants().clients().count()), (0, 0));
         let first = command(state.applied().0, add("ca", None));
-        assert_eq!(first.feature(), Feature::Certification);
         apply(state, first.clone());
         assert_eq!(state.grants().of(web), [(PartitionId(1), ClientRole::User)]);
         assert!(manage(state, add("ca", None)) && !manage(state, add("default", None)));
@@ -207,14 +203,17 @@ mod tests {
     }
 
     #[test]
-    fn new_key_of_an_operator_ends_the_old_one_and_open_invitations() {
-        let (state, _) = &mut group();
-        assert!(!manage(state, certify(2, Certification::ReplaceOperator)));
-        apply(state, Command::AddOperator { name: name("web"), tls: key(1), is_read_only: true });
-        apply(state, invite(InviteId([1; 8])));
-        assert_eq!(state.invites.len(), 1);
-        assert!(manage(state, certify(2, Certification::ReplaceOperator)) && state.invites.is_empty());
-        assert_eq!([1, 2].map(|n| state.access().has_operator(&name("web"), key(n))), [false, true]);
-        assert!(state.is_read_only_operator(&name("web")));
+    fn new_key_of_an_operator_ends_the_old_one_and_the_invitations_that_it_may_have_made() {
+        for is_read_only in [false, true] {
+            let (state, _) = &mut group();
+            assert!(!manage(state, certify(2, Certification::ReplaceOperator)));
+            apply(state, Command::AddOperator { name: name("web"), tls: key(1), is_read_only });
+            apply(state, invite(InviteId([1; 8])));
+            assert_eq!(state.invites.len(), 1);
+            assert!(manage(state, certify(2, Certification::ReplaceOperator)));
+            assert_eq!(state.invites.len(), usize::from(is_read_only));
+            assert_eq!([1, 2].map(|n| state.access().has_operator(&name("web"), key(n))), [false, true]);
+            assert_eq!(state.is_read_only_operator(&name("web")), is_read_only);
+        }
     }
 }

@@ -4,11 +4,12 @@
 
 use crate::access::applications::OldKeys;
 use crate::apply::{Applied, malformed};
+use crate::released::Rule;
 use crate::{ManagementRejection, Rejection, State};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ApplicationName, CertificateUse, ClientCertificate, ClientChange, ClientDetails, Feature, Fingerprint,
+    ApplicationName, CertificateUse, ClientCertificate, ClientChange, ClientDetails, Fingerprint,
     KeyDefaults, LogIndex, NewClient, PartitionChange, PartitionSettings, Principal,
 };
 use keyraft_core::limits::CLIENT_SUBJECT_MAX_BYTES;
@@ -43,7 +44,7 @@ pub enum ClientExpiryKind {
 }
 
 impl State {
-    /// The protection of the keys that a client creates by KMIP. None if it was added below feature level 6, and
+    /// The protection of the keys that a client creates by KMIP. None if an early release has added it, and
     /// this was never set.
     pub fn key_defaults(&self, client: &ApplicationName) -> Option<KeyDefaults> {
         self.clients.details.get(client)?.keys
@@ -87,7 +88,7 @@ impl State {
     /// True if a connection to a KMIP port with this key has to be recorded. That happens once for a key, also while
     /// some of a client's machines have the old one and some the new one.
     pub fn is_first_connection(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
-        self.supports(Feature::ClientRecords)
+        self.follows(Rule::ClientRecords)
             && match self.clients.details.get(name).and_then(|details| details.connected_with) {
                 Some(known) => known != tls && self.applications.has(name, tls),
                 None => self.lists_client_key(name, tls),
@@ -101,7 +102,7 @@ impl State {
         if is_new {
             self.record_admission(Principal::of_application(&name));
         }
-        if is_new && self.supports(Feature::ClientRecords) {
+        if is_new && self.follows(Rule::ClientRecords) {
             self.details_mut(&name).keys = Some(KeyDefaults::Protected);
         }
         Ok(effects)

@@ -1,12 +1,13 @@
 //! The CA of the KMIP ports. KMIP clients never learn of a new CA, so a rotation only encrypts its key again.
 
 use crate::apply::{Applied, malformed};
+use crate::released::Rule;
 use crate::{Authority, Effects, State};
-use keyraft_core::domain::{Feature, Generation};
+use keyraft_core::domain::Generation;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Empty below feature level 6.
+/// Empty in a group of an early release, until the members' CA is replaced after its upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KmipAuthorities {
     /// None while an upgraded group still uses the members' CA.
@@ -55,14 +56,14 @@ impl State {
 
     /// Keeps the members' former CA for the KMIP clients of an upgraded group, which trust no other.
     pub(crate) fn keep_for_kmip(&mut self, replaced: Authority) {
-        if self.supports(Feature::KmipAuthority) {
+        if self.follows(Rule::KmipAuthority) {
             self.kmip_authorities.current.get_or_insert_with(|| replaced.into());
         }
     }
 
     pub(crate) fn change_kmip_authority(&mut self, change: KmipAuthorityChange) -> Applied {
-        if !self.supports(Feature::KmipAuthority) {
-            return Err(malformed("the KMIP CA needs feature level 6"));
+        if !self.follows(Rule::KmipAuthority) {
+            return Err(malformed("the group's feature level has no KMIP CA"));
         }
         if let KmipAuthorityChange::Create(new) | KmipAuthorityChange::Reencrypt(new) = &change {
             self.check_authority(new)?;

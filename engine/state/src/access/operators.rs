@@ -1,6 +1,7 @@
 //! The operators with a certificate, and their roles.
 
 use crate::apply::{Applied, malformed};
+use crate::released::Rule;
 use crate::{Effects, ManagementRejection, Rejection, State};
 use keyraft_core::domain::{Feature, Fingerprint, Name, OperatorRole, OperatorScope, PartitionId, Principal};
 use keyraft_core::limits::{OPERATOR_PARTITIONS_MAX, REMOTE_OPERATORS_MAX};
@@ -95,7 +96,7 @@ impl State {
     pub(crate) fn replace_operator_key(&mut self, name: Name, tls: Fingerprint) -> Result<(), Rejection> {
         // The others replace their own keys too, which must not end the invitations of the group.
         let may_invite = self.operator_role(&name)? == OperatorRole::of_group(false)
-            || !self.supports(Feature::OperatorRoles);
+            || !self.follows(Rule::LimitedOperators);
         self.check_operator_key(&name, tls)?;
         let previous = self.access.operators.insert(name.clone(), tls);
         if previous != Some(tls) {

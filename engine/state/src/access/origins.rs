@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use crate::CommandResult;
     use crate::access::management::tests::command;
-    use crate::tests::fixtures::{apply, group_of_three};
+    use crate::tests::fixtures::{apply, group_at, group_of_three, upgrade};
     use keyraft_core::codec::{decode, encode, encoded_len};
     use keyraft_core::domain::{
         CertificateUse, Certification, ClientCertificate, ClientDetails, ClientRole, KeyAlgorithm,
@@ -136,13 +136,9 @@ mod tests {
         state.client_records(Some(&name(client))).next().expect("is listed").1.origin
     }
 
-    fn group(feature: Feature) -> State {
-        State { feature_level: feature.level(), ..group_of_three() }
-    }
-
     #[test]
     fn each_listed_key_has_its_issuer_until_it_ends() {
-        let state = &mut group(Feature::ClientOrigins);
+        let state = &mut group_of_three();
         apply(state, add("web").issued_by(Some(issuer("team")), None));
         apply(state, add("web").issued_by(Some(issuer("ann")), None));
         let replace = M::Certify(name("web"), key("new"), Certification::ReplaceClient { keep_old: true });
@@ -162,7 +158,7 @@ mod tests {
 
     #[test]
     fn names_count_only_at_the_upgrade_and_only_if_setup_can_have_given_them() {
-        let state = &mut group(Feature::Formation);
+        let state = &mut group_at(Feature::Base.level());
         manage(state, M::Partition(name("shop"), PartitionChange::Create(PartitionSettings::default())));
         let role = OperatorRole::Full(OperatorScope::Partitions([name("shop")].into()));
         manage(state, M::Certify(name("team"), key("team"), Certification::AddOperator(role)));
@@ -173,7 +169,7 @@ mod tests {
             apply(state, add(client));
         }
         assert_eq!(state.origins, Origins::default());
-        state.upgrade_alone(Feature::ClientOrigins.level());
+        upgrade(state);
         apply(state, add("one-m1"));
         let clients = [1, 2, 3].map(|member| state.clients_of_machine(MemberId(member)));
         assert_eq!(clients, [vec![], vec![], vec![name("n1-m2"), name("n1-m3")]]);
@@ -181,7 +177,7 @@ mod tests {
 
     #[test]
     fn limits_rise_only_when_no_member_of_an_earlier_release_is_left() {
-        let state = &mut group(Feature::Formation);
+        let state = &mut group_at(Feature::Base.level());
         let mut count = 0;
         let mut fill = |state: &mut State| {
             while apply(state, add(&format!("c{count}"))) == CommandResult::Applied {
@@ -196,7 +192,7 @@ mod tests {
             (count, state.quotas.clients().len())
         };
         assert_eq!(fill(state), (1024, 4096));
-        state.upgrade_alone(Feature::ClientOrigins.level());
+        upgrade(state);
         assert_eq!(fill(state), (10_000, 14_096));
     }
 

@@ -150,7 +150,6 @@ mod tests {
     use crate::tests::fixtures::{apply, group_of_three};
     use keyraft_core::clock::UnixMillis;
     use keyraft_core::codec;
-    use keyraft_core::domain::Feature;
 
     fn name(text: &str) -> Name {
         text.parse().expect("is a name")
@@ -162,7 +161,7 @@ mod tests {
 
     /// `web` has the keys 1 and 2, `db` has 3, and the operator `ann` has 4.
     fn restored() -> State {
-        let mut state = State { feature_level: Feature::SuspendedClients.level(), ..group_of_three() };
+        let mut state = group_of_three();
         for (client, number) in [("web", 1), ("db", 3)] {
             apply(&mut state, Command::AddClient { name: name(client), tls: key(number), host_config: None });
         }

@@ -40,7 +40,7 @@ impl Fixture {
     fn new(scope: RuleScope) -> Self {
         let generate =
             |who| (who, EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).expect("generates"));
-        let mut state = State { feature_level: Feature::Approvals.level(), ..group_of_three() };
+        let mut state = group_of_three();
         let copy = RecoveryCopy { recipient: vec![1], smk: vec![], envelope_key: vec![], tag: [0; 32] };
         state.smks[&Generation(1)].recovery = vec![copy];
         let mut it = Self { state, keys: ["ann", "bob", "eve", "mal"].map(generate).into(), now: 0 };
@@ -320,7 +320,6 @@ fn entries_and_signed_bytes_have_their_format() {
 #[test]
 fn key_from_before_a_restore_approves_nothing() {
     let mut it = Fixture::new(RuleScope::Group);
-    it.state.feature_level = Feature::SuspendedClients.level();
     it.state.suspend_clients();
     let request = it.begin(GuardedAction::ResumeClients(None)).request;
     let refused = it.change(ApprovalChange::Approve(request.id, it.sign("ann", &request)));
@@ -331,7 +330,6 @@ fn key_from_before_a_restore_approves_nothing() {
 #[test]
 fn request_that_arrives_after_its_requester_was_suspended_is_refused() {
     let mut it = Fixture::new(RuleScope::Group);
-    it.state.feature_level = Feature::SuspendedOperators.level();
     let resume = GuardedAction::ResumeOperator(name("eve"));
     it.manage(M::SuspendOperator(name("eve"))).expect("needs no approval");
     it.try_begin("eve", INVITE, None).expect_err("is suspended");

@@ -10,10 +10,11 @@
 pub(crate) mod conflict; // members with another history
 
 use crate::raft::{Entry, LogId, command_of};
+use crate::released::Rule;
 use crate::{Command, State, shared};
 use imbl::OrdMap;
 use keyraft_core::codec::{self, CodecError};
-use keyraft_core::domain::{Feature, HistoryDigest, LogIndex, ObjectId, Position};
+use keyraft_core::domain::{HistoryDigest, LogIndex, ObjectId, Position};
 use keyraft_core::hash::sha256;
 use keyraft_core::limits::{HISTORY_DIGESTS_MAX, HISTORY_MARKS_MAX};
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,7 @@ struct Mark {
     next_object: ObjectId,
 }
 
-/// Empty below feature level 8, and before the first entry of an epoch.
+/// Empty while the group awaits its upgrade, and before the first entry of an epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     /// The first entry with a digest.
@@ -100,7 +101,7 @@ impl State {
     /// The state cannot be encoded.
     pub fn extend_history(&mut self, entry: EntryDigest) -> Result<(), CodecError> {
         let (index, term) = (LogIndex(entry.id.index), entry.id.leader_id.term);
-        if !self.supports(Feature::Histories) {
+        if !self.follows(Rule::History) {
             return Ok(());
         }
         let previous = match self.history.digests.get_max().copied() {
@@ -223,8 +224,8 @@ impl State {
 pub(crate) mod tests {
     use super::*;
     use crate::raft::LeaderId;
-    use crate::tests::fixtures::group_of_three;
-    use keyraft_core::domain::MemberId;
+    use crate::tests::fixtures::{group_at, group_of_three};
+    use keyraft_core::domain::{Feature, MemberId};
     use openraft::EntryPayload;
 
     fn entry(state: &State, term: u64, command: Command) -> Entry {
@@ -240,7 +241,7 @@ pub(crate) mod tests {
     }
 
     pub fn group() -> State {
-        let mut state = State { feature_level: Feature::Histories.level(), ..group_of_three() };
+        let mut state = group_of_three();
         commit(&mut state, 1, Command::MarkTerm([1; 16]));
         state
     }
@@ -252,7 +253,8 @@ pub(crate) mod tests {
     /// Members of different releases would otherwise report a conflict.
     #[test]
     fn digests_are_those_of_release_0_3_0() {
-        let mut state = group();
+        let mut state = group_at(Feature::Base.level());
+        commit(&mut state, 1, Command::MarkTerm([1; 16]));
         commit(&mut state, 1, weight(2));
         let (last, mark) = state.position().digests.expect("has digests");
         assert_eq!(
@@ -298,25 +300,5 @@ pub(crate) mod tests {
         assert!(leader.is_ahead_in_other_term(lost.position(), 2));
         assert!(!leader.is_ahead_in_other_term(follower.position(), 2));
         assert!(!leader.is_ahead_in_other_term(lost.position(), 3), "its own term has no mark yet");
-    }
-
-    #[test]
-    fn members_that_have_diverged_before_their_upgrade_are_found() {
-        let upgraded = |client: &str| {
-            let mut state = group_of_three();
-            let (name, tls) = (client.parse().expect("a name"), keyraft_core::domain::Fingerprint([1; 32]));
-            commit(&mut state, 1, Command::AddClient { name, tls, host_config: None });
-            let before = state.position();
-            state.feature_level = Feature::Histories.level();
-            commit(&mut state, 1, weight(2));
-            assert_eq!(state.relation_of(before), Relation::Contained);
-            state
-        };
-        assert_eq!(upgraded("web").relation_of(upgraded("web").position()), Relation::Contained);
-        assert_eq!(upgraded("web").relation_of(upgraded("db").position()), Relation::Diverged);
-        let mut never_upgraded = group_of_three();
-        (0..2).for_each(|_| commit(&mut never_upgraded, 1, weight(2)));
-        assert_eq!(upgraded("web").relation_of(never_upgraded.position()), Relation::Diverged);
-        assert_eq!(never_upgraded.relation_of(upgraded("web").position()), Relation::Diverged);
     }
 }

@@ -3,7 +3,6 @@
 
 use crate::State;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::Feature;
 use keyraft_core::limits::{
     NARROW_GAP_MIN, NARROW_HANDLES_END, PARTITION_GAP_DIVISOR, PARTITION_ID_MAX, WIDE_GAP_MAX,
 };
@@ -18,11 +17,8 @@ impl State {
             return;
         }
         self.next_object = first_object_id(self.next_object, for_objects);
-        // The checkpoints of lower levels have no partitions.
-        if self.supports(Feature::Partitions) {
-            let last = &mut self.partitions.last.0;
-            *last += for_partitions % (PARTITION_ID_MAX.saturating_sub(*last) / PARTITION_GAP_DIVISOR + 1);
-        }
+        let last = &mut self.partitions.last.0;
+        *last += for_partitions % (PARTITION_ID_MAX.saturating_sub(*last) / PARTITION_GAP_DIVISOR + 1);
     }
 }
 
@@ -54,14 +50,12 @@ mod tests {
 
     #[test]
     fn other_random_numbers_give_other_ids_and_leave_room() {
-        let after = |level, random: u32| {
+        let after = |random: u32| {
             let mut state = group_of_three();
-            state.feature_level = level;
             state.skip_random_ids(UnixMillis(0), random.into(), random);
             (state.next_object, state.partitions.last.0)
         };
-        let [one, other] = [1000, u32::MAX].map(|random| after(Feature::Partitions.level(), random));
+        let [one, other] = [1000, u32::MAX].map(after);
         assert!(one.0 != other.0 && one.1 != other.1 && other.1 < PARTITION_ID_MAX / 2);
-        assert_eq!(after(Feature::Places.level(), 1000), (one.0, 0));
     }
 }

@@ -46,8 +46,9 @@ impl State {
 
     /// The initial state of a new cluster epoch at its entry `applied`. It contains all objects, options,
     /// PINs and applications. `survivor` is the only member, with this record, active and in sync whatever it
-    /// was before. The next ids, which the lost members have probably assigned, are skipped, and
-    /// [`State::retire_lost_machines`] and [`State::skip_random_ids`] have to follow. None if the survivor is not in the member list.
+    /// was before, and the state gets the newest level of its release. The next ids, which the lost members have probably
+    /// assigned, are skipped, and [`State::retire_lost_machines`] and [`State::skip_random_ids`] have to follow. None if the
+    /// survivor is not in the member list.
     pub fn survived_by(&self, survivor: MemberId, info: MemberInfo, applied: LogIndex) -> Option<Self> {
         let mut next = self.clone();
         let group = next.group.as_mut()?;
@@ -92,6 +93,7 @@ impl State {
             fence.unconfirmed = BTreeSet::new();
         }
         next.applied = applied;
+        next.upgrade_at_once();
         Some(next)
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod restore; // what a restore does beyond a forced quorum
 pub(crate) mod weights; // the weights of members
 
 use crate::apply::{Applied, malformed, truncate_reason};
+use crate::released::Rule;
 use crate::smk::cloning::check_smk;
 use crate::{
     Bootstrap, CommandResult, Effects, Group, Invite, LeaveReason, Member, Rejection, RejoinAttempts,
@@ -17,7 +18,7 @@ use crate::{
 };
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{Feature, InviteId, LogIndex, MemberId, MemberInfo};
+use keyraft_core::domain::{InviteId, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::{
     DOMAINS_MAX, INVITES_MAX, MEMBER_KEY_TYPES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES,
     TOKEN_MECHANISMS_MAX,
@@ -41,7 +42,7 @@ impl State {
             return Err(malformed("the label is empty or too long"));
         }
         check_smk(&smk)?;
-        self.upgrade_alone(info.release.newest_level);
+        self.begin_at_level_of(info.release);
         self.group = Some(Group { id: group, epoch, label, authority });
         self.choose_own_revisions();
         self.options = options;
@@ -272,7 +273,7 @@ impl State {
                 return Err(Rejection::MemberExists(info.name.clone()));
             }
             // Members can exchange their addresses, and announce that one after the other.
-            let may_share = except.is_some() && self.supports(Feature::MemberProcesses);
+            let may_share = except.is_some() && self.follows(Rule::SharedAddresses);
             if other.info.address == info.address && !may_share {
                 return Err(Rejection::MemberExists(info.address.clone()));
             }

@@ -1,10 +1,11 @@
 //! Keeps the places of removed members, and gives them to the members that replace them.
 //!
 //! `State::access` names only current members. `State::vacancies` has a complete copy of each host configuration and
-//! order with a vacant place, and is empty without [`Feature::Places`]. Only [`State::set_places`] writes them.
+//! order with a vacant place. Only [`State::set_places`] writes them.
 
+use crate::released::Rule;
 use crate::{State, SyncState};
-use keyraft_core::domain::{Feature, MemberId, MemberInfo, Places};
+use keyraft_core::domain::{MemberId, MemberInfo, Places};
 use std::sync::Arc;
 
 impl State {
@@ -49,7 +50,7 @@ impl State {
     /// Takes a member that has left the member list out of its places.
     pub(crate) fn vacate_places(&mut self, member: MemberId, name: &str) {
         let mut places = self.places();
-        if self.supports(Feature::Places) {
+        if self.follows(Rule::VacantPlaces) {
             places.vacate(member, name);
         }
         self.set_places(places);
@@ -67,31 +68,25 @@ impl State {
         }
     }
 
-    /// Sets the places of a new epoch, which continues `before` with one survivor. No other member has to apply this,
-    /// so the survivor's release decides, and a state of an older level is raised if it has places to keep.
+    /// Sets the places of a new epoch, which continues `before` with one survivor.
     pub(crate) fn vacate_places_of_lost(&mut self, before: &Self, survivor: MemberId, info: &MemberInfo) {
         let mut places = before.places();
-        if info.release.newest_level.supports(Feature::Places) || before.supports(Feature::Places) {
-            for (member, row) in before.members().filter(|(member, _)| *member != survivor) {
-                places.vacate(member, &row.info.name);
-            }
-            // A restored member has the id of the member that wrote the backup, but may replace another one.
-            if let Some(row) = before.member(survivor).filter(|row| row.info.name != info.name)
-                && places.former_named(&info.name).is_some()
-            {
-                // The new epoch skips this id.
-                let unused = MemberId(before.next_member);
-                places.transfer(survivor, unused);
-                places.vacate(unused, &row.info.name);
-            }
+        for (member, row) in before.members().filter(|(member, _)| *member != survivor) {
+            places.vacate(member, &row.info.name);
+        }
+        // A restored member has the id of the member that wrote the backup, but may replace another one.
+        if let Some(row) = before.member(survivor).filter(|row| row.info.name != info.name)
+            && places.former_named(&info.name).is_some()
+        {
+            // The new epoch skips this id.
+            let unused = MemberId(before.next_member);
+            places.transfer(survivor, unused);
+            places.vacate(unused, &row.info.name);
         }
         self.set_places(places);
         self.fill_vacant_places();
-        if !self.vacancies.former.is_empty() {
-            self.upgrade_alone(Feature::Places.level());
-        }
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -18,10 +18,8 @@ pub(crate) struct FormerMembers {
 }
 
 impl State {
-    /// Completes the first state of a restored group, which [`State::survived_by`] has made from `lost`. It gets the
-    /// newest level of its member at once, because the level of an old backup cannot suspend anybody.
+    /// Completes the first state of a restored group, which [`State::survived_by`] has made from `lost`.
     pub fn begin_as_restored(&mut self, lost: &Self, now: UnixMillis) {
-        self.upgrade_at_once();
         if self.supports(Feature::SuspendedClients) {
             self.suspend_clients();
             let addresses = lost.members().map(|(_, row)| row.info.address.clone()).collect();

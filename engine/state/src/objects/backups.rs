@@ -1,15 +1,15 @@
 //! The last backup, the number of keys that are newer, and the objects that were restored from backups.
 
 use crate::apply::{Applied, malformed};
+use crate::released::Rule;
 use crate::{Effects, Phase, State, shared};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ApplicationName, BackupPoint, Feature, LogIndex, ObjectId};
+use keyraft_core::domain::{ApplicationName, BackupPoint, LogIndex, ObjectId};
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Empty below feature level 4.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backups {
     last: Option<Arc<BackupPoint>>,
@@ -53,10 +53,8 @@ impl State {
 
     /// Records the backup from which this state was read.
     pub fn count_as_backed_up(&mut self, created: UnixMillis) {
-        if self.supports(Feature::BackupRecords) {
-            self.backups.last = Some(Arc::new(self.backup_point(created)));
-            self.backups.newer_keys = 0;
-        }
+        self.backups.last = Some(Arc::new(self.backup_point(created)));
+        self.backups.newer_keys = 0;
     }
 
     /// The id that an object had before it was first restored from a backup, or else its own.
@@ -129,7 +127,7 @@ impl State {
     }
 
     fn is_newer_key(&self, id: ObjectId) -> bool {
-        self.supports(Feature::BackupRecords)
+        self.follows(Rule::BackupCounts)
             && self
                 .backups
                 .last
@@ -154,7 +152,7 @@ mod tests {
 
     #[test]
     fn keys_that_are_created_during_a_backup_are_newer_whatever_their_ids_are() {
-        let mut state = State { feature_level: Feature::Partitions.level(), ..group_of_three() };
+        let mut state = group_of_three();
         let reserve = Command::ReserveIds { member: MemberId(1), count: 4 };
         let slow = state.backup_point(UnixMillis(9));
         apply(&mut state, reserve.clone());

@@ -5,6 +5,7 @@
 
 use crate::apply::{Applied, malformed};
 use crate::objects::kept::{KeptObject, KeptTable, Pool, Scope};
+use crate::released::Rule;
 use crate::{
     Author, CommandResult, DeletionKind, Effects, NewObject, Object, PartitionRejection, Phase, Placement,
     Rejection, RequestContext, State,
@@ -233,9 +234,8 @@ impl State {
         for (old, new) in deleted.iter().zip(&objects) {
             match self.kept_in(author.partition, *old) {
                 Ok(row) if row.restoring.is_some() => return Err(PartitionRejection::KeptBusy(*old).into()),
-                // From level 8 on, the primary compares the keys themselves.
                 Ok(row)
-                    if !self.supports(Feature::Fingerprints)
+                    if !self.follows(Rule::EqualOrigins)
                         && self.objects_with_origin(row.origin).next().is_some() =>
                 {
                     return Err(malformed(
@@ -352,4 +352,4 @@ impl State {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -11,14 +11,13 @@ pub(crate) mod values; // puts, deletes and revisions
 
 use crate::apply::{Applied, malformed, truncate_refusal};
 use crate::command::FIRST_VERSION;
+use crate::released::Rule;
 use crate::{
     Author, CommandResult, DeletionKind, Effects, Finalization, FinalizationResult, NewObject, Object, Phase,
     Placement, Refusal, Rejection, RequestContext, RequestState, State,
 };
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{
-    Envelope, Feature, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version,
-};
+use keyraft_core::domain::{Envelope, LogIndex, MemberId, ObjectId, PartialKeys, RequestId, Version};
 use keyraft_core::limits::{
     ENVELOPE_MAX_BYTES, FINALIZATIONS_PER_ENTRY_MAX, ID_BLOCK_COUNT, MEMBERS_MAX, OBJECTS_PER_BATCH_MAX,
     OBJECTS_PER_REQUEST_MAX, RESERVED_IDS_MAX,
@@ -91,7 +90,7 @@ impl State {
     }
 
     fn check_new_objects(&self, request: &RequestContext, objects: &[NewObject]) -> Result<(), Rejection> {
-        let has_batches = self.supports(Feature::Batches);
+        let has_batches = self.follows(Rule::Batches);
         let max = if has_batches { OBJECTS_PER_BATCH_MAX } else { OBJECTS_PER_REQUEST_MAX };
         check_ids(request, objects.iter().map(|object| object.content.object), max)?;
         for NewObject { content, envelope, excluded, .. } in objects {

@@ -5,6 +5,7 @@
 
 use crate::apply::{Applied, malformed};
 use crate::command::FIRST_VERSION;
+use crate::released::Rule;
 use crate::{
     Author, Command, CommandResult, DeletionKind, Effects, FinalizationResult, NewObject, ObjectChange,
     Phase, Rejection, RequestContext, RequestState, State, shared,
@@ -151,15 +152,13 @@ impl State {
     /// above the revisions of every earlier history, also of those that this state knows nothing about. If the clock is
     /// behind, the revisions still grow from this state's, and chance keeps two restores apart.
     pub(crate) fn restart_revisions(&mut self, now: UnixMillis, random: u64) {
-        if self.supports(Feature::Values) {
-            let (skipped, time) =
-                (self.revision_at(self.applied).0, now.0.saturating_mul(1000).min(REVISION_TIME_MAX));
-            let first = match time > skipped.saturating_sub(FORCED_GAP).max(self.applied.0) {
-                true => time + random % 1000,
-                false => skipped + 1 + random % REVISION_GAP_MAX,
-            };
-            self.restart_revisions_at(first - self.applied.0);
-        }
+        let (skipped, time) =
+            (self.revision_at(self.applied).0, now.0.saturating_mul(1000).min(REVISION_TIME_MAX));
+        let first = match time > skipped.saturating_sub(FORCED_GAP).max(self.applied.0) {
+            true => time + random % 1000,
+            false => skipped + 1 + random % REVISION_GAP_MAX,
+        };
+        self.restart_revisions_at(first - self.applied.0);
     }
 
     fn restart_revisions_at(&mut self, offset: u64) {
@@ -306,10 +305,10 @@ impl State {
             if new == old {
                 continue;
             }
-            if self.supports(Feature::Values) && new.is_some() {
+            if self.follows(Rule::Revisions) && new.is_some() {
                 self.values.last_write = self.applied;
             }
-            if self.supports(Feature::Values) && !before.is_value_write {
+            if self.follows(Rule::Revisions) && !before.is_value_write {
                 for object in old.iter().chain(&new) {
                     let marks = self.values.marks.entry(object.partition).or_default();
                     marks.other = self.applied;

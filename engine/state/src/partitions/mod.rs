@@ -9,6 +9,7 @@ pub(crate) mod recorded_uses; // whose uses the audit log records
 mod usage; // how much a partition holds
 
 use crate::apply::malformed;
+use crate::released::Rule;
 use crate::{Grants, PartitionRejection, Phase, Rejection, State};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{
@@ -60,7 +61,7 @@ impl Partition {
     }
 }
 
-/// Where an object is. The default is that of an object that was last written below feature level 4.
+/// Where an object is. The default is that of an object that was last written before its group had partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// Its partition.
@@ -155,9 +156,9 @@ impl State {
         self.grants().role(who, partition).filter(|_| !self.is_removed_client(who))
     }
 
-    /// True for an application that is not listed. Below feature level 4, only connections are checked for that.
+    /// True for an application that is not listed.
     pub fn is_removed_client(&self, who: &Principal) -> bool {
-        self.supports(Feature::Partitions)
+        self.follows(Rule::RemovedClients)
             && who.application().is_some_and(|name| !self.applications.contains(&name))
     }
 
@@ -246,8 +247,7 @@ impl State {
         bytes: usize,
     ) {
         self.quotas.count_object(object, owner, bytes);
-        // Checkpoints of lower levels have no placements.
-        if self.supports(Feature::Partitions) {
+        if self.follows(Rule::Placements) {
             self.place(object, Placement { bytes: u32::try_from(bytes).unwrap_or(u32::MAX), ..at });
         }
     }
@@ -303,8 +303,7 @@ impl State {
                 if partition == id {
                     return self.change_placements(id, objects, |at| at);
                 }
-                // Members of earlier releases apply such a move, so there only its proposer refuses it.
-                if self.supports(Feature::ProtectedMoves) {
+                if self.follows(Rule::ProtectedMoves) {
                     objects.iter().try_for_each(|object| self.check_unprotected(id, *object))?;
                 }
                 let bytes = objects.iter().map(|object| u64::from(self.placement(*object).bytes)).sum();
@@ -406,4 +405,4 @@ impl State {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,8 +1,9 @@
 //! The partitions and keys whose uses the audit log records. Only an operator's explicit change ends that for a key.
 
+use crate::released::Rule;
 use crate::{Effects, Rejection, State, shared};
 use imbl::OrdMap;
-use keyraft_core::domain::{Feature, ObjectId, PartitionId, RecordedScope};
+use keyraft_core::domain::{ObjectId, PartitionId, RecordedScope};
 use serde::{Deserialize, Serialize};
 
 /// Ids are never reused, so those of objects and partitions that are gone do no harm until they are dropped.
@@ -82,7 +83,7 @@ impl State {
     }
 
     pub(crate) fn record_uses_of(&mut self, object: ObjectId, is_on: bool) {
-        if !is_on || !self.supports(Feature::Auditing) {
+        if !is_on || !self.follows(Rule::RecordedUses) {
             self.recorded_uses.objects.remove(&object);
             return;
         }

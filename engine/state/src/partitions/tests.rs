@@ -7,7 +7,7 @@ use keyraft_core::domain::*;
 const DEFAULT: PartitionId = PartitionId::DEFAULT;
 const CA: PartitionId = PartitionId(1);
 
-fn name(text: &str) -> Name {
+pub(crate) fn name(text: &str) -> Name {
     text.parse().expect("is a name")
 }
 
@@ -29,16 +29,13 @@ fn request(state: &mut State, command: impl FnOnce(RequestContext) -> Command) -
     }
 }
 
-fn manage(state: &mut State, partition: &str, change: PartitionChange) -> Result<(), Rejection> {
+pub(crate) fn manage(state: &mut State, partition: &str, change: PartitionChange) -> Result<(), Rejection> {
     let change = Box::new(ManagementChange::Partition(name(partition), change));
     request(state, |request| Command::Manage { request, change })
 }
 
 fn by_web(state: &mut State, partition: PartitionId, change: ObjectChange) -> Result<(), Rejection> {
-    let (group, author) = (state.clone(), Author { who: web(), partition });
-    request(state, |request| {
-        group.decodable(Command::of_objects(request, author, change)).expect("is supported")
-    })
+    request(state, |request| Command::of_objects(request, Author { who: web(), partition }, change))
 }
 
 fn version(id: u64, version: u32) -> NewObject {
@@ -55,21 +52,23 @@ fn remove(id: u64, force: bool) -> ObjectChange {
     ObjectChange::Remove { objects: vec![ObjectId(id)], at: UnixMillis(1), kind }
 }
 
-/// A group with object 1 and the client `web` from before the upgrade, and the partition `ca`.
-fn upgraded_group() -> State {
-    let mut state = State::default();
-    apply(&mut state, bootstrap());
+fn group() -> State {
+    group_with_ca(RELEASE.newest_level)
+}
+
+/// A group with object 1, the client `web` and the partition `ca`.
+pub(crate) fn group_with_ca(level: FeatureLevel) -> State {
+    let mut state = group_of_one_at(level);
     apply(&mut state, Command::ReserveIds { member: MemberId(1), count: 9 });
     apply(&mut state, Command::AddClient { name: name("web"), tls: Fingerprint([7; 32]), host_config: None });
     by_web(&mut state, DEFAULT, create(1)).expect("is created");
-    state.feature_level = Feature::Partitions.level();
     manage(&mut state, "ca", Create(PartitionSettings::default())).expect("is created");
     state
 }
 
 #[test]
 fn a_change_is_checked_against_the_role_and_the_place_at_the_time_it_is_applied() {
-    let state = &mut upgraded_group();
+    let state = &mut group();
     for partition in [CA, PartitionId(9)] {
         assert_eq!(by_web(state, partition, create(2)), Err(PartitionRejection::NotGranted(web()).into()));
     }
@@ -77,8 +76,8 @@ fn a_change_is_checked_against_the_role_and_the_place_at_the_time_it_is_applied(
     assert_eq!(by_web(state, CA, create(2)), Err(PartitionRejection::NotAnOfficer(web(), name("ca")).into()));
 
     let changes = || [ObjectChange::Replace(version(1, 2)), remove(1, false)];
-    manage(state, "default", Protect(vec![ObjectId(1)])).expect("is protected");
     manage(state, "default", Move(vec![ObjectId(1)], name("ca"))).expect("is moved");
+    manage(state, "ca", Protect(vec![ObjectId(1)])).expect("is protected");
     manage(state, "ca", Grant(web(), Officer)).expect("is granted");
     for change in changes() {
         assert_eq!(by_web(state, DEFAULT, change.clone()), Err(Rejection::NoSuchObject(ObjectId(1))));
@@ -91,13 +90,12 @@ fn a_change_is_checked_against_the_role_and_the_place_at_the_time_it_is_applied(
 }
 
 #[test]
-fn locked_key_awaits_its_erasure_and_a_protected_one_stays_from_level_8_on() {
-    let (state, key, member) = (&mut upgraded_group(), ObjectId(1), MemberId(1));
+fn locked_key_awaits_its_erasure_and_a_protected_one_stays() {
+    let (state, key, member) = (&mut group(), ObjectId(1), MemberId(1));
     let lock = |number| ObjectChange::Restrict { object: version(1, number), locks: true };
-    by_web(state, DEFAULT, lock(2)).expect("is an ordinary change");
+    by_web(state, DEFAULT, ObjectChange::Replace(version(1, 2))).expect("is an ordinary change");
     assert!(!state.awaits_erasure(key));
 
-    state.feature_level = Feature::Histories.level();
     by_web(state, DEFAULT, lock(3)).expect("is locked");
     let locked = state.erasure().locked.0;
     for (up_to, awaits) in [(locked - 1, true), (locked + 99, true), (locked, false), (locked - 1, false)] {
@@ -114,7 +112,7 @@ fn locked_key_awaits_its_erasure_and_a_protected_one_stays_from_level_8_on() {
 
 #[test]
 fn nobody_falls_back_to_default_or_inherits_a_grant() {
-    let state = &mut upgraded_group();
+    let state = &mut group();
     let user = Principal::of_user(33);
     for client in [web(), user.clone()] {
         manage(state, "ca", Grant(client.clone(), User)).expect("is granted");
@@ -135,7 +133,7 @@ fn nobody_falls_back_to_default_or_inherits_a_grant() {
 #[test]
 fn quotas_of_a_partition_limit_creations_and_moves() {
     for (resource, quota) in [(Resource::Objects, 1), (Resource::Bytes, 5)] {
-        let state = &mut upgraded_group();
+        let state = &mut group();
         let settings = PartitionSettings { quotas: [(resource, quota)].into(), ..Default::default() };
         manage(state, "ca", Set(settings)).expect("is set");
         manage(state, "ca", Grant(web(), Officer)).expect("is granted");
@@ -150,7 +148,7 @@ fn quotas_of_a_partition_limit_creations_and_moves() {
 
 #[test]
 fn invalid_changes_of_partitions_change_nothing() {
-    let state = &mut upgraded_group();
+    let state = &mut group();
     manage(state, "default", Move(vec![ObjectId(1)], name("ca"))).expect("is moved");
     let (before, new) = (state.partitions.clone(), || Create(PartitionSettings::default()));
     for (partition, change, reason) in [
@@ -178,7 +176,7 @@ fn invalid_changes_of_partitions_change_nothing() {
 
 #[test]
 fn a_moved_object_no_longer_counts_against_its_creator() {
-    let state = &mut upgraded_group();
+    let state = &mut group();
     let objects = vec![NewObject { owner: Some(web()), ..version(2, 1) }];
     by_web(state, DEFAULT, ObjectChange::Create { objects, protected: false }).expect("is created");
     for (to, owned) in [("default", (1, true)), ("ca", (0, false))] {

@@ -1,6 +1,7 @@
 //! How the state is encoded in checkpoints, snapshots and backups. It begins with the feature level, which says how many
 //! of the released parts follow. From level 8 on, numbered fields follow those.
 
+use super::Level;
 use crate::access::clients::Clients;
 use crate::access::partition_pins::PartitionPins;
 use crate::history::History;
@@ -100,10 +101,10 @@ impl NewerParts {
 /// The pattern names every field, so a new one does not compile until it is stored somewhere. Each row has the parts that
 /// a level has added, in their order, with the function that reads each.
 macro_rules! released_parts {
-    ($fields:pat, $($feature:ident: $($read:ident($part:ident)),+;)+) => {
+    ($fields:pat, $($level:literal: $($read:ident($part:ident)),+;)+) => {
         fn write_released<S: SerializeTuple>(state: &State, level: FeatureLevel, parts: &mut S) -> Result<(), S::Error> {
             let $fields = state;
-            $(if level.supports(Feature::$feature) {
+            $(if level >= FeatureLevel($level) {
                 $(parts.serialize_element($part)?;)+
             })+
             Ok(())
@@ -111,7 +112,7 @@ macro_rules! released_parts {
 
         fn read_released<'de, A: SeqAccess<'de>>(state: &mut State, level: FeatureLevel, parts: &mut A) -> Result<(), A::Error> {
             let $fields = state;
-            $(if level.supports(Feature::$feature) {
+            $(if level >= FeatureLevel($level) {
                 $(*$part = $read(parts)?;)+
             })+
             state.partitions.list_protected();
@@ -122,7 +123,7 @@ macro_rules! released_parts {
 
 released_parts! {
     State {
-        feature_level: _, history: _, erasure: _, values: _, is_marked_formed: _, recovery: _, recorded_uses: _,
+        level: _, history: _, erasure: _, values: _, is_marked_formed: _, recovery: _, recorded_uses: _,
         suspension: _, suspended_operators: _, former_members: _, admissions: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
@@ -135,15 +136,15 @@ released_parts! {
         retirements: _, origins: _,
         pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
     },
-    Base: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),
+    1: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),
         value(rotation), map(objects), set(pending), value(next_object), reserved_ids(reserved), value(requests),
         value(default_pins), value(quotas), value(applications), value(fence), value(changed), map(host_configs),
         map(bindings), set(certificate_logins), map(operators), map(weights), value(addresses);
-    Places: value(vacancies);
-    Partitions: map(partitions), map(other_pins), map(old_pins), value(last_partition), map(placements),
+    3: value(vacancies);
+    4: map(partitions), map(other_pins), map(old_pins), value(last_partition), map(placements),
         value(grants), set(read_only_operators), map(old_keys), value(backups), value(deleted);
-    ClientRecords: map(details), value(kmip_authorities);
-    LockedGroups: value(lock);
+    6: map(details), value(kmip_authorities);
+    7: value(lock);
 }
 
 fn value<'de, A: SeqAccess<'de>, T: DeserializeOwned>(parts: &mut A) -> Result<T, A::Error> {
@@ -178,19 +179,22 @@ fn reserved_ids<'de, A: SeqAccess<'de>>(
         .collect())
 }
 
+/// From this level on, the partitions that refuse unlocked keys follow the released parts.
+const LOCKED_GROUPS: FeatureLevel = FeatureLevel(7);
+
 /// A tuple has no length in the encoding, so it can end wherever the level says.
 const ANY_LENGTH: usize = usize::MAX;
 
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut parts = serializer.serialize_tuple(ANY_LENGTH)?;
-        parts.serialize_element(&self.feature_level)?;
-        write_released(self, self.feature_level, &mut parts)?;
-        if self.supports(Feature::LockedGroups) {
+        parts.serialize_element(&self.feature_level())?;
+        write_released(self, self.feature_level(), &mut parts)?;
+        if self.feature_level() >= LOCKED_GROUPS {
             let refusing = self.partitions().filter(|(_, partition)| partition.refuses_unlocked_keys);
             parts.serialize_element(&Vec::from_iter(refusing.map(|(id, _)| id)))?;
         }
-        if self.supports(Feature::NumberedFields) {
+        if self.supports(Feature::Base) {
             parts.serialize_element(&Numbered(&NewerParts::of(self)))?;
         }
         parts.end()
@@ -214,15 +218,15 @@ impl<'de> Visitor<'de> for Parts {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<State, A::Error> {
         let feature_level = value(&mut parts)?;
-        let mut state = State { feature_level, ..State::default() };
+        let mut state = State { level: Level(feature_level), ..State::default() };
         read_released(&mut state, feature_level, &mut parts)?;
-        if state.supports(Feature::LockedGroups) {
+        if feature_level >= LOCKED_GROUPS {
             for id in value::<A, BTreeSet<PartitionId>>(&mut parts)? {
                 let missing = || A::Error::custom("a partition that refuses unlocked keys does not exist");
                 state.partitions.all.get_mut(&id).ok_or_else(missing)?.refuses_unlocked_keys = true;
             }
         }
-        if state.supports(Feature::NumberedFields) {
+        if state.supports(Feature::Base) {
             value::<A, Numbered<NewerParts>>(&mut parts)?.0.move_into(&mut state);
         }
         Ok(state)
@@ -232,7 +236,7 @@ impl<'de> Visitor<'de> for Parts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fixtures::group_of_three;
+    use crate::tests::fixtures::group_at;
     use keyraft_core::codec::{decode, encode};
     use keyraft_core::domain::LogIndex;
 
@@ -242,7 +246,7 @@ mod tests {
 
     #[test]
     fn level_7_ends_in_the_partitions_that_refuse_unlocked_keys() {
-        let mut state = State { feature_level: FeatureLevel(7), ..group_of_three() };
+        let mut state = group_at(FeatureLevel(7));
         let before = bytes(&state);
         state.partitions.all[&PartitionId::DEFAULT].refuses_unlocked_keys = true;
         assert_eq!(bytes(&state), [&before[..before.len() - 1], &[1, 0]].concat());
@@ -251,7 +255,7 @@ mod tests {
 
     #[test]
     fn level_8_ends_in_numbered_fields_and_refuses_an_unknown_one() {
-        let mut state = State { feature_level: FeatureLevel(8), ..group_of_three() };
+        let mut state = group_at(FeatureLevel(8));
         let mut released = bytes(&state);
         assert_eq!(released.pop(), Some(0));
         state.erasure = Erasure::of_everything(LogIndex(9));
@@ -263,7 +267,7 @@ mod tests {
 
     #[test]
     fn forged_length_of_any_part_is_refused() {
-        let mut state = State { feature_level: FeatureLevel(8), ..State::default() };
+        let mut state = State { level: Level(FeatureLevel(8)), ..State::default() };
         state.reserved.insert(MemberId(1), OrdSet::new());
         let valid = bytes(&state);
         for at in 1..valid.len() {

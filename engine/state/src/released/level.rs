@@ -3,39 +3,56 @@
 use crate::apply::Applied;
 use crate::{Command, Effects, Erasure, State};
 use keyraft_core::domain::{
-    Feature, FeatureLevel, MissingFeature, Release, TokenCapabilities, UnsupportedLevel,
+    Feature, FeatureLevel, MemberId, MissingFeature, Release, TokenCapabilities, UnsupportedLevel,
 };
 
+/// The level of a state. Every log is applied to an empty state of the first level, because the level decides where the
+/// history's digests begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Level(pub(super) FeatureLevel);
+
+impl Default for Level {
+    fn default() -> Self {
+        Self(FeatureLevel(1))
+    }
+}
+
 impl State {
-    /// The group's feature level.
     pub fn feature_level(&self) -> FeatureLevel {
-        self.feature_level
+        self.level.0
     }
 
     /// True if all members have a feature, so that the group uses it.
     pub fn supports(&self, feature: Feature) -> bool {
-        self.feature_level.supports(feature)
+        self.feature_level().supports(feature)
+    }
+
+    /// True for a group as a release before 0.3.0 has left it. It serves nothing until it is upgraded.
+    pub fn awaits_upgrade(&self) -> bool {
+        self.group.is_some() && !self.supports(Feature::Base)
+    }
+
+    /// The members whose records keep the group below the levels at which it serves.
+    pub fn members_blocking_upgrade(&self) -> impl Iterator<Item = MemberId> {
+        self.members()
+            .filter(|(_, row)| !row.info.release.newest_level.supports(Feature::Base))
+            .map(|(id, _)| id)
     }
 
     /// Refuses a feature that the group does not use yet.
     pub fn require(&self, feature: Feature) -> Result<(), MissingFeature> {
-        self.feature_level.require(feature)
+        self.feature_level().require(feature)
     }
 
     /// What a member with this token announces to this group.
     pub fn decodable_capabilities(&self, token: &TokenCapabilities) -> TokenCapabilities {
-        token.at_level(self.feature_level)
+        token.at_level(self.feature_level())
     }
 
-    /// A higher level that all members support, including those that are not running.
+    /// A higher level that all members support, including those that are not running, and at which the group serves.
     pub fn next_feature_level(&self) -> Option<FeatureLevel> {
         let level = self.members().map(|(_, member)| member.info.release.newest_level).min();
-        level.filter(|level| *level > self.feature_level)
-    }
-
-    /// True if the group lacks a feature only until the primary has raised its level.
-    pub(crate) fn is_about_to_support(&self, feature: Feature) -> bool {
-        !self.supports(feature) && self.next_feature_level().is_some_and(|level| level.supports(feature))
+        level.filter(|level| *level > self.feature_level() && level.supports(Feature::Base))
     }
 
     /// What a primary of this release has to propose now. After a downgrade, its own record is outdated until it has
@@ -46,12 +63,12 @@ impl State {
 
     /// Refuses a release that could not apply the log.
     pub fn check_release(&self, release: Release) -> Result<(), UnsupportedLevel> {
-        release.check_level(self.feature_level)
+        release.check_level(self.feature_level())
     }
 
-    /// For a group of one member, which has nobody to wait for.
-    pub(crate) fn upgrade_alone(&mut self, level: FeatureLevel) {
-        self.raise_level(self.feature_level.max(level));
+    /// A group begins at the newest level of its first member. It has nothing that [`State::upgrade`] would convert.
+    pub(crate) fn begin_at_level_of(&mut self, release: Release) {
+        self.raise_level(self.feature_level().max(release.newest_level));
     }
 
     fn raise_level(&mut self, level: FeatureLevel) {
@@ -62,7 +79,7 @@ impl State {
         if !self.supports(Feature::ClientOrigins) && level.supports(Feature::ClientOrigins) {
             self.record_presumed_machines();
         }
-        self.feature_level = level;
+        self.level = Level(level);
     }
 
     /// Does without an entry what the primary would propose next. For the first state of a new epoch.
@@ -75,19 +92,19 @@ impl State {
 
     /// The members are checked again, because an older one may have joined since the primary decided.
     pub(crate) fn upgrade(&mut self, level: FeatureLevel) -> Applied {
-        if level <= self.feature_level {
+        if level <= self.feature_level() {
             return Ok(Effects::default());
         }
         for (_, member) in self.members() {
             member.info.release.check_level(level)?;
         }
+        let gets_base = self.awaits_upgrade() && level.supports(Feature::Base);
         // Earlier releases have erased nothing when they locked a key.
-        if self.is_locked() && !self.supports(Feature::Erasure) && level.supports(Feature::Erasure) {
+        if gets_base && self.is_locked() {
             self.erasure = Erasure::of_everything(self.applied);
         }
-        let had_values = self.supports(Feature::Values);
         self.raise_level(level);
-        if !had_values && self.supports(Feature::Values) {
+        if gets_base {
             self.begin_revisions();
         }
         self.recount_newer_keys();
@@ -100,9 +117,9 @@ mod tests {
     use super::*;
     use crate::tests::fixtures::{RELEASE, admit, apply, bootstrap, info};
     use crate::{CommandResult, Rejection};
-    use keyraft_core::domain::{MemberId, MemberInfo};
+    use keyraft_core::domain::MemberInfo;
 
-    const SECOND: FeatureLevel = FeatureLevel(2);
+    const NEXT: FeatureLevel = FeatureLevel(RELEASE.newest_level.0 + 1);
 
     fn announce(state: &mut State, member: u64, release: Release) -> CommandResult {
         let member = MemberId(member);
@@ -111,33 +128,23 @@ mod tests {
     }
 
     #[test]
-    fn post_quantum_key_types_of_a_member_need_their_level() {
-        let level = |info| Command::Announce { member: MemberId(1), info: Box::new(info) }.feature();
-        let mut info = info("a");
-        info.profile.supported_in_memory.insert("ml-dsa:65".parse().expect("is a key type"));
-        assert_eq!(level(info.clone()), Feature::PostQuantum);
-        info.profile = info.profile.at_level(FeatureLevel::FIRST);
-        assert_eq!(level(info), Feature::Base);
-    }
-
-    #[test]
     fn level_is_raised_only_when_all_members_support_it() {
-        let too_old = UnsupportedLevel { release: RELEASE, level: SECOND };
+        let too_old = UnsupportedLevel { release: RELEASE, level: NEXT };
         let refused = CommandResult::Rejected(Rejection::UnsupportedLevel(too_old));
         let mut state = State::default();
         apply(&mut state, bootstrap());
         let newer = MemberInfo { release: RELEASE.next(), ..info("b") };
         assert_eq!(admit(&mut state, newer), CommandResult::Admitted(MemberId(2)));
         assert_eq!(state.next_feature_level(), None);
-        assert_eq!(apply(&mut state, Command::Upgrade(SECOND)), refused);
+        assert_eq!(apply(&mut state, Command::Upgrade(NEXT)), refused);
 
         assert_eq!(announce(&mut state, 1, RELEASE.next()), CommandResult::Applied);
-        assert_eq!(state.next_feature_level(), Some(SECOND));
-        assert_eq!(apply(&mut state, Command::Upgrade(SECOND)), CommandResult::Applied);
-        assert_eq!((state.feature_level(), state.next_feature_level()), (SECOND, None));
+        assert_eq!(state.next_feature_level(), Some(NEXT));
+        assert_eq!(apply(&mut state, Command::Upgrade(NEXT)), CommandResult::Applied);
+        assert_eq!((state.feature_level(), state.next_feature_level()), (NEXT, None));
 
-        apply(&mut state, Command::Upgrade(FeatureLevel::FIRST));
-        assert_eq!(state.feature_level(), SECOND, "the level never decreases");
+        apply(&mut state, Command::Upgrade(RELEASE.newest_level));
+        assert_eq!(state.feature_level(), NEXT, "the level never decreases");
         assert_eq!(announce(&mut state, 1, RELEASE), refused);
         assert_eq!(admit(&mut state, info("c")), refused);
     }

@@ -1,18 +1,17 @@
 //! How commands are encoded in the log. The bytes follow from the command alone, so a member passes on and hashes exactly
-//! what it has read. A group without partitions has entries of its own for objects and PINs, which name no author.
+//! what it has read. Below level 4, the entries for objects and PINs name no author.
 
 use crate::Authorship::{Checked, Unchecked};
 use crate::DeletionKind::Ordinary;
-use crate::ObjectChange::{Create, Remove, Replace, Restore, Restrict};
+use crate::ObjectChange::{Create, Remove, Replace};
 use crate::PinChange::{ClearAttempts, CountAttempt, Reencrypt, Set};
 use crate::{
-    Command, DeletionKind, FinalizationResult, KmipAuthorityChange, LockChange, NewObject, ObjectChange,
-    PinChange, RotationChange, State,
+    Command, DeletionKind, FinalizationResult, KmipAuthorityChange, LockChange, ObjectChange, PinChange,
+    RotationChange, State,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Feature::{self, *};
 use keyraft_core::domain::MissingFeature;
-use keyraft_core::limits::OBJECTS_PER_REQUEST_MAX;
 use serde::de::{EnumAccess, Error as _, VariantAccess, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -107,10 +106,10 @@ log_format! {
     4 RemoveMember { member } needs Base;
     5 EnterInSync { member } needs Base;
     6 ReachInSync { member, reached } needs Base;
-    7 LeaveInSync { member, reason } needs reason.feature();
+    7 LeaveInSync { member, reason } needs Base;
     8 ReserveIds { member, count } needs Base;
     9 CreateObjects(request, objects)
-        as [ChangeObjects { request, author: Unchecked(None), change: Create { objects, protected: false } }] needs batch_or(Base, objects);
+        as [ChangeObjects { request, author: Unchecked(None), change: Create { objects, protected: false } }] needs Base;
     10 Finalize { finalizations } needs Base;
     11 Remove(request, objects)
         as [ChangeObjects { request, author: Unchecked(None), change: Remove { objects, at: UnixMillis(0), kind: Ordinary } }] needs Base;
@@ -147,17 +146,17 @@ log_format! {
         as [Upgrade(level)] needs Base;
     34 ChangeObjects(request, author, change)
         as [ChangeObjects { request, author: Checked(author), change }] needs change.feature();
-    35 RecordBackup(point) needs BackupRecords;
-    36 RecordOrigins(origins) needs BackupRecords;
+    35 RecordBackup(point) needs Base;
+    36 RecordOrigins(origins) needs Base;
     37 AddReadOnlyOperator(name, tls)
-        as [AddOperator { name, tls, is_read_only: true }] needs ReadOnlyOperators;
-    38 AgeKept { since, elapsed_ms } needs Partitions;
+        as [AddOperator { name, tls, is_read_only: true }] needs Base;
+    38 AgeKept { since, elapsed_ms } needs Base;
     39 ChangePin(author, role, change)
-        as [ChangePin { author: Checked(author), role, change }] needs Partitions;
-    40 ChangeKmipAuthority(change) needs KmipAuthority;
-    41 Lock(change) needs change.feature();
-    42 MarkTerm(random) needs Histories;
-    43 MarkFormed {} needs Formation;
+        as [ChangePin { author: Checked(author), role, change }] needs Base;
+    40 ChangeKmipAuthority(change) needs Base;
+    41 Lock(change) needs Base;
+    42 MarkTerm(random) needs Base;
+    43 MarkFormed {} needs Base;
     44 Approval(at, change) needs change.feature();
     45 RetireLabels(author, labels) needs Retirements;
     46 EndMembership { member, has_stopped, join_secret } needs Finality;
@@ -170,6 +169,8 @@ keyraft_core::released_variants! {
     DeletionKind: Ordinary | Forced | Manual;
     FinalizationResult: Done | Aborted;
     KmipAuthorityChange: Create | Activate | Reencrypt;
+    LockChange: Init | Report | Accept | Begin | Install | Received | End | RetireTransportKey | SetTransportKey
+        | Closed | Erased | InstallForNewKeys;
     PinChange: Set | SetKeepingOld | CountDown | Reencrypt | CountAttempt | ClearAttempts | ForgetAttempt;
 }
 
@@ -181,20 +182,12 @@ impl<'de> Deserialize<'de> for Command {
     }
 }
 
-fn batch_or(feature: Feature, objects: &[NewObject]) -> Feature {
-    if objects.len() > OBJECTS_PER_REQUEST_MAX { Batches } else { feature }
-}
-
 impl ObjectChange {
     fn feature(&self) -> Feature {
         match self {
-            Create { objects, .. } => batch_or(Partitions, objects),
-            Replace(_) | Remove { .. } | Restore { .. } => Partitions,
-            Restrict { .. } => Erasure,
-            ObjectChange::RestrictProtected { .. } => ProtectedRestrictions,
-            ObjectChange::Destroy(..) => Tombstones,
-            ObjectChange::CreateRecorded { .. } => Feature::Auditing,
-            ObjectChange::Value(_) => Values,
+            Create { .. } | Replace(_) | Remove { .. } | Self::Restore { .. } | Self::Restrict { .. } => Base,
+            Self::Destroy(..) | Self::CreateRecorded { .. } | Self::Value(_) => Base,
+            Self::RestrictProtected { .. } => ProtectedRestrictions,
         }
     }
 }
@@ -207,28 +200,9 @@ impl RotationChange {
             | Self::Confirm { .. }
             | Self::Rewrap(_)
             | Self::Retire(_)
-            | Self::StartSchedule(_) => Base,
-            Self::SetRecoveryKeys(_) => RecoveryKeys,
+            | Self::StartSchedule(_)
+            | Self::SetRecoveryKeys(_) => Base,
             Self::CountUses(_) => KeyUses,
-        }
-    }
-}
-
-impl LockChange {
-    fn feature(&self) -> Feature {
-        match self {
-            Self::Init(..)
-            | Self::Report(..)
-            | Self::Accept(_)
-            | Self::Begin(..)
-            | Self::Install { .. }
-            | Self::Received(_)
-            | Self::End(_)
-            | Self::RetireTransportKey(_)
-            | Self::SetTransportKey(..)
-            | Self::Closed(_) => LockedGroups,
-            Self::Erased(..) => Erasure,
-            Self::InstallForNewKeys { .. } => RecoveryKeys,
         }
     }
 }
@@ -240,11 +214,6 @@ impl State {
     /// It has no such form.
     pub fn decodable(&self, command: Command) -> Result<Command, MissingFeature> {
         let command = match command {
-            Command::ChangeObjects { request, author, change: Restrict { object, .. } }
-                if !self.supports(Erasure) =>
-            {
-                Command::ChangeObjects { request, author, change: Replace(object) }
-            }
             Command::EndMembership { member, .. } if !self.supports(Finality) => {
                 Command::RemoveMember { member }
             }
@@ -253,94 +222,33 @@ impl State {
             }
             command => command,
         };
-        let command = if self.supports(Partitions) { command } else { without_author(command) };
-        self.require(command.feature()).map(|()| command)
-    }
-}
-
-/// The same change in a group without partitions, if such a group can make it.
-fn without_author(command: Command) -> Command {
-    match command {
-        Command::ChangeObjects { request, author: Checked(author), change }
-            if author.partition.is_default() =>
-        {
-            let (author, change) = match change {
-                Create { protected: false, .. } | Replace(_) => (Unchecked(None), change),
-                Remove { objects, .. } => {
-                    (Unchecked(None), Remove { objects, at: UnixMillis(0), kind: Ordinary })
-                }
-                _ => (Checked(author), change),
-            };
-            Command::ChangeObjects { request, author, change }
+        // These have the same bytes at every level. Only they are proposed while a group awaits its upgrade.
+        let prepares_upgrade = matches!(
+            command,
+            Command::Announce { .. }
+                | Command::RemoveMember { .. }
+                | Command::RemoveClient { .. }
+                | Command::Upgrade(_)
+        );
+        match command.feature() {
+            Base if prepares_upgrade || self.group.is_none() => Ok(command),
+            feature => self.require(feature).map(|()| command),
         }
-        Command::ChangePin { author: Checked(author), role, change } if author.partition.is_default() => {
-            let author = match change {
-                Set { .. } | Reencrypt(..) => Unchecked(None),
-                CountAttempt(..) | ClearAttempts => Unchecked(Some(author.who)),
-                _ => Checked(author),
-            };
-            Command::ChangePin { author, role, change }
-        }
-        command => command,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fixtures::{apply, group_of_three, object, pin_hash, request_context};
+    use crate::tests::fixtures::{apply, change_pin, group_of_three, pin_hash, request_context};
     use crate::{Author, CommandResult, Rejection};
     use keyraft_core::codec;
-    use keyraft_core::domain::{
-        ContentKey, Generation, ObjectClass, ObjectId, PartitionId, Principal, Role, Version,
-    };
-
-    fn group(feature: Feature) -> State {
-        State { feature_level: feature.level(), ..group_of_three() }
-    }
-
-    #[test]
-    fn proposal_becomes_the_entry_of_the_groups_level_or_is_refused() {
-        let content = ContentKey { object: ObjectId(1), version: Version(1), generation: Generation(1) };
-        let (new, request) = (object(content, ObjectClass::Data), request_context(1, 1, 1, 0));
-        let author = |partition| Author { who: Principal("uid:5".into()), partition: PartitionId(partition) };
-        let objects = |change| Command::of_objects(request, author(0), change);
-        let pin = |change| Command::of_pin(author(0), Role::User, change);
-        let create = |count, protected| objects(Create { objects: vec![new.clone(); count], protected });
-        let remove = Remove { objects: vec![ObjectId(1)], at: UnixMillis(9), kind: DeletionKind::Manual };
-        let restrict = objects(Restrict { object: new.clone(), locks: true });
-        let (of_objects, of_pin) = (Some("ChangeObjects"), Some("ChangePin"));
-        for (command, entries) in [
-            (create(2, false), [Some("CreateObjects"), of_objects]),
-            (create(1, true), [None, of_objects]),
-            (create(3, false), [None, None]),
-            (objects(remove.clone()), [Some("Remove"), of_objects]),
-            (Command::of_objects(request, author(1), remove), [None, of_objects]),
-            (restrict.clone(), [Some("Replace"), of_objects]),
-            (pin(Set { hash: None, follows: 0, by: None }), [Some("SetPin"), of_pin]),
-            (pin(Reencrypt(1, pin_hash("h"))), [Some("ReencryptPin"), of_pin]),
-            (pin(CountAttempt(request.id, [0; 16])), [Some("CountPinAttempt"), of_pin]),
-            (pin(ClearAttempts), [Some("ClearPin"), of_pin]),
-            (pin(PinChange::ForgetAttempt(request.id)), [None, of_pin]),
-        ] {
-            let proposed = [Places, Partitions].map(|feature| group(feature).decodable(command.clone()).ok());
-            assert_eq!(
-                proposed.each_ref().map(|entry| entry.as_ref().map(Command::entry_name)),
-                entries,
-                "{command}"
-            );
-            for entry in proposed.into_iter().flatten() {
-                assert_eq!(codec::decode(&codec::encode(&entry).expect("encodes"), 999), Ok(entry));
-            }
-        }
-        assert_eq!(group(LockedGroups).decodable(restrict.clone()), Ok(objects(Replace(new.clone()))));
-        assert_eq!(group(Erasure).decodable(restrict.clone()), Ok(restrict));
-    }
+    use keyraft_core::domain::{PartitionId, Principal, Role};
 
     /// An entry can be proposed before an upgrade, and applied after it.
     #[test]
     fn entry_without_an_author_checks_no_role_and_knows_no_old_pin() {
-        let mut state = group(Partitions);
+        let mut state = group_of_three();
         let by_operator =
             |change| Command::of_pin(Author::operator(PartitionId::DEFAULT), Role::User, change);
         apply(&mut state, by_operator(Set { hash: Some(pin_hash("old")), follows: 0, by: None }));
@@ -348,19 +256,19 @@ mod tests {
             &mut state,
             by_operator(PinChange::SetKeepingOld { hash: Some(pin_hash("new")), follows: 1, seconds: 9 }),
         );
-        let reencrypt = by_operator(Reencrypt(1, pin_hash("old")));
+        let reencrypt = || Reencrypt(1, pin_hash("old"));
         let refused = CommandResult::Rejected(Rejection::PinChanged(Role::User));
-        assert_eq!(apply(&mut state, without_author(reencrypt.clone())), refused);
-        assert_eq!(apply(&mut state, reencrypt), CommandResult::Applied);
+        assert_eq!(apply(&mut state, change_pin(None, Role::User, reencrypt())), refused);
+        assert_eq!(apply(&mut state, by_operator(reencrypt())), CommandResult::Applied);
 
         let removed = Author { who: Principal("client:web".into()), partition: PartitionId::DEFAULT };
-        let attempt =
-            Command::of_pin(removed, Role::User, CountAttempt(request_context(1, 1, 1, 0).id, [0; 16]));
+        let attempt = || CountAttempt(request_context(1, 1, 1, 0).id, [0; 16]);
         assert!(matches!(
-            apply(&mut state, attempt.clone()),
+            apply(&mut state, Command::of_pin(removed.clone(), Role::User, attempt())),
             CommandResult::Rejected(Rejection::Partition(_))
         ));
-        assert_eq!(apply(&mut state, without_author(attempt)), CommandResult::PinAttempts(1));
+        let unchecked = change_pin(Some(removed.who), Role::User, attempt());
+        assert_eq!(apply(&mut state, unchecked), CommandResult::PinAttempts(1));
     }
 
     #[test]

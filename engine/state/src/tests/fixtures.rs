@@ -1,11 +1,12 @@
 //! The values and groups that the tests of this crate start from.
 
 use crate::*;
-use keyraft_core::domain::{ClientId, Fingerprint, Principal, Release, Residency, Role, TokenCapabilities};
+use keyraft_core::domain::{
+    ClientId, FeatureLevel, Fingerprint, Principal, Release, Residency, Role, TokenCapabilities,
+};
 
-/// Fixed, so that the golden scripts do not change with the package's version.
-pub(crate) const RELEASE: Release =
-    Release { version: [0, 1, 0], oldest_level: FeatureLevel::FIRST, newest_level: FeatureLevel::FIRST };
+/// With a fixed version, so that no test changes with that of the package.
+pub(crate) const RELEASE: Release = Release { version: [0, 1, 0], ..Release::BUILT };
 
 pub(crate) fn info(name: &str) -> MemberInfo {
     MemberInfo {
@@ -54,7 +55,7 @@ pub(crate) fn request_context(born: u64, nonce: u64, sequence: u64, watermark: u
     RequestContext { id, watermark, parameters: [0; 16], generation: Generation(1) }
 }
 
-/// These are the entries of a group without partitions.
+/// These entries name no author, so no role is checked.
 pub(crate) fn create_objects(request: RequestContext, objects: Vec<NewObject>) -> Command {
     change_objects(request, ObjectChange::Create { objects, protected: false })
 }
@@ -89,12 +90,37 @@ pub(crate) fn admit(state: &mut State, info: MemberInfo) -> CommandResult {
 
 /// A group of three members. The third is not in sync.
 pub(crate) fn group_of_three() -> State {
-    let (mut state, member) = (State::default(), MemberId(2));
-    apply(&mut state, bootstrap());
+    group_at(RELEASE.newest_level)
+}
+
+/// The same at another level. Its members run the newest release, so [`upgrade`] can follow.
+pub(crate) fn group_at(level: FeatureLevel) -> State {
+    let (mut state, member) = (group_of_one_at(level), MemberId(2));
     assert_eq!(admit(&mut state, info("n0")), CommandResult::Admitted(member));
     assert_eq!(admit(&mut state, info("n1")), CommandResult::Admitted(MemberId(3)));
     apply(&mut state, Command::EnterInSync { member });
     apply(&mut state, Command::ReachInSync { member, reached: LogIndex(6) });
     assert_eq!(state.in_sync(), [MemberId(1), member].into());
     state
+}
+
+pub(crate) fn group_of_one_at(newest_level: FeatureLevel) -> State {
+    let mut state = State::default();
+    apply(&mut state, with_release(bootstrap(), Release { newest_level, ..RELEASE }));
+    state.members[&MemberId(1)].info.release = RELEASE;
+    state
+}
+
+/// Replaces the release in a command that has a member's record.
+pub(crate) fn with_release(mut command: Command, release: Release) -> Command {
+    match &mut command {
+        Command::Bootstrap(bootstrap) => bootstrap.info.release = release,
+        Command::Admit { info, .. } | Command::Announce { info, .. } => info.release = release,
+        _ => {}
+    }
+    command
+}
+
+pub(crate) fn upgrade(state: &mut State) {
+    assert_eq!(apply(state, Command::Upgrade(RELEASE.newest_level)), CommandResult::Applied);
 }

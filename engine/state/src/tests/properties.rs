@@ -435,7 +435,7 @@ fn generated_steps_reach_every_result() {
 
 #[test]
 fn checkpoint_keeps_that_the_group_has_formed() {
-    let mut state = State { feature_level: domain::Feature::Formation.level(), ..group_of_three() };
+    let mut state = group_of_three();
     apply(&mut state, Command::MarkFormed);
     let stored = codec::encode(&state).expect("encodes");
     assert!(codec::decode::<State>(&stored, 999).expect("decodes").is_marked_formed());

@@ -3,8 +3,10 @@
 //! them. Check the difference before you commit it. Once a version is released, the files in `format` must
 //! not change.
 
+use crate::released::tests::{FIRST_RELEASE, SECOND_LEVEL};
 use crate::tests::fixtures::{
-    RELEASE, bootstrap, change_objects, change_pin, create_objects, info, object, pin_hash, remove_objects,
+    bootstrap, change_objects, change_pin, create_objects, info, object, pin_hash, remove_objects,
+    with_release,
 };
 use crate::*;
 use data_encoding::HEXLOWER;
@@ -419,12 +421,12 @@ fn every_command() -> Vec<Command> {
         .extend([AddressChange::Remove(address.ip), AddressChange::Add(address)].map(Command::ChangeAddress));
     commands.extend(crate::smk::rotation::tests::samples().map(Command::Rotation));
     commands.push(crate::access::authority::tests::replace(2, 1));
-    commands.push(Command::Upgrade(FeatureLevel(2)));
+    commands.push(Command::Upgrade(SECOND_LEVEL));
     commands.push(access::management::tests::command(
         17,
         keyraft_core::domain::ManagementChange::ForgetMember(MemberId(2)),
     ));
-    commands
+    commands.into_iter().map(|command| with_release(command, FIRST_RELEASE)).collect()
 }
 
 fn every_outcome() -> Vec<CommandResult> {
@@ -456,7 +458,7 @@ fn every_outcome() -> Vec<CommandResult> {
         Rejection::LastActive(MemberId(2)),
         Rejection::NoSuchAddress([192, 0, 2, 10].into()),
         Rejection::TooManyAddresses,
-        Rejection::UnsupportedLevel(UnsupportedLevel { release: RELEASE, level: FeatureLevel(2) }),
+        Rejection::UnsupportedLevel(UnsupportedLevel { release: FIRST_RELEASE, level: SECOND_LEVEL }),
     ];
     let requests = [
         RequestState::Creating(vec![id]),

@@ -4,9 +4,7 @@ use super::*;
 use crate::tests::fixtures::{bootstrap, info, invite, request_context};
 use crate::{Command, QuotaExceeded};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{
-    Cluster, Feature, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, Resource,
-};
+use keyraft_core::domain::{Cluster, HostConfigEdit, HostSettingsUpdate, InviteId, MemberId, Resource};
 use keyraft_core::limits::REMOTE_OPERATORS_MAX;
 use std::time::Duration;
 
@@ -142,18 +140,18 @@ fn bindings_connect_existing_clients_with_existing_configurations() {
 #[test]
 fn operator_is_read_only_until_it_is_removed() {
     let mut state = group();
-    state.feature_level = Feature::Partitions.level();
-    let read_only = || Command::AddOperator { name: name("ann"), tls: TLS, is_read_only: true };
-    let full = || Command::AddOperator { name: name("ann"), tls: TLS, is_read_only: false };
+    let read_only = |tls| Command::AddOperator { name: name("ann"), tls, is_read_only: true };
+    let full = |tls| Command::AddOperator { name: name("ann"), tls, is_read_only: false };
     let exists = Err(ManagementRejection::OperatorExists(name("ann")).into());
     for _ in 0..2 {
-        assert_eq!(apply(&mut state, read_only()), Ok(()));
+        assert_eq!(apply(&mut state, read_only(TLS)), Ok(()));
     }
-    assert_eq!(apply(&mut state, full()), exists);
+    assert_eq!(apply(&mut state, full(TLS)), exists);
     assert!(state.is_read_only_operator(&name("ann")));
     manage(&mut state, ManagementChange::RemoveOperator(name("ann"))).expect("removes it");
-    assert_eq!(apply(&mut state, full()), Ok(()));
-    assert_eq!(apply(&mut state, read_only()), exists);
+    let new_key = Fingerprint([6; 32]);
+    assert_eq!(apply(&mut state, full(new_key)), Ok(()));
+    assert_eq!(apply(&mut state, read_only(new_key)), exists);
     assert!(!state.is_read_only_operator(&name("ann")));
 }
 
@@ -185,7 +183,7 @@ fn numbers_of_configurations_and_operators_are_limited() {
         state
             .add_operator(
                 name(&format!("o{number}")),
-                TLS,
+                Fingerprint::of(&number.to_be_bytes()),
                 &keyraft_core::domain::OperatorRole::of_group(false),
             )
             .expect("has space");

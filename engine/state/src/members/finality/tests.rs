@@ -60,7 +60,6 @@ fn clients(state: &State) -> Vec<String> {
 /// The members `one`, `n0` and `n1`, of which the last has been in sync and is away.
 fn group() -> State {
     let mut state = group_of_three();
-    state.upgrade_alone(Feature::Finality.level());
     run(&mut state, Command::EnterInSync { member: M3 });
     run(&mut state, Command::LeaveInSync { member: M3, reason: LeaveReason::Unreachable });
     ["one-m1", "n1-m3", "web"].into_iter().for_each(|client| add_client(&mut state, client));
@@ -116,7 +115,7 @@ fn removed_member_counts_until_it_is_known_to_be_off() {
 
     let state = &mut remove(false);
     for (joiner, left) in [("other", vec![M3]), ("n1", vec![])] {
-        admit(state, MemberInfo { release: Release::BUILT, ..info(joiner) });
+        admit(state, info(joiner));
         assert_eq!(lacking(state), left, "after {joiner} has joined");
     }
 }
@@ -137,8 +136,7 @@ fn writer_of_a_backup_loses_its_client_although_the_restored_member_has_its_name
 #[test]
 fn machine_without_a_client_is_named_for_what_its_member_has_reported() {
     let mut state = group();
-    let mut info =
-        MemberInfo { release: Release::BUILT, ..state.member(M3).expect("is a member").info.clone() };
+    let mut info = state.member(M3).expect("is a member").info.clone();
     info.profile.machine_secrets =
         MachineSecrets { pins: [Role::User].into(), join_secret: Some([8; 4]), ..Default::default() };
     run(&mut state, Command::Announce { member: M3, info: info.into() });

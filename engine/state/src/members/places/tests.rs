@@ -1,16 +1,15 @@
 use super::*;
 use crate::access::management::tests::command;
 use crate::members::addresses::tests::address;
-use crate::tests::fixtures::{apply, bootstrap, info};
+use crate::tests::fixtures::{RELEASE, apply, group_of_one_at, info};
 use crate::{Command, CommandResult, Rejection, RequestState};
 use keyraft_core::codec;
 use keyraft_core::domain::{
     AddressChange, Cluster, FeatureLevel, HostConfig, HostConfigEdit, LogIndex, ManagementChange, Name,
-    Release, Server,
+    Server,
 };
 use keyraft_core::limits::{FORMER_MEMBERS_MAX, HOST_SERVERS_MAX};
 
-const SECOND: FeatureLevel = FeatureLevel(2);
 const IP: &str = "192.0.2.10";
 const COMPLETE: &str = "one: c a b, two: d, plain: b c, order: b c a, weights: c=40";
 
@@ -20,10 +19,6 @@ fn name(text: &str) -> Name {
 
 fn servers(ids: &[u64]) -> Vec<Server> {
     ids.iter().map(|id| Server::Member(MemberId(*id))).collect()
-}
-
-fn upgraded(name: &str) -> MemberInfo {
-    MemberInfo { release: Release::BUILT, ..info(name) }
 }
 
 fn manage(state: &mut State, change: ManagementChange) -> Result<(), Rejection> {
@@ -46,7 +41,7 @@ fn set_order(state: &mut State, order: &[u64]) {
 }
 
 fn admit(state: &mut State, name: &str) -> MemberId {
-    match crate::tests::fixtures::admit(state, upgraded(name)) {
+    match crate::tests::fixtures::admit(state, info(name)) {
         CommandResult::Admitted(member) => member,
         other => panic!("{other:?}"),
     }
@@ -61,7 +56,7 @@ fn catch_up(state: &mut State, member: MemberId) {
 }
 
 /// The state passes through a checkpoint first.
-fn join(state: &mut State, name: &str) -> MemberId {
+pub(crate) fn join(state: &mut State, name: &str) -> MemberId {
     let bytes = codec::encode(state).expect("encodes");
     assert_eq!(codec::decode(&bytes, bytes.len()).as_ref(), Ok(&*state));
     let member = admit(state, name);
@@ -69,16 +64,14 @@ fn join(state: &mut State, name: &str) -> MemberId {
     member
 }
 
-fn remove(state: &mut State, member: u64) {
+pub(crate) fn remove(state: &mut State, member: u64) {
     assert_eq!(apply(state, Command::RemoveMember { member: MemberId(member) }), CommandResult::Applied);
 }
 
 /// The members a to d with the places of [`COMPLETE`].
-fn group(level: FeatureLevel) -> State {
-    let mut state = State::default();
-    apply(&mut state, bootstrap());
-    apply(&mut state, Command::Announce { member: MemberId(1), info: Box::new(upgraded("a")) });
-    assert_eq!(apply(&mut state, Command::Upgrade(level)), CommandResult::Applied);
+pub(crate) fn group_with_places(level: FeatureLevel) -> State {
+    let mut state = group_of_one_at(level);
+    apply(&mut state, Command::Announce { member: MemberId(1), info: Box::new(info("a")) });
     for name in ["b", "c", "d"] {
         join(&mut state, name);
     }
@@ -93,8 +86,12 @@ fn group(level: FeatureLevel) -> State {
     state
 }
 
+fn group() -> State {
+    group_with_places(RELEASE.newest_level)
+}
+
 /// What applications and members use, with the names of the members.
-fn shown(state: &State) -> String {
+pub(crate) fn shown(state: &State) -> String {
     let named = |member: &MemberId| state.member(*member).expect("is a current member").info.name.clone();
     let list = |servers: &[Server]| -> String {
         let server =
@@ -122,8 +119,8 @@ fn shown(state: &State) -> String {
 #[test]
 fn replacements_take_the_same_places_in_any_order() {
     for names in [["b", "c", "d"], ["d", "c", "b"], ["c", "d", "b"]] {
-        let mut removed = group(Feature::Places.level());
-        let forced = removed.survived_by(MemberId(1), upgraded("a"), LogIndex(500)).expect("is a member");
+        let mut removed = group();
+        let forced = removed.survived_by(MemberId(1), info("a"), LogIndex(500)).expect("is a member");
         [3, 2, 4].into_iter().for_each(|member| remove(&mut removed, member));
         for mut state in [removed, forced] {
             join(&mut state, "other");
@@ -140,7 +137,7 @@ fn replacements_take_the_same_places_in_any_order() {
 
 #[test]
 fn places_wait_for_a_replacement_that_gets_in_sync() {
-    let mut state = group(Feature::Places.level());
+    let mut state = group();
     remove(&mut state, 3);
     let vacant = shown(&state);
     let failed = admit(&mut state, "c");
@@ -153,7 +150,7 @@ fn places_wait_for_a_replacement_that_gets_in_sync() {
 
 #[test]
 fn replacement_keeps_the_places_that_an_operator_has_given_it() {
-    let mut state = group(Feature::Places.level());
+    let mut state = group();
     remove(&mut state, 3);
     let member = admit(&mut state, "c");
     let add = HostConfigEdit::AddServer { cluster: Some(name("two")), server: Server::Member(member) };
@@ -214,7 +211,7 @@ fn vacant_places_follow_changes() {
         ),
     ];
     for (change, expected) in cases {
-        let mut state = group(Feature::Places.level());
+        let mut state = group();
         remove(&mut state, 3);
         change(&mut state);
         join(&mut state, "c");
@@ -224,51 +221,33 @@ fn vacant_places_follow_changes() {
 
 #[test]
 fn former_member_cannot_be_added_and_current_one_cannot_be_forgotten() {
-    let mut state = group(Feature::Places.level());
+    let mut state = group();
     remove(&mut state, 4);
     let add = HostConfigEdit::AddServer { cluster: None, server: Server::Member(MemberId(4)) };
     assert_eq!(edit(&mut state, add), Err(Rejection::NoSuchMember(MemberId(4))));
     let forget = ManagementChange::ForgetMember(MemberId(1));
-    assert_eq!(command(1, forget.clone()).feature(), Feature::Places);
     assert_eq!(manage(&mut state, forget), Err(Rejection::NoSuchMember(MemberId(1))));
 }
 
 #[test]
-fn restored_member_takes_the_places_of_its_name_also_from_an_older_level() {
-    for level in [SECOND, Feature::Places.level()] {
-        let mut state =
-            group(level).survived_by(MemberId(1), upgraded("c"), LogIndex(500)).expect("is a member");
-        assert_eq!(shown(&state), "one: c, two:, plain: c, order: c, weights: c=40");
-        for name in ["d", "a", "b"] {
-            join(&mut state, name);
-        }
-        assert_eq!(shown(&state), COMPLETE);
-        let renamed =
-            group(level).survived_by(MemberId(1), upgraded("new"), LogIndex(500)).expect("is a member");
-        assert_eq!(shown(&renamed), "one: new, two:, plain:, order: new, weights:");
-    }
+fn restored_member_takes_the_places_of_its_name() {
+    check_restored_places(&group());
 }
 
-#[test]
-fn older_level_keeps_no_places_and_its_format() {
-    let mut state = group(SECOND);
-    remove(&mut state, 3);
-    join(&mut state, "c");
-    assert_eq!(shown(&state), "one: a b, two: d, plain: b, order: b a, weights:");
-    let access = codec::encode(&(&state.access.weights, &state.access.addresses)).expect("encodes");
-    assert!(
-        codec::encode(&state).expect("encodes").ends_with(&access[1..]),
-        "nothing follows the last field"
-    );
-    apply(&mut state, Command::Upgrade(Feature::Places.level()));
-    let bytes = codec::encode(&state).expect("encodes");
-    assert!(bytes.ends_with(&[0; 4]), "four empty lists follow");
-    assert!(codec::decode::<State>(&bytes[..bytes.len() - 4], bytes.len()).is_err());
+pub(crate) fn check_restored_places(before: &State) {
+    let mut state = before.survived_by(MemberId(1), info("c"), LogIndex(500)).expect("is a member");
+    assert_eq!(shown(&state), "one: c, two:, plain: c, order: c, weights: c=40");
+    for name in ["d", "a", "b"] {
+        join(&mut state, name);
+    }
+    assert_eq!(shown(&state), COMPLETE);
+    let renamed = before.survived_by(MemberId(1), info("new"), LogIndex(500)).expect("is a member");
+    assert_eq!(shown(&renamed), "one: new, two:, plain:, order: new, weights:");
 }
 
 #[test]
 fn oldest_vacant_places_are_dropped_at_the_limits() {
-    let mut state = group(Feature::Places.level());
+    let mut state = group();
     remove(&mut state, 3);
     for port in 1..HOST_SERVERS_MAX {
         let server = Server::parse_address(&format!("lb:{port}")).expect("an address");

@@ -99,10 +99,13 @@ fn age(state: &mut State, elapsed_ms: u64) {
     apply(state, Command::AgeKept { since: state.kept_marks().aged, elapsed_ms });
 }
 
+/// At the level of release 0.3.0, where the time of a kept object begins with its deletion.
 fn group() -> State {
-    let mut state = State::default();
-    apply(&mut state, bootstrap());
-    state.feature_level = Feature::Partitions.level();
+    group_with_ca(Feature::Base.level())
+}
+
+fn group_with_ca(level: FeatureLevel) -> State {
+    let mut state = group_of_one_at(level);
     let settings = PartitionSettings { keep_deleted_seconds: Some(KEEP_MS / 1000), ..Default::default() };
     manage(&mut state, Create(settings)).expect("is created");
     for user in 1..=12 {
@@ -204,17 +207,11 @@ fn busy_clients_leave_room_for_the_deletions_of_others() {
     assert!(state.kept_usage(CA).bytes <= limits::KEPT_EACH_PARTITION_MAX.bytes / 2 + 12 * LARGE as u64);
 }
 
-#[test]
-fn equal_origin_prevents_a_restore_only_below_level_8() {
-    for (level, is_restored) in
-        [(Feature::LockedGroups.level(), false), (Feature::Fingerprints.level(), true)]
-    {
-        let state = &mut group();
-        state.feature_level = level;
-        let (kept, other) = (churn(state, 1, 3), create(state, 1, 3));
-        apply(state, Command::RecordOrigins(vec![(other, kept)]));
-        assert_eq!(restore(state, kept).is_ok(), is_restored);
-    }
+pub(crate) fn is_restored_beside_its_origin(level: FeatureLevel) -> bool {
+    let state = &mut group_with_ca(level);
+    let (kept, other) = (churn(state, 1, 3), create(state, 1, 3));
+    apply(state, Command::RecordOrigins(vec![(other, kept)]));
+    restore(state, kept).is_ok()
 }
 
 #[cfg(feature = "test-hooks")]
@@ -267,7 +264,7 @@ assert!(contents.iter().all(|name| state.origin(name.object) == origins[&name.ob
 
 #[test]
 fn partition_remembers_its_last_destroyed_objects_until_it_is_deleted() {
-    let mut state = State { feature_level: Feature::Tombstones.level(), ..group() };
+    let mut state = group();
     let tombstone =
         Tombstone { class: ObjectClass::Data, is_opaque: false, was_compromised: true, at: UnixMillis(9) };
     let destroy = |id| ObjectChange::Destroy(id, DeletionKind::Manual, tombstone);
@@ -290,7 +287,7 @@ fn partition_remembers_its_last_destroyed_objects_until_it_is_deleted() {
 
 fn group_with_finality() -> State {
     let mut state = group();
-    state.upgrade_alone(Feature::Finality.level());
+    upgrade(&mut state);
     state
 }
 

@@ -5,7 +5,7 @@ use keyraft_core::codec;
 use keyraft_core::domain::{MemberId, Version};
 
 fn group() -> State {
-    let mut state = State { feature_level: Feature::Values.level(), ..group_of_three() };
+    let mut state = group_of_three();
     apply(&mut state, Command::ReserveIds { member: MemberId(1), count: 9 });
     state
 }
@@ -122,19 +122,7 @@ fn revisions_grow_through_restores_of_any_earlier_backup() {
     assert!(newest(&behind, 1 << 40).0 < 1 << 53);
 }
 
-#[test]
-fn older_group_has_no_values_and_its_state_does_not_change() {
-    let mut state = State { feature_level: Feature::LockedGroups.level(), ..group() };
-    assert!(state.decodable(write(1, state.applied(), 7, ValueAction::Put(data(1, 1)))).is_err());
-    apply(&mut state, change(1, ObjectChange::Create { objects: vec![data(1, 1)], protected: false }));
-    let result = FinalizationResult::Done { holders: BTreeSet::new(), excluded: BTreeMap::new() };
-    let finalizations = vec![Finalization { request: request_context(1, 1, 1, 0).id, result }];
-    apply(&mut state, Command::Finalize { finalizations });
-    state.skip_random_ids(UnixMillis(5), 5, 5);
-    assert_eq!(state.values, Values::default());
-}
-
-/// The golden scripts have only the entries of a group without partitions.
+/// The golden scripts have no entries for values.
 #[test]
 fn encoding_is_unchanged() {
     let hex = |bytes: Result<Vec<u8>, _>| data_encoding::HEXLOWER.encode(&bytes.expect("encodes"));

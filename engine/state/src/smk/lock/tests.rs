@@ -7,8 +7,8 @@ use crate::{
 };
 use CeremonyPurpose::{Deliver, Rotate};
 use keyraft_core::domain::{
-    ContentKey, Feature, Fingerprint, LogIndex, ObjectClass, ObjectId, Recipient, RecoveryCopy,
-    RotationReason, Version,
+    ContentKey, Fingerprint, LogIndex, ObjectClass, ObjectId, Recipient, RecoveryCopy, RotationReason,
+    Version,
 };
 
 const M1: MemberId = MemberId(1);
@@ -84,7 +84,7 @@ fn install(state: &mut State, number: u8, answer: Option<AnswerId>) -> Outcome {
 
 /// Generation 2 has the locked SMK 1. The third member lacks it.
 fn locked() -> Result<State, Rejection> {
-    let mut state = State { feature_level: Feature::LockedGroups.level(), ..group_of_three() };
+    let mut state = group_of_three();
     assert_eq!(state.check_purpose(CeremonyPurpose::Lock), Err(LockRejection::NoRecoveryKey.into()));
     state.smks[&Generation(1)].recovery =
         vec![RecoveryCopy { recipient: vec![1], smk: vec![1], envelope_key: vec![1], tag: [0; 32] }];
@@ -227,7 +227,7 @@ fn for_key(state: &State, key: u8) -> RecoveryInstallation {
 
 #[test]
 fn recovery_keys_change_only_to_those_that_the_ceremony_was_begun_for() -> Outcome {
-    let mut state = State { feature_level: Feature::RecoveryKeys.level(), ..locked()? };
+    let mut state = locked()?;
     let set = |change: RecoveryChange| Command::Rotation(RotationChange::SetRecoveryKeys(change.into()));
     let finish = |state: &mut State, key: u8, wrapped_for: u8| {
         let earlier =
