@@ -143,6 +143,10 @@ impl Quorum {
     /// Like [`Self::wait_confirmed_index`], and until the index of objects has them too.
     pub async fn wait_read_index(&self) -> ApiResult<LogIndex> {
         let index = self.wait_confirmed_index().await?;
+        // The reconciler has not started, and no request that passes the gate needs its index.
+        if self.cx.awaits_upgrade() {
+            return Ok(index);
+        }
         // Entries that change no object, such as PIN attempts, do not change the index of objects and do not
         // wake the reconciler.
         let needed = self.cx.state.objects_changed().min(index);

@@ -7,7 +7,7 @@ use keyraft_core::domain::{MemberId, MemberInfo};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
-use keyraft_state::{Command, Rejection};
+use keyraft_state::{Command, Rejection, State};
 use std::sync::Arc;
 use tracing::warn;
 
@@ -63,6 +63,11 @@ impl Admission {
     async fn read_transport_key(&self, info: &mut MemberInfo) -> bool {
         match self.cx.state.read(|state| (state.is_locked(), state.lock().replacing.contains(&self.cx.me))) {
             (false, _) => true,
+            // The task that replaces it starts only after the upgrade, which waits for this announcement.
+            (true, true) if self.cx.awaits_upgrade() => {
+                let listed = |state: &State| Some(state.member(self.cx.me)?.info.transport_key.clone());
+                self.cx.state.read(listed).map(|key| info.transport_key = key).is_some()
+            }
             (true, true) => false,
             (true, false) => {
                 let Ok(keys) = self.token.get_or_create_member_keys().await else { return false };

@@ -1,7 +1,7 @@
 //! What a group that forms itself refuses until all peers have joined.
 
 use super::Context;
-use keyraft_core::domain::{Feature, ManagementChange, PartitionChange};
+use keyraft_core::domain::{ManagementChange, PartitionChange};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{ApiError, ApiResult, ClientRequest, FailureKind, ManagementRequest, Senders};
@@ -28,7 +28,7 @@ impl Context {
 
     /// Once all peers have joined, the primary records that, so that the group does not wait again when one leaves.
     pub async fn record_formed(&self) -> ApiResult<()> {
-        let lacks_mark = |state: &State| state.supports(Feature::Formation) && !state.is_marked_formed();
+        let lacks_mark = |state: &State| !state.awaits_upgrade() && !state.is_marked_formed();
         if self.formation.is_some() && self.state.read(lacks_mark) && self.check_formed().is_ok() {
             self.propose_simple(Command::MarkFormed).await?;
         }

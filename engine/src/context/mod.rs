@@ -1,7 +1,6 @@
 //! What every feature of a member needs: who it is, the log, the replicated state, and the other members.
 
 pub(crate) mod calls; // requests to other members, with the types of their answers
-mod compat; // the group's feature level
 mod conflicts; // what is refused while histories conflict
 mod domain_overlap; // which members have cloning domains in common
 pub(crate) mod failpoints; // stops this process between two steps, for tests
@@ -10,6 +9,7 @@ mod forming; // what is refused until all peers have joined
 mod tasks; // background tasks
 #[cfg(test)]
 mod tests; // a context for the tests of a single feature
+mod upgrade; // the group's feature level, and what is refused until an old group is upgraded
 
 pub(crate) use crate::timer::ticks;
 pub(crate) use domain_overlap::{in_sync_domains, member_domains};

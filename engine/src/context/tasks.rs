@@ -1,6 +1,7 @@
 //! The background tasks of a member.
 
 use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use keyraft_core::events::Event;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -10,20 +11,50 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 /// Dropping it ends all tasks at once, like the end of the process.
-#[derive(Default)]
 pub(crate) struct Tasks {
     running: JoinSet<()>,
     stop: CancellationToken,
+    gate: Shared<BoxFuture<'static, ()>>,
 }
 
 impl Tasks {
+    /// The tasks begin when `gate` has resolved, except those that are started at once.
+    pub fn behind(gate: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { running: JoinSet::new(), stop: CancellationToken::new(), gate: gate.boxed().shared() }
+    }
+
     /// Starts a task that may be interrupted at any point, as by a crash.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_graceful(|stop| stop.run_until_cancelled_owned(task.boxed()).map(drop));
+        let (gate, task) = (self.gate.clone(), task.boxed());
+        self.spawn_at_once(gate.then(|()| task));
     }
 
     /// Starts a task that ends by itself after its token was cancelled.
     pub fn spawn_graceful<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        task: impl FnOnce(CancellationToken) -> F,
+    ) {
+        let gate = self.gate.clone();
+        self.spawn_graceful_at_once(|stop| {
+            let task = task(stop.clone()).boxed();
+            async move {
+                // An open gate comes first, so that a task that is cancelled at once still does its last work.
+                tokio::select! {
+                    biased;
+                    () = gate => task.await,
+                    () = stop.cancelled() => {}
+                }
+            }
+        });
+    }
+
+    /// [`Self::spawn`] for a task that the upgrade of an old group needs.
+    pub fn spawn_at_once(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_graceful_at_once(|stop| stop.run_until_cancelled_owned(task.boxed()).map(drop));
+    }
+
+    /// The same for [`Self::spawn_graceful`].
+    pub fn spawn_graceful_at_once<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         task: impl FnOnce(CancellationToken) -> F,
     ) {

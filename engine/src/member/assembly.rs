@@ -203,14 +203,14 @@ pub(super) fn assemble(
     };
     tasks.spawn_graceful(|stop| reconciler.run(stop));
     tasks.spawn_graceful(|stop| watch_token(token.clone(), progress, comparisons, cx.clock, stop));
-    tasks.spawn_graceful(|stop| audit.clone().write_audit_log(stop));
-    tasks.spawn_graceful(|stop| store_upgrades(cx.clone(), config.dir.clone(), identity.level, stop));
+    tasks.spawn_graceful_at_once(|stop| audit.clone().write_audit_log(stop));
+    tasks.spawn_graceful_at_once(|stop| store_upgrades(cx.clone(), config.dir.clone(), identity.level, stop));
     tasks.spawn_graceful(|stop| store_group_size(cx.clone(), config.dir.clone(), stop));
     tasks.spawn(quorum.clone().confirm_loop(discovery.has_checked_own_address.subscribe()));
-    tasks.spawn(
+    tasks.spawn_at_once(
         processes.clone().introduce_process(discovery.directory.listed(me).map(|(address, _)| address)),
     );
-    tasks.spawn(processes.clone().update_peer_rosters());
+    tasks.spawn_at_once(processes.clone().update_peer_rosters());
     tasks.spawn(access.clone().certificate_loop());
     if let Some(port) = parts.kmip_port {
         tasks.spawn(access.clone().kmip_certificate_loop(port));
@@ -223,7 +223,7 @@ pub(super) fn assemble(
     tasks.spawn(diagnostics.clone().compare_with_refusing_members());
     tasks.spawn(approvals.clone().expire_requests_loop());
     tasks.spawn(scrubber.clone().run());
-    tasks.spawn(cx.consensus.clone().reclaim_disk_loop());
+    tasks.spawn_at_once(cx.consensus.clone().reclaim_disk_loop());
     tasks.spawn(backups.clone().close_abandoned_loop());
     primary.spawn_tasks(tasks);
     serving.spawn_tasks(tasks);

@@ -1,4 +1,4 @@
-//! Follows the group's feature level. The primary raises it with its other decisions about members.
+//! Follows the group's feature level. The primary raises it in `primary/membership.rs`.
 
 use crate::blocking::spawn_blocking;
 use crate::context::Context;

@@ -104,8 +104,10 @@ impl Listeners {
         handler: Arc<dyn Handler>,
     ) -> VirtualListeners {
         let hello = transport_hello(identity);
-        tasks.spawn_graceful(|stop| transport::serve_tcp(self.listener, tls, hello, handler.clone(), stop));
-        tasks.spawn_graceful(|stop| transport::serve_unix(self.socket, handler, self.users, stop));
+        tasks.spawn_graceful_at_once(|stop| {
+            transport::serve_tcp(self.listener, tls, hello, handler.clone(), stop)
+        });
+        tasks.spawn_graceful_at_once(|stop| transport::serve_unix(self.socket, handler, self.users, stop));
         self.virtual_listeners
     }
 }
@@ -239,7 +241,7 @@ impl Engine {
         discovery.directory.follow(state.clone());
         let own_info = own_member_info(&config, &identity, &token).await?;
         let (me, group, epoch) = (identity.member, identity.group, identity.epoch);
-        let (mut tasks, progress) = (Tasks::default(), Arc::new(Progress::default()));
+        let progress = Arc::new(Progress::default());
         let timeouts = token.timeouts().for_others();
         let parts = Parts {
             cx: Arc::new(Context { me, group, epoch, clock, consensus, state, links, timeouts, formation }),
@@ -258,6 +260,7 @@ impl Engine {
             state_at_start,
             key_file: files.as_ref().map(|files| files.recovery_key.clone()),
         };
+        let mut tasks = Tasks::behind(parts.cx.clone().wait_for_gate(identity.level));
         let service = assemble(parts, &config, &identity, &mut tasks);
         if listeners.is_some() {
             tasks.spawn(
@@ -272,8 +275,12 @@ impl Engine {
             listeners.map(|listeners| listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone())));
         let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn_graceful(|stop| service.0.addresses.clone().hold_addresses(host, listeners, stop));
-        tasks.spawn(conflict_file::record_conflicts(service.0.cx.clone(), config.dir.clone(), conflict));
-        tasks.spawn(service.0.admission.clone().announce_loop(own_info, files));
+        tasks.spawn_at_once(conflict_file::record_conflicts(
+            service.0.cx.clone(),
+            config.dir.clone(),
+            conflict,
+        ));
+        tasks.spawn_at_once(service.0.admission.clone().announce_loop(own_info, files));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
         Ok(Self { service, progress, tasks, config })
     }

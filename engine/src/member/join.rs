@@ -10,7 +10,7 @@ use crate::discovery::SeedAddresses;
 use crate::transport::{Directory, JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use futures::TryFutureExt;
-use keyraft_core::domain::{GroupId, MemberId, Release, TokenCapabilities};
+use keyraft_core::domain::{Feature, GroupId, MemberId, TokenCapabilities};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::admission::{
@@ -27,9 +27,9 @@ use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// A joining member does not know the group's level yet. It announces its newer key types when it starts.
+/// A joining member does not know the group's level yet. It announces what needs a higher one when it starts.
 fn capabilities_for_any_group(token: &Token) -> TokenCapabilities {
-    token.profile().at_level(Release::BUILT.oldest_level)
+    token.profile().at_level(Feature::Base.level())
 }
 
 /// The result of a join.
@@ -307,7 +307,7 @@ async fn install_secrets(
         tracing::warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}");
     }
     let identity = Identity {
-        level: Release::current().oldest_level,
+        level: Feature::Base.level(),
         group: delivery.group,
         epoch: delivery.epoch,
         member: delivery.member,

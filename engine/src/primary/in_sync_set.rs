@@ -5,7 +5,7 @@ use super::lease;
 use super::member_reports::MemberReports;
 use super::rejoin::readmit_to_in_sync_set;
 use crate::context::truncated;
-use keyraft_core::domain::{LeaveReason, MemberId, ObjectId, PartialKeys, Release, RequestId};
+use keyraft_core::domain::{LeaveReason, MemberId, ObjectId, PartialKeys, RequestId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{ObjectStatus, TokenHealth};
@@ -21,7 +21,6 @@ pub fn decide(state: &State, reports: &MemberReports, now: Instant) -> Vec<Comma
         .members()
         .filter_map(|(id, member)| sync_state_change(state, reports, now, id, member))
         .collect();
-    commands.extend(state.upgrade_due(Release::current()));
     commands.extend(lease::fence_confirmations(state, &reports.grants));
     let finalizations: Vec<Finalization> = state
         .pending()

@@ -1,10 +1,10 @@
-//! Removes members, and adapts Raft's membership to the member list.
+//! Removes members, and adapts Raft's membership and the feature level to the member list.
 
 use super::Primary;
 use crate::context::{consensus_failure, rejection_failure, ticks};
 use crate::leadership::{ClusterView, Step, next_step};
 use crate::raft::ConsensusError;
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{MemberId, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiError, FailureKind};
@@ -131,6 +131,29 @@ impl Primary {
                 && let Err(error) = self.cx.record_formed().await
             {
                 debug!(%error, "the end of the formation could not be recorded now; it will be tried again");
+            }
+        }
+    }
+
+    /// Raises the group's feature level when all members support a higher one.
+    pub(super) async fn upgrade_loop(self: Arc<Self>) {
+        let (mut changes, mut leadership) =
+            (self.cx.state.last_non_routine(), self.cx.consensus.leadership());
+        loop {
+            changes.mark_unchanged();
+            leadership.mark_unchanged();
+            let due = self.cx.state.read(|state| state.upgrade_due(Release::current()));
+            if let Some(upgrade) = due.filter(|_| self.cx.leads()) {
+                if let Err(error) = self.cx.propose_simple(upgrade).await {
+                    debug!(%error, "the feature level could not be raised now; it will be tried again");
+                    tokio::time::sleep(limits::MEMBER_HEARTBEAT).await;
+                }
+                continue;
+            }
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                Ok(()) = leadership.changed() => {}
+                else => return,
             }
         }
     }

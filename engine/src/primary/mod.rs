@@ -8,7 +8,7 @@ mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
 mod leader_transfer; // transfers the leadership to the best candidate
 mod lease; // the rules for leases (pure)
 mod member_reports; // what the primary knows about the members
-mod membership; // removes members, and adapts the voters
+mod membership; // removes members, and adapts the voters and the feature level
 mod node_health; // this member's fitness to lead
 mod rejoin; // decides when members are readmitted to the in-sync set (pure)
 mod reporting; // sends and receives reports
@@ -80,7 +80,8 @@ impl Primary {
     pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
         tasks.spawn(self.clone().finalize_loop());
         tasks.spawn(self.clone().finality_loop());
-        tasks.spawn(self.clone().membership_loop());
+        tasks.spawn_at_once(self.clone().membership_loop());
+        tasks.spawn_at_once(self.clone().upgrade_loop());
         tasks.spawn(self.clone().node_health_loop());
         tasks.spawn(self.clone().leader_transfer_loop());
         tasks.spawn(self.clone().fast_election_loop());

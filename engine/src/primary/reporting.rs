@@ -11,6 +11,7 @@ use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, MemberAnswer, MemberRequest, Report, Request, Response,
     TokenHealth,
 };
+use keyraft_state::State;
 use std::sync::Arc;
 use tracing::{debug, info};
 
@@ -132,7 +133,9 @@ impl Primary {
     /// The result of a request that takes access away. With fencing, it is returned only when no member can allow
     /// that access any more. "Not found" waits too, because an earlier attempt may have made the change.
     pub async fn wait_until_final<T>(&self, result: ApiResult<T>) -> ApiResult<T> {
-        let Some(index) = self.cx.state.read(|state| state.fence().map(|_| state.applied())) else {
+        // In a group that awaits its upgrade, no member reports, and none serves before it has applied a later entry.
+        let has_leases = |state: &State| state.fence().is_some() && !state.awaits_upgrade();
+        let Some(index) = self.cx.state.read(|state| has_leases(state).then(|| state.applied())) else {
             return result;
         };
         match &result {

@@ -39,6 +39,7 @@ impl Dispatcher {
     ) -> ApiResult<Answer> {
         self.processes.check_copy_may_answer(&request)?;
         self.cx.check_history_permits(&request)?;
+        self.cx.check_upgraded_for(&request)?;
         self.cx.check_formed_for(&request)?;
         // In its own slot, a member makes no statement about other members.
         let is_for_member_slot = matches!(&request, ClientRequest::Slot(call) if call.is_to_member_slot());

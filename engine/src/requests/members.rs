@@ -43,6 +43,7 @@ impl Dispatcher {
             return Err(ApiError::new(FailureKind::NotInSync, text));
         }
         self.cx.check_histories_permit(from, &request)?;
+        self.cx.check_upgraded_for_member(&request)?;
         Ok(match request {
             MemberRequest::Raft { call, body } => {
                 let body = self.cx.consensus.handle(from, call, body).boxed().await;

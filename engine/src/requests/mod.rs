@@ -74,6 +74,9 @@ impl Service {
         mut request: Request,
     ) -> ApiResult<Response> {
         self.0.quotas.limit_call_rate(&caller, &mut request).await?;
+        if matches!(request, Request::Join(_)) {
+            self.0.cx.check_upgraded()?;
+        }
         match (caller, request) {
             (Caller::Member(from), Request::Process(request)) => {
                 self.0.handle_process_request(connection, from, request).await.map(Response::Member)
@@ -135,6 +138,7 @@ impl Service {
         // A call under which a member was lost takes the path that logs it. One with a quota may have to wait.
         if call.members_lost > 0
             || self.0.processes.check_not_copy().is_err()
+            || self.0.cx.awaits_upgrade()
             || self.0.quotas.has_call_quota(call)
         {
             return None;
@@ -253,10 +257,7 @@ impl Handler for Service {
         Box::pin(async move {
             let name = caller.application()?;
             self.0.quorum.catch_up(limits::FIND_WAIT).await.then(|| {
-                self.0.cx.state.read(|state| keyraft_kmip::Settings {
-                    level: state.feature_level(),
-                    keys: state.key_defaults(name),
-                })
+                self.0.cx.state.read(|state| keyraft_kmip::Settings { keys: state.key_defaults(name) })
             })
         })
     }

@@ -53,6 +53,7 @@ impl Serving {
     pub fn check_may_use_keys(&self) -> ApiResult<()> {
         self.processes.check_not_copy()?;
         self.cx.check_own_history()?;
+        self.cx.check_upgraded()?;
         self.check_token_works()?;
         self.check_lease()?;
         self.check_not_evicted()?;

@@ -28,6 +28,7 @@ impl Diagnostics {
     async fn confirm(&self) -> ApiResult<()> {
         self.processes.check_not_copy()?;
         self.cx.check_own_history()?;
+        self.cx.check_upgraded()?;
         self.cx.check_formed()?;
         if mutant::is_on(Mutant::TrustOwnState) {
             return Ok(());

@@ -4,7 +4,7 @@
 //! The members know each other's addresses, so they run in network namespaces.
 
 use super::upgrade::tar;
-use keyraft_core::domain::Release;
+use keyraft_core::domain::{Feature, Release};
 use keyraft_node::exit::Exit;
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
@@ -97,27 +97,72 @@ async fn uncommitted_tail_is_dropped_if_the_others_elect_a_primary_first() {
             [log_range(&group, 0).await[1], log_range(&group, 1).await[1], log_range(&group, 2).await[1]];
         assert!(ends[0] > ends[1] && ends[1] > ends[2], "{ends:?}");
         start(&mut group, &[1, 2]).await;
-        group.wait_count_in_sync(2).await;
+        // A read index shows that a primary has committed an entry of its own term.
+        group.wait_applied().await;
         group.start(0).await;
         check_complete(&group, &network, 3).await;
         assert!(!has_tail(&group).await);
     }
 }
 
+/// No member serves, each names the lost member, and the log gets no entry.
+async fn check_gate(group: &Group) {
+    for at in 0..2 {
+        let text = group.run(at, &["status"]).await.text();
+        assert!(!text.contains("member remove m1") && !text.contains("member remove m2"), "{text}");
+        assert!(text.contains("DOWN") && text.contains("keyraft member remove m3"), "{text}");
+    }
+    group.wait_applied().await;
+    let applied = group.status(0).await.applied;
+    for line in ["key sign early --in domain-secret --out new.sig", "option set weak_keys allow", "invite"] {
+        let text = run(group, 1, &format!("{line} --timeout 1"), Exit::TryAgain).await;
+        assert!(text.contains("until all its members are upgraded"), "{line}: {text}");
+    }
+    assert_eq!(group.status(0).await.applied, applied);
+}
+
+/// Starts `a` and `b`, and waits until the group has the tail of `a`, and knows their release.
+async fn start_without_c(group: &mut Group) {
+    start(group, &[0, 1]).await;
+    for at in 0..2 {
+        eventually(async || match group.status(at).await {
+            status if status.members.iter().filter(|row| row.release == Release::BUILT).count() == 2 => {
+                Ok(())
+            }
+            status => Err(format!("{status:#?}")),
+        })
+        .await;
+    }
+    let status = group.status(0).await;
+    assert!(status.options.allow_init_token, "{status:#?}");
+    assert!(status.feature_level < Release::BUILT.newest_level && status.smk.is_rotating(), "{status:#?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn tail_is_committed_and_a_lost_member_holds_the_level_until_it_is_removed() {
     for archive in archives(UNEQUAL_LOGS) {
         let (mut group, network) = unpack(&archive);
-        start(&mut group, &[0, 1]).await;
-        group.wait_count_in_sync(2).await;
-        assert!(has_tail(&group).await);
-        let status = group.status(0).await;
-        assert!(
-            status.feature_level < Release::BUILT.newest_level && status.smk.is_rotating(),
-            "{status:#?}"
-        );
+        start_without_c(&mut group).await;
+        if group.status(0).await.supports(Feature::Base) {
+            group.wait_count_in_sync(2).await;
+            run(&group, 1, "key sign early --in domain-secret --out new.sig", Exit::Done).await;
+        } else {
+            check_gate(&group).await;
+        }
         remove_member(&group, "c").await;
         check_complete(&group, &network, 2).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forced_quorum_begins_at_the_newest_level() {
+    for archive in archives(UNEQUAL_LOGS) {
+        let (mut group, _network) = unpack(&archive);
+        run(&group, 1, "force-quorum --discard-other-members", Exit::Done).await;
+        group.start(1).await;
+        assert_eq!(group.status(1).await.feature_level, Release::BUILT.newest_level);
+        group.wait_count_in_sync(1).await;
+        run(&group, 1, "key verify late --in domain-secret --signature late.sig", Exit::Done).await;
     }
 }
 
