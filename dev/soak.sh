@@ -23,15 +23,13 @@ build_release() { cargo test --release --workspace --no-run --test commands --te
 
 simulate() { step "$target/release/jepsen-lite" "${@:2}" --out "$target/soak-$1"; }
 
-# Earlier releases beside the present code: members and modules under load, and the upgrade of the last one's packages.
+# The previous release beside the present code: members and modules under load, and the upgrade of its packages.
 soak_upgrade() {
-    local release source
+    local source
     dev/deps.sh git
     build
-    for release in 25d98fc3 fdd1f670 e5b0a4b6; do
-        source=$(dev/previous-release.sh "$release")
-        step env KEYRAFT_PREVIOUS_RELEASE="$source/target/debug" cargo test --workspace --test group -- upgrade::rolling --nocapture
-    done
+    source=$(dev/previous-release.sh e5b0a4b6)
+    step env KEYRAFT_PREVIOUS_RELEASE="$source/target/debug" cargo test --workspace --test group -- upgrade::rolling --nocapture
     KEYRAFT_EARLIER_PACKAGES=$source/target/packages step make build test-packages BINARIES="$target/debug"
 }
 

@@ -211,7 +211,7 @@ fn request_of(result: &Result<Value, CommandError>) -> Option<ApprovalId> {
 impl Life<'_> {
     /// Sets or removes the rule of a partition, or with `group` that of the group.
     pub fn set_rule(&mut self, at: usize, scope: &str, is_set: bool) -> Checked {
-        if !self.confirmed.get(&at).is_some_and(|view| view.status.supports(Feature::Approvals)) {
+        if !self.confirmed.contains_key(&at) {
             return Ok(());
         }
         self.add_approvers(at);

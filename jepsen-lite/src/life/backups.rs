@@ -161,11 +161,7 @@ impl Life<'_> {
             version.state.partitions.contains_key(&place.partition)
                 && version.state.keys_at(place).next().is_none()
         });
-        // An older release cannot tell that the existing key is this one, so the command refuses.
-        let compares =
-            self.members().iter().all(|member| self.machines[*member].level.supports(Feature::Fingerprints));
-        let is_present =
-            compares && self.model.possible().iter().all(|version| version.state.keys_at(place).eq([key]));
+        let is_present = self.model.possible().iter().all(|version| version.state.keys_at(place).eq([key]));
         let is_due =
             (is_free || is_present) && (!self.backups[&number].is_locked || self.locked_smk(at).is_some());
         self.restore_object(at, (number, *object), key.clone(), is_due, "").map(drop)

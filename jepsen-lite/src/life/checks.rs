@@ -4,7 +4,6 @@ use super::model::Mismatch;
 use super::run::{Check, Checked, Life};
 use super::view;
 use futures::future::join_all;
-use keyraft_core::domain::Feature;
 use keyraft_node::member_client::Requests;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -129,8 +128,7 @@ impl Life<'_> {
         if self.is_ok {
             self.count("checks with OK");
             (self.is_damaged, self.model.may_have_forked) = (false, false);
-            self.compares_histories =
-                self.confirmed.values().all(|view| view.status.feature_level.supports(Feature::Histories));
+            self.compares_histories = true;
         }
         Ok(())
     }

@@ -115,12 +115,12 @@ impl Life<'_> {
         block_on(self.site, member.request(typed::status_at_read_index())).ok()
     }
 
-    /// `release` is `current`, `previous` or `older`.
+    /// `release` is `current` or `previous`.
     pub fn init(&mut self, members: usize, is_locked: bool, release: &str) -> Checked {
         if self.model.state().is_some() {
             return Ok(());
         }
-        let age = u16::from(release != "current") + u16::from(release == "older");
+        let age = u16::from(release != "current");
         let level = FeatureLevel(Release::BUILT.newest_level.0 - age);
         (0..MACHINES).for_each(|machine| self.act(machine, Action::Install(level)));
         let lock =

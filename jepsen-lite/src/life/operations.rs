@@ -64,7 +64,7 @@ const DELETE_IF: Argument = OneOf(&["always", "always", "if-current", "if-earlie
 
 operations! {
     Keys {
-        0 "init" [Below(5), OneOf(&["ordinary", "locked"]), OneOf(&["current", "previous", "older"])]
+        0 "init" [Below(5), OneOf(&["ordinary", "locked"]), OneOf(&["current", "previous"])]
             |life, s| life.init(s.number(0) as usize, s.word(1) == "locked", s.word(2));
         8 "create" [Running, Partition, Serial, PROTECTION]
             |life, s| life.create(s.machine(0), s.word(1), s.number(2), s.word(3));

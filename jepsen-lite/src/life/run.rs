@@ -110,7 +110,7 @@ pub struct Life<'a> {
     pub is_ok: bool,
     /// True if a member may have lost something that it needs, since the group was last OK.
     pub is_damaged: bool,
-    /// True once all members of this cluster epoch compare their histories.
+    /// True once the group was OK in this cluster epoch, so that all members have a history to compare.
     pub compares_histories: bool,
     /// The member that has acknowledged a change since the last check.
     pub answered: Option<usize>,

@@ -1,13 +1,13 @@
 //! Puts, deletes, reads and watches of values. Each content is a number that no other put has.
 
-use super::model::{Outcome, Versions};
+use super::model::Versions;
 use super::run::{Check, Checked, Life};
 use super::script::Step;
 use super::site::block_on;
 use super::state::{Change, Condition, Place};
 use super::view::{content_of, pin};
 use keyraft_client::objects::ValueError;
-use keyraft_core::domain::{Feature, Generation, PartitionId, Revision};
+use keyraft_core::domain::{Generation, PartitionId, Revision};
 use keyraft_core::limits::{RETIRED_GENERATIONS_MAX, VALUE_HISTORY_MAX_AGE, VALUE_MAX_BYTES};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::{Objects, Requests};
@@ -83,38 +83,14 @@ impl Life<'_> {
         Ok(result.map_err(ApiError::from)?)
     }
 
-    fn has_values(&self, at: usize) -> bool {
-        self.confirmed.get(&at).is_some_and(|view| view.status.feature_level.supports(Feature::Values))
-    }
-
-    /// A call has succeeded. The feature level never falls, so one that is too low afterwards was so during the call.
-    fn check_level(&mut self, at: usize) -> Checked {
-        if !self.has_values(at)
-            && let Some(status) = self.latest_status(at)
-            && !status.feature_level.supports(Feature::Values)
-        {
-            let level = status.feature_level.0;
-            return Check::Effects
-                .fails(format!("a call about values has succeeded at feature level {level}"));
-        }
-        Ok(())
-    }
-
-    /// [`Life::change_by`] for a call that a group without the feature has to refuse.
+    /// [`Life::change_by`] for a call that has to succeed only at a member with a confirmed state.
     fn value_change(
         &mut self,
         at: usize,
         change: &Change,
         execute: impl FnOnce(&mut Self) -> Result<(), CommandError>,
     ) -> Checked {
-        let has_values = self.has_values(at);
-        if self.change_by(at, change, has_values, execute)? == Outcome::Done {
-            return self.check_level(at);
-        }
-        if self.is_ok && !has_values {
-            self.count("calls about values refused at an earlier level");
-        }
-        Ok(())
+        self.change_by(at, change, self.confirmed.contains_key(&at), execute).map(drop)
     }
 
     /// Makes a call that needs a quorum, and compares its outcome with the model's. None if it has failed.
@@ -282,7 +258,7 @@ impl Life<'_> {
             return Ok(());
         }
         let is_due = self.is_ok
-            && self.has_values(caller.at)
+            && self.confirmed.contains_key(&caller.at)
             && self.model.permits(&Change::ReadValues(caller.partition.into()));
         let get = async |objects: Objects<'_>| {
             let member = objects.requests().request(typed::status()).await?.answered_by;
@@ -290,7 +266,6 @@ impl Life<'_> {
         };
         match self.call(caller, get) {
             Ok(value) => {
-                self.check_level(caller.at)?;
                 let versions = &self.model.possible_at(caller.at) | &self.model.possible();
                 self.check_read(&caller.place(name), value.map(|value| content_of(&value.data)), versions)
             }

@@ -9,8 +9,8 @@ use cryptoki_sys::{CKM_AES_ECB, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED
 use futures::future::try_join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Feature, Mechanism, ObjectClass,
-    ObjectId, PartitionId, Principal, RequestId, Resource, Revision, RuleScope, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Mechanism, ObjectClass, ObjectId,
+    PartitionId, Principal, RequestId, Resource, Revision, RuleScope, UseKind,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
@@ -126,7 +126,7 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
         machine_clients.extend(records.into_iter().filter_map(|(name, it)| Some((name, it.origin.machine?))));
     }
     state.is_approver_suspended = !status.suspended_operators.is_empty();
-    if values.approvers.exist() && status.supports(Feature::Approvals) {
+    if values.approvers.exist() {
         let scopes = member.request(typed::approval_rules()).await?.active.into_keys();
         state.rules = scopes
             .map(|scope| if let RuleScope::Partition(name) = scope { Some(name.to_string()) } else { None })
@@ -173,7 +173,7 @@ async fn read_partition(
         objects.deleted(),
         try_role(member, status, row.id)
     )?;
-    let mut stored = match values.has_contents && status.feature_level.supports(Feature::Values) {
+    let mut stored = match values.has_contents {
         true => objects.list_values("", None, !is_guarded, Consistency::Linearizable).await?.values,
         false => Vec::new(),
     };

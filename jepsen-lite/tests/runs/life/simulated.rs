@@ -65,7 +65,6 @@ fn scripts_pass_and_have_every_operation() {
         "values written",
         "values read",
         "earlier revisions refused",
-        "calls about values refused at an earlier level",
         "puts refused for their size",
         "changes watched",
         "watches that were too old",
