@@ -10,7 +10,7 @@ use crate::quorum::Quorum;
 use crate::router::Router;
 use crate::transport::{BackupSigner, ConnectionId, random_bytes};
 use keyraft_client::tls::OwnCertificate;
-use keyraft_core::domain::{Feature, Generation, MemberId, WrapAlgorithm};
+use keyraft_core::domain::{Generation, MemberId, WrapAlgorithm};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::backup::{BackupWriter, Signer};
@@ -192,10 +192,8 @@ impl Backups {
         let encrypted =
             recipients.into_iter().map(|to| file_key.encrypt_to(&self.token, &to).map(|key| (to, key)));
         let file_keys = encrypted.collect::<Result<_, _>>().map_err(|e| token_failure(self.cx.me, &e))?;
-        // Until the upgrade is finished, the earlier release has to be able to restore the file.
         let signer: Arc<dyn Signer> = Arc::new(BackupSigner(self.certificate.clone()));
-        let signer = state.supports(Feature::RecoveryKeys).then_some(signer);
-        let encode = move || BackupWriter::new(file_keys, signer, file_key, summary, checkpoint, keys);
+        let encode = move || BackupWriter::new(file_keys, Some(signer), file_key, summary, checkpoint, keys);
         let writer = blocking::spawn_blocking(encode).await.map_err(internal)?.map_err(internal)?;
         let id =
             BackupId { member: self.cx.me, nonce: u64::from_be_bytes(random_bytes().map_err(internal)?) };

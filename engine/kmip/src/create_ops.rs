@@ -104,7 +104,6 @@ impl Call<'_> {
         let id = self.object_id(&[&[Tag::OFFSET], &FIELDS[..]].concat());
         *self.placeholder = None;
         let (id, settings) = (id?, self.settings().await?);
-        settings.require_replacing("ReKey")?;
         let old = self.read(id).await?;
         let (algorithm, template) = self.replacement(&old, settings)?;
         if old.row.bytes(A::OWNER).is_some() && !old.flag(A::EXTRACTABLE) {

@@ -31,9 +31,8 @@ fn read_only(tag: Tag, change: &str) -> Failure {
 
 impl Edit {
     pub fn new_object(settings: Settings, now: i64) -> Self {
-        let mut stored = vec![Tag::INITIAL_DATE.date(now)];
-        // A later change then needs no room in a quota.
-        stored.extend(settings.can_replace().then(|| Tag::LAST_CHANGE_DATE.date(now)));
+        // With a Last Change Date, a later change needs no room in a quota.
+        let stored = vec![Tag::INITIAL_DATE.date(now), Tag::LAST_CHANGE_DATE.date(now)];
         Self {
             now,
             settings,
@@ -118,7 +117,6 @@ impl Edit {
                 format!("{name:.64} has several instances: use ModifyAttribute with the Current Attribute");
             return Err(Reason::MultiValuedAttribute.because(text));
         };
-        self.settings.require_replacing("changing an attribute")?;
         self.write(attribute, *index, Some(old)).map(|()| *index)
     }
 
@@ -132,7 +130,6 @@ impl Edit {
 
     /// DeleteAttribute. Returns the deleted instances with their indexes.
     pub fn delete(&mut self, name: &str, which: &Instance) -> Result<Vec<(usize, Item)>> {
-        self.settings.require_replacing("deleting an attribute")?;
         let (deleted, mut positions) = (self.select(name, which)?, self.positions(name));
         for (index, item) in &deleted {
             usage_limits::check_unused(item)?;
@@ -172,7 +169,6 @@ impl Edit {
             Tag::SENSITIVE | Tag::EXTRACTABLE => return Err(read_only(tag, "weaken")),
             Tag::ORIGINAL_CREATION_DATE if old.is_some() => return Err(read_only(tag, "change")),
             Tag::USAGE_LIMITS => {
-                self.settings.require_replacing(tag)?;
                 old.map(usage_limits::check_unused).transpose()?;
                 self.store(usage_limits::unused(attribute)?);
             }
@@ -213,8 +209,6 @@ impl Edit {
             if self.settings.is_readable() { 0 } else { limits::CLOCK_TOLERANCE.as_secs().cast_signed() };
         if is_activation && date <= self.now + tolerance {
             (self.state, self.stored_state) = (KeyState::Active, KeyState::Active);
-        } else {
-            self.settings.require_replacing(format_args!("enforcing this {tag}"))?;
         }
         self.store(tag.date(date));
         Ok(())
@@ -262,9 +256,7 @@ impl Edit {
 
     /// Stores the only item with this tag, without any check.
     pub fn store(&mut self, item: Item) {
-        if self.settings.can_replace() || self.before.is_none() {
-            self.stored.retain(|old| old.tag != item.tag);
-        }
+        self.stored.retain(|old| old.tag != item.tag);
         self.stored.push(item);
     }
 
@@ -280,10 +272,8 @@ impl Edit {
         if let Some((_, previous)) = self.before.take() {
             // What a PKCS#11 application has written there must not be lost.
             ttlv::decode(&previous).map_err(invalid)?;
-            if self.settings.can_replace() {
-                self.store(Tag::LAST_CHANGE_DATE.date(self.now));
-                self.changed.insert(A::KMIP_PREVIOUS, V::Bytes(previous));
-            }
+            self.store(Tag::LAST_CHANGE_DATE.date(self.now));
+            self.changed.insert(A::KMIP_PREVIOUS, V::Bytes(previous));
         }
         let stored = ttlv::encode(&self.stored).to_vec();
         ttlv::decode(&stored).map_err(invalid)?;

@@ -108,7 +108,7 @@ impl Call<'_> {
 
     /// A database needs its key in time even if nothing can be changed, for example without a quorum.
     async fn clear_fresh(&self, object: &Object) {
-        // Below feature level 6, a new value is appended.
+        // Early releases have appended each new value, so the last one counts.
         if object.stored.fields().iter().rfind(|item| item.tag == Tag::FRESH)
             != Some(&Tag::FRESH.boolean(true))
         {

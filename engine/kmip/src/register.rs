@@ -6,13 +6,13 @@ use crate::failure::{Reason, Result, name_in_use};
 use crate::key_material::OPAQUE;
 use crate::operation::Call;
 use crate::slot::Settings;
-use crate::template::{new_object, relies_on_defaults, with_owner_and_defaults};
+use crate::template::{new_object, with_owner_and_defaults};
 use crate::ttlv::Item;
 use crate::wrapping::{Wrapping, key_template, needs_no_encoding};
 use crate::{Tag, algorithm, key_block, object_type};
 use cryptoki_sys::{CKK_GENERIC_SECRET, CKM_RSA_PKCS};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, ObjectClass, ObjectId,
+    AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass, ObjectId,
 };
 use keyraft_protocol::{ApiError, CreatedObject, KeyRef, Persistence, SlotRequest};
 
@@ -48,7 +48,6 @@ impl Call<'_> {
 
     async fn register_wrapped(&self, class: ObjectClass, value: &Item, data: &Item) -> Result<ObjectId> {
         let settings = self.settings().await?;
-        settings.require(Feature::KmipUnwrapping, "Register of a wrapped key")?;
         let wrapping = self.read_wrapping(data, ObjectClass::PrivateKey).await?;
         let (attributes, number) = self.registered_attributes(class, value)?;
         if wrapping.is_encoded {
@@ -151,7 +150,6 @@ impl Call<'_> {
         let mut edit = new_object(class, key, attributes.fields(), settings, self.now)?;
         let mut kind = value.get(Tag::SECRET_DATA_TYPE);
         if value.tag == Tag::OPAQUE_OBJECT {
-            settings.require_replacing("an Opaque Object")?;
             kind = Some(value.require(Tag::OPAQUE_DATA_TYPE)?);
         }
         for item in kind.into_iter().chain(in_block(Tag::KEY_FORMAT_TYPE).filter(|_| settings.is_readable()))
@@ -163,16 +161,7 @@ impl Call<'_> {
             edit.store(data.clone());
             edit.store(self.wrapping_group().await?);
         }
-        let mut template = edit.finish()?;
-        if class.is_resident() && settings.level.supports(Feature::KeyOwners) {
-            template = with_owner_and_defaults(&template);
-        } else if class.is_resident() && relies_on_defaults(&template) {
-            return Err(Reason::FeatureNotSupported.because(format!(
-                "the key was not registered: only a group at feature level {} can return it to this client and \
-                 no other. Upgrade all members, or send both Sensitive and Extractable",
-                Feature::KeyOwners.level()
-            )));
-        }
-        Ok(template)
+        let template = edit.finish()?;
+        Ok(if class.is_resident() { with_owner_and_defaults(&template) } else { template })
     }
 }

@@ -168,9 +168,9 @@ async fn logs_in_by_certificate(slot: &Slot, partition: PartitionId) -> Result<b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::slot::{Settings, SlotResult};
+    use crate::slot::SlotResult;
     use keyraft_core::domain::{AttributeType, Feature, GroupId, LogIndex};
-    use keyraft_protocol::{CreateMethod, CreatedObject, KeyRef, PinState, SlotInfo, SlotReply, Ticket};
+    use keyraft_protocol::{PinState, SlotInfo, SlotReply, Ticket};
 
     const QUERY: u32 = 0x18;
     const CERTIFY: u32 = 0x06;
@@ -192,8 +192,7 @@ mod tests {
         (version, response.all(Tag::BATCH_ITEM).map(reason).collect())
     }
 
-    /// A group whose primary does not know owners.
-    fn group_at_level_2(request: ClientRequest) -> SlotResult {
+    fn group(request: ClientRequest) -> SlotResult {
         let ClientRequest::Slot(call) = request else { panic!("KMIP clients are no operators") };
         let pin = PinState { set: true, tries: 0, tries_max: 10 };
         let answer = match call.request {
@@ -217,58 +216,9 @@ mod tests {
             SlotRequest::Login { role, attempt, .. } => {
                 SlotAnswer::Ticket(Ticket { client: attempt.client, who: call.who, role, pin: None })
             }
-            SlotRequest::Create { by, .. } => match *by {
-                CreateMethod::Create { template } if !template.contains_key(&AttributeType::OWNER) => {
-                    let key = KeyRef::Object(ObjectId(1));
-                    SlotAnswer::Created(vec![CreatedObject { key, record: None, warnings: Vec::new() }])
-                }
-                _ => return Err(ApiError::pkcs11(cryptoki_sys::CKR_ATTRIBUTE_TYPE_INVALID, "unknown")),
-            },
             other => panic!("{other:?}"),
         };
         Ok(Answer::Slot(Box::new(SlotReply::new(LogIndex(1), answer))))
-    }
-
-    #[test]
-    fn key_that_get_would_not_return_at_level_2_is_not_registered() {
-        let register = |attributes: &[Item]| {
-            let material = Tag::KEY_VALUE.structure([Tag::KEY_MATERIAL.bytes(&[7; 16])]);
-            let block =
-                [Tag::KEY_FORMAT_TYPE.enumeration(1), material, Tag::CRYPTOGRAPHIC_ALGORITHM.enumeration(3)];
-            let payload = Tag::REQUEST_PAYLOAD.structure([
-                Tag::OBJECT_TYPE.enumeration(2),
-                Tag::ATTRIBUTES.structure(attributes.to_vec()),
-                Tag::SYMMETRIC_KEY.structure([Tag::KEY_BLOCK.structure(block)]),
-            ]);
-            let item = Tag::BATCH_ITEM.structure([Tag::OPERATION.enumeration(0x03), payload]);
-            let header =
-                Header { pin: None, response_max_bytes: usize::MAX, continues: false, undoes: false };
-            let mut batch = Batch { version: Version::V2_0, now: 0, header, placeholder: None };
-            let slot = Slot::new(|request| async { group_at_level_2(request) }.boxed());
-            let settings =
-                |_| async { Some(Settings { level: Feature::KeyStates.level(), keys: None }) }.boxed();
-            let mut session = Session::new(slot.with_settings(settings));
-            let result = session.execute(&item, &mut batch).now_or_never().expect("does not wait");
-            result.map(drop).map_err(|failure| failure.reason)
-        };
-        assert_eq!(register(&[]), Err(Reason::FeatureNotSupported));
-        for flag in [Tag::SENSITIVE, Tag::EXTRACTABLE] {
-            assert_eq!(register(&[flag.with(ttlv::Value::Boolean(false))]), Ok(()));
-        }
-    }
-
-    #[test]
-    fn wrapped_key_is_refused_while_a_primary_may_be_unable_to_give_it_an_owner() {
-        let key =
-            Tag::SYMMETRIC_KEY.structure([Tag::KEY_BLOCK.structure([Tag::KEY_WRAPPING_DATA.structure([])])]);
-        let payload = &Tag::REQUEST_PAYLOAD.structure([Tag::OBJECT_TYPE.enumeration(2), key]);
-        let settings =
-            |_| async { Some(Settings { level: Feature::LockedGroups.level(), keys: None }) }.boxed();
-        let objects = &ObjectClient::new(Slot::new(|_| panic!("nothing is sent")).with_settings(settings), 0);
-        let mut call = Call { objects, version: Version::V2_0, now: 0, payload, placeholder: &mut None };
-        let failure = call.register().now_or_never().expect("does not wait").expect_err("is refused");
-        assert_eq!(failure.reason, Reason::FeatureNotSupported);
-        assert!(failure.message.contains("feature level 8"), "{failure:?}");
     }
 
     #[test]
@@ -277,7 +227,7 @@ mod tests {
         let record = keyraft_core::domain::AttributeRecord { class, algorithm: None, attributes: [].into() };
         let (mut key, data) =
             (crate::object::Object::of_record(&record), Tag::KEY_WRAPPING_DATA.structure([]));
-        let slot = Slot::new(|request| async { group_at_level_2(request) }.boxed());
+        let slot = Slot::new(|request| async { group(request) }.boxed());
         let objects = &ObjectClient::new(slot, 0).with_pin(secret(&[]));
         let call = Call { objects, version: Version::V2_0, now: 0, payload: &data, placeholder: &mut None };
         // In its own group, the port goes on to read the data.
@@ -328,7 +278,7 @@ mod tests {
                         AttributeRecord { class: ObjectClass::Data, algorithm: None, attributes }.into(),
                     )
                 }
-                _ => return group_at_level_2(request),
+                _ => return group(request),
             };
             Ok(Answer::Slot(Box::new(SlotReply::new(LogIndex(1), answer))))
         };
@@ -352,7 +302,7 @@ mod tests {
                         ..SlotReply::new(LogIndex(1), found)
                     })))
                 }
-                _ => group_at_level_2(request),
+                _ => group(request),
             };
             async move { answer }.boxed()
         })

@@ -1,10 +1,10 @@
 //! How a connection reaches the virtual slot.
 
-use crate::failure::{self, Reason};
+use crate::failure;
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending, select};
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{Feature, FeatureLevel, KeyDefaults, PartitionId};
+use keyraft_core::domain::{KeyDefaults, PartitionId};
 use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,33 +13,15 @@ pub(crate) type SlotResult = Result<Answer, ApiError>;
 type AsyncFunction<In, Out> = Arc<dyn Fn(In) -> BoxFuture<'static, Out> + Send + Sync>;
 
 /// What changes depend on, apart from their objects.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Settings {
-    /// The group's level.
-    pub level: FeatureLevel,
-    /// The client's `--keys`. None for a client from before feature level 6.
+    /// The client's `--keys`. None for a client that an early release has added.
     pub keys: Option<KeyDefaults>,
 }
 
 impl Settings {
     pub(crate) fn is_readable(self) -> bool {
         self.keys == Some(KeyDefaults::Readable)
-    }
-
-    /// False while members only let stored attributes be extended, and ignore the dates and types in them.
-    pub(crate) fn can_replace(self) -> bool {
-        self.level.supports(Feature::KmipAttributes)
-    }
-
-    pub(crate) fn require_replacing(self, what: impl std::fmt::Display) -> failure::Result<()> {
-        self.require(Feature::KmipAttributes, what)
-    }
-
-    pub(crate) fn require(self, feature: Feature, what: impl std::fmt::Display) -> failure::Result<()> {
-        let refusal = |missing| {
-            Reason::FeatureNotSupported.because(format!("{what} needs {missing}: upgrade all members"))
-        };
-        self.level.require(feature).map_err(refusal)
     }
 }
 
@@ -57,7 +39,7 @@ impl Slot {
     pub fn new(
         send: impl Fn(ClientRequest) -> BoxFuture<'static, SlotResult> + Send + Sync + 'static,
     ) -> Self {
-        let settings = |_| async { Some(Settings { level: Feature::Batches.level(), keys: None }) }.boxed();
+        let settings = |_| async { Some(Settings::default()) }.boxed();
         Self {
             send: Arc::new(send),
             settings: Arc::new(settings),
@@ -66,8 +48,8 @@ impl Slot {
         }
     }
 
-    /// Enables what needs feature level 6. `settings` reads them at the read index, and keeps trying for the given
-    /// time. It returns None without a quorum.
+    /// `settings` reads the client's settings at the read index, and keeps trying for the given time. It
+    /// returns None without a quorum.
     #[must_use]
     pub fn with_settings(
         self,

@@ -112,20 +112,12 @@ pub(crate) fn with_owner_and_defaults(requested: &Attributes) -> Attributes {
     template
 }
 
-/// True if the template leaves it to the defaults whether Get returns the key.
-pub(crate) fn relies_on_defaults(requested: &Attributes) -> bool {
-    match requested.get(&A::EXTRACTABLE) {
-        Some(V::Bool(true)) => !requested.contains_key(&A::SENSITIVE),
-        extractable => extractable.is_none(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::object::{Object, identifier};
     use crate::ttlv::{self, Value};
-    use keyraft_core::domain::{Feature, KeyState, ObjectId};
+    use keyraft_core::domain::{KeyState, ObjectId};
     use keyraft_policy::key_dates::is_created_by_kmip;
     use keyraft_protocol::ObjectRow;
 
@@ -134,8 +126,7 @@ mod tests {
 
     fn created(attributes: &[Item]) -> Result<Object> {
         let class = ObjectClass::SecretKey;
-        let settings = Settings { level: Feature::Batches.level(), keys: None };
-        let attributes = new_object(class, Some(AES), attributes, settings, NOW)?.finish()?;
+        let attributes = new_object(class, Some(AES), attributes, Settings::default(), NOW)?.finish()?;
         let row =
             ObjectRow { object: ObjectId(7), class, algorithm: Some(AES), attributes, warnings: Vec::new() };
         Ok(Object::new(row))
@@ -158,11 +149,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_past_activation_date_is_accepted_below_level_6() {
+    fn activation_date_decides_the_first_state() {
         let state = |attributes: &[Item]| created(attributes).map(|key| key.state(NOW)).map_err(|e| e.reason);
         assert_eq!(state(&[]), Ok(KeyState::PreActive));
         assert_eq!(state(&[activation(NOW - 5)]), Ok(KeyState::Active));
-        assert_eq!(state(&[activation(NOW + 3600)]), Err(Reason::FeatureNotSupported));
+        assert_eq!(state(&[activation(NOW + 3600)]), Ok(KeyState::PreActive));
         assert_eq!(state(&[Tag::STATE.enumeration(2)]), Err(Reason::AttributeReadOnly));
         assert_eq!(
             state(&[Tag::COMMENT.text("a"), Tag::COMMENT.text("b")]),
@@ -181,14 +172,14 @@ mod tests {
 
     #[test]
     fn registered_key_has_the_defaults_of_kmip_unless_the_request_says_otherwise() {
-        // Sensitive and Extractable in the request, both in the key, and whether that needs the defaults.
-        for (requested, expected, relies) in [
-            ([None, None], [false, true], true),
-            ([None, Some(true)], [false, true], true),
-            ([Some(true), None], [true, true], true),
-            ([Some(false), None], [false, true], false),
-            ([Some(true), Some(true)], [true, true], false),
-            ([None, Some(false)], [true, false], false),
+        // Sensitive and Extractable in the request, and both in the key.
+        for (requested, expected) in [
+            ([None, None], [false, true]),
+            ([None, Some(true)], [false, true]),
+            ([Some(true), None], [true, true]),
+            ([Some(false), None], [false, true]),
+            ([Some(true), Some(true)], [true, true]),
+            ([None, Some(false)], [true, false]),
         ] {
             let items = [Tag::SENSITIVE, Tag::EXTRACTABLE].into_iter().zip(requested);
             let items: Vec<_> =
@@ -196,7 +187,6 @@ mod tests {
             let key = created(&items).expect("is valid");
             let template = with_owner_and_defaults(&key.row.attributes);
             assert_eq!([A::SENSITIVE, A::EXTRACTABLE].map(|a| template[&a].clone()), expected.map(V::Bool));
-            assert_eq!(relies_on_defaults(&key.row.attributes), relies, "{requested:?}");
             assert!(is_created_by_kmip(key.row.bytes(A::KMIP_ATTRIBUTES).expect("has a date")));
         }
         assert!(!is_created_by_kmip(&ttlv::encode(&[activation(NOW)])));
@@ -204,12 +194,11 @@ mod tests {
 
     #[test]
     fn change_at_a_member_whose_clock_is_ahead_deactivates_nothing() {
-        let settings = Settings { level: Feature::KmipAttributes.level(), keys: None };
         let mut key = created(&[activation(NOW)]).expect("is valid");
         for (attribute, now) in
             [(Tag::DEACTIVATION_DATE.date(NOW + 5), NOW), (Tag::COMMENT.text("a"), NOW + 9)]
         {
-            let (mut edit, mut row) = (Edit::of(&key, settings, now), key.row.clone());
+            let (mut edit, mut row) = (Edit::of(&key, Settings::default(), now), key.row.clone());
             edit.add(&attribute).expect("is valid");
             row.attributes.extend(edit.finish().expect("fits"));
             key = Object::new(row);

@@ -5,16 +5,12 @@
 //! That is safe only for keys whose values came from outside, so no other key may ever look registered.
 
 use crate::key_dates::is_created_by_kmip;
-use cryptoki_sys::{
-    CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID,
-    CKR_KEY_FUNCTION_NOT_PERMITTED,
-};
+use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_KEY_FUNCTION_NOT_PERMITTED};
 use keyraft_core::domain::{
-    ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature,
-    Fingerprint, HmacHash, KeyAlgorithm, ObjectClass, ObjectId, Principal,
+    ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Fingerprint,
+    HmacHash, KeyAlgorithm, ObjectClass, ObjectId, Principal,
 };
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
-use keyraft_state::State;
 
 /// The value of CKA_KEYRAFT_OWNER.
 pub fn value(client: &ApplicationName, certificate: Fingerprint) -> V {
@@ -32,16 +28,6 @@ pub fn released_to(change: &Attributes) -> Option<ApplicationName> {
         Some(V::Bytes(name)) if change.len() == 1 => std::str::from_utf8(name).ok()?.parse().ok(),
         _ => None,
     }
-}
-
-/// Refuses an owner while a member would give the key to everybody.
-///
-/// # Errors
-/// ATTRIBUTE_TYPE_INVALID, as from a primary that does not know the attribute.
-pub fn check_supported(state: &State) -> ApiResult<()> {
-    let Err(missing) = state.require(Feature::KeyOwners) else { return Ok(()) };
-    let text = format!("a key with an owner needs {missing}: upgrade all members");
-    Err(ApiError::pkcs11(CKR_ATTRIBUTE_TYPE_INVALID, text))
 }
 
 /// Refuses a caller with this certificate if the key has another owner.

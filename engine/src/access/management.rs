@@ -194,15 +194,9 @@ impl Access {
         self.propose_in_context(request, change, issuer).await
     }
 
-    /// The log checks all else about a move, but cannot see whether a key is locked, and below feature level 8 lets a
-    /// protected one pass.
+    /// The log checks all else about a move, but cannot see whether a key is locked.
     async fn check_moved_keys(&self, from: &Name, objects: &[ObjectId], to: &Name) -> ApiResult<()> {
         self.quorum.wait_read_index().await?;
-        let unprotected = self.cx.state.read(|state| {
-            let (id, _) = state.partition_named(from)?;
-            objects.iter().try_for_each(|object| state.check_unprotected(id, *object))
-        });
-        unprotected.map_err(|rejection| crate::context::rejection_failure(&rejection))?;
         if !self.cx.state.read(State::is_locked) {
             return Ok(());
         }

@@ -307,7 +307,7 @@ impl Admission {
             request => self.access.certify(&group.authority, request, member)?,
         };
         let warnings = self.cx.domain_warnings();
-        let dependencies = self.dependencies_for(member).await;
+        let dependencies = self.dependencies().await;
         let delivery = Box::new(Delivery {
             group: group.id,
             epoch: group.epoch,

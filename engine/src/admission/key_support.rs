@@ -4,7 +4,7 @@ use super::Admission;
 use crate::blocking::spawn_blocking;
 use crate::context::internal;
 use crate::keyring::{check_joining_token, find_dependencies, passes_by_value_implicitly};
-use keyraft_core::domain::{MemberId, MemberInfo};
+use keyraft_core::domain::MemberInfo;
 use keyraft_protocol::{ApiResult, Dependencies, JoinKind};
 use keyraft_state::{Phase, State};
 
@@ -35,10 +35,9 @@ impl Admission {
         check.await.map_err(internal)?
     }
 
-    /// What depends on some of the members after an admission. None for an older release, which would log it as a warning.
-    pub(super) async fn dependencies_for(&self, member: MemberId) -> Option<Dependencies> {
+    /// What depends on some of the members after an admission.
+    pub(super) async fn dependencies(&self) -> Option<Dependencies> {
         let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
-        state.member(member).filter(|row| row.info.profile.has_tested_parameters())?;
         spawn_blocking(move || find_dependencies(&state, &index, true, |_, _| false)).await.ok()
     }
 }

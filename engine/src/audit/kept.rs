@@ -61,13 +61,11 @@ pub(super) fn room_of_chain(dir: &Path, keep_bytes: u64) -> u64 {
 }
 
 /// Deletes the oldest file of the chain. False if it does not begin before this record. It can be repeated after a crash.
-/// Without `keep_bytes`, its records are not kept.
-pub(super) fn delete_oldest(dir: &Path, before: u64, keep_bytes: Option<u64>) -> io::Result<bool> {
+pub(super) fn delete_oldest(dir: &Path, before: u64, keep_bytes: u64) -> io::Result<bool> {
     let files = list_files(dir)?;
     let Some(oldest) = files.first().filter(|file| file.first < before && files.len() > 1) else {
         return Ok(false);
     };
-    let Some(keep_bytes) = keep_bytes else { return remove(oldest).map(|()| true) };
     for later in &files[1..] {
         if is_begun_by_older_release(later)? {
             return remove(oldest).map(|()| true);

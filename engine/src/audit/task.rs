@@ -8,7 +8,7 @@ use crate::context::{calls, internal};
 use crate::timer::next_tick;
 use futures::future::join_all;
 use keyraft_core::atomic_file::AtomicFileError;
-use keyraft_core::domain::{Feature, MemberId};
+use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -138,10 +138,7 @@ impl AuditLog {
         loop {
             let before = self.needed_from().min(self.status.read().head.map_or(0, |head| head.kept_from));
             if before > deleted_before && self.quorum.is_confirmed() {
-                // Until the group has the feature, this member may be downgraded, which would break the links.
-                let keep = self.cx.state.read(|state| {
-                    state.supports(Feature::Auditing).then(|| state.options().audit_keep_mib.bytes())
-                });
+                let keep = self.cx.state.read(|state| state.options().audit_keep_mib.bytes());
                 let dir = self.dir.clone();
                 match spawn_blocking(move || kept::delete_oldest(&dir, before, keep)).await.flatten() {
                     Ok(true) => continue,

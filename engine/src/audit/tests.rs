@@ -30,7 +30,7 @@ fn log_with(actions: &[&str]) -> (TempDir, Vec<AuditFile>, AuditHead) {
 }
 
 fn delete_before(dir: &Path, seq: u64, keep_bytes: u64) {
-    while kept::delete_oldest(dir, seq, Some(keep_bytes)).expect("deletes") {}
+    while kept::delete_oldest(dir, seq, keep_bytes).expect("deletes") {}
 }
 
 fn in_share(share: &str) -> Record {
@@ -158,7 +158,7 @@ fn quiet_share_outlasts_a_busy_one_and_every_change_of_its_records_is_found() {
         // A crash before the deletion makes the member keep the same lines again.
         let oldest = list_files(dir).expect("lists").remove(0).path;
         let bytes = fs::read(&oldest).expect("reads");
-        kept::delete_oldest(dir, written.kept_from, Some(KEEP)).expect("deletes");
+        kept::delete_oldest(dir, written.kept_from, KEEP).expect("deletes");
         fs::write(oldest, bytes).expect("writes");
         assert_eq!(problems(dir, written), "");
         delete_before(dir, written.kept_from, KEEP);
@@ -253,7 +253,7 @@ fn files_of_a_downgrade_raise_no_alarm_when_they_are_deleted() {
     fs::write(AuditFile::new(dir, 4).path, serde_json::to_string(&older).expect("encodes") + "\n")
         .expect("writes");
     let [.., head] = [(); 3].map(|()| write());
-    while kept::delete_oldest(dir, u64::MAX, Some(u64::MAX)).expect("deletes") {
+    while kept::delete_oldest(dir, u64::MAX, u64::MAX).expect("deletes") {
         assert_eq!(problems(dir, AuditHead { kept_from: head.seq, ..head }), "");
     }
     assert_eq!(read_log(dir, 0).expect("lists").count(), 9);

@@ -19,7 +19,7 @@ use crate::telemetry::LogThrottle;
 use crate::timer::next_tick;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{Feature, KeyLock};
+use keyraft_core::domain::KeyLock;
 use keyraft_core::domain::{Fingerprint, LockedSmkId, MemberId, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::{codec, limits};
@@ -156,10 +156,6 @@ impl Ceremonies {
                 .count()
         });
         let unerased = was_unlocked.min(unerased as u64);
-        if was_unlocked > 0 && !self.cx.supports(Feature::Erasure) {
-            let text = "until all members are upgraded, they keep what they stored of a key before 'keyraft key lock'";
-            status.reasons.push(text.into());
-        }
         Some(LockStatus {
             keys: KeyCounts { locked, was_unlocked: was_unlocked - unerased, unlocked: unlocked + unerased },
             own: self.own_reply().into(),

@@ -217,7 +217,7 @@ mod tests {
 
     fn identity() -> Identity {
         Identity {
-            level: FeatureLevel::FIRST,
+            level: FeatureLevel::default(),
             group: GroupId([7; 8]),
             epoch: ClusterEpoch(1),
             member: MemberId(3),

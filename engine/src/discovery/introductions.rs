@@ -9,7 +9,7 @@ use crate::transport::NoContact;
 use futures::future::{FusedFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use keyraft_core::domain::{Feature, HostPort, MemberId, Release};
+use keyraft_core::domain::{HostPort, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -46,10 +46,7 @@ impl Processes {
                 self.become_copy(address).await;
             }
         };
-        // A process that claims an older release in a test would not recognize its own answer.
-        if Release::current().newest_level.supports(Feature::MemberProcesses) {
-            join_all(addresses.into_iter().map(check)).await;
-        }
+        join_all(addresses.into_iter().map(check)).await;
         self.discovery.has_checked_own_address.send_replace(true);
     }
 

@@ -2,7 +2,6 @@
 
 use super::Processes;
 use crate::context::calls;
-use keyraft_core::domain::Feature;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, FailedLookup};
 
@@ -19,11 +18,9 @@ impl Processes {
     /// Those of all members that answer, because a member that nobody can look up sees nothing wrong itself.
     pub async fn failed_lookups_of_all(&self) -> Answer {
         let mut all = Vec::new();
-        if self.cx.supports(Feature::MemberReports) {
-            for (by, failures) in self.cx.ask_all(calls::failed_lookups, Vec::new).await {
-                let failures = failures.into_iter().flatten().take(limits::MEMBERS_MAX);
-                all.extend(failures.map(|failure| FailedLookup { by, ..failure }));
-            }
+        for (by, failures) in self.cx.ask_all(calls::failed_lookups, Vec::new).await {
+            let failures = failures.into_iter().flatten().take(limits::MEMBERS_MAX);
+            all.extend(failures.map(|failure| FailedLookup { by, ..failure }));
         }
         Answer::FailedLookups([self.failed_lookups(), all].concat())
     }

@@ -3,10 +3,8 @@
 use crate::context::quoted_label;
 use crate::virtual_slot::Entry;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Feature, FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys,
-    TokenCapabilities, UnsupportedReason,
+    FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys, TokenCapabilities, UnsupportedReason,
 };
-use keyraft_core::key_encoding::bit_length;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Refusal, State};
 use std::collections::BTreeMap;
@@ -27,30 +25,6 @@ fn has_only_embedded_tokens(state: &State) -> bool {
     state.members().all(|(_, row)| row.info.profile.is_embedded())
 }
 
-/// Refuses the record of a key that a member of an older release could not decode, or not hold.
-pub(super) fn check_record_level(state: &State, record: &AttributeRecord) -> ApiResult<()> {
-    /// Older releases cannot check the signatures of RSA keys with a longer exponent.
-    const OLDER_EXPONENT_MAX_BITS: u64 = 33;
-    match record.algorithm {
-        None => Ok(()),
-        Some(key) if !record.class.is_resident() => check_feature(state, key, key.record_feature()),
-        Some(key) if bit_length(record.bytes(AttributeType::PUBLIC_EXPONENT)) > OLDER_EXPONENT_MAX_BITS => {
-            check_feature(state, format!("{key} with this exponent"), Feature::MoreKeyTypes)
-        }
-        Some(key) => check_feature(state, key, key.feature()),
-    }
-}
-
-fn check_feature(state: &State, algorithm: impl std::fmt::Display, feature: Feature) -> ApiResult<()> {
-    state.require(feature).map_err(|missing| {
-        let text = format!(
-            "keys of type {algorithm} need {missing}. Nothing was created. Upgrade all members: 'keyraft status' shows \
-             their versions"
-        );
-        ApiError::new(FailureKind::Refused, text)
-    })
-}
-
 /// The members whose tokens do not support a key type, or an error if the group's options refuse the key.
 /// Unreachable members count, because they need the key when they are back. Members that may not hold it in FIPS
 /// mode are not listed: the state machine adds them, including those that join later.
@@ -58,7 +32,6 @@ pub(crate) fn excluded_members(
     state: &State,
     algorithm: KeyAlgorithm,
 ) -> ApiResult<BTreeMap<MemberId, Refusal>> {
-    check_feature(state, algorithm, algorithm.feature())?;
     if let Some((member, row)) =
         state.members().find(|(_, row)| row.info.profile.has_not_announced(algorithm))
     {
@@ -124,18 +97,12 @@ pub(crate) fn check_joining_token(
             count += 1;
         }
     }
-    let remedy = match partial_keys {
-        PartialKeys::Refuse => Some("let it serve the others with 'keyraft option set partial_keys allow'"),
-        // The releases that test no parameters also wait for every key.
-        PartialKeys::Allow => {
-            (!token.has_tested_parameters()).then_some("upgrade it, so that it can serve the others")
-        }
-    };
-    let text = match first.zip(remedy) {
-        Some(((object, entry, algorithm, why), remedy)) => format!(
+    let text = match first.filter(|_| partial_keys == PartialKeys::Refuse) {
+        Some((object, entry, algorithm, why)) => format!(
             "'{name}' does not support keys of type {algorithm}, such as {} (object {object}): {}. It cannot hold \
              {count} of the group's keys, so it was not admitted. Choose another token, delete and purge such keys \
-             (those in 'keyraft key list --deleted' count too), or {remedy}",
+             (those in 'keyraft key list --deleted' count too), or let it serve the others with 'keyraft option set \
+             partial_keys allow'",
             quoted_label(&entry.label),
             why.for_existing_key()
         ),
@@ -177,7 +144,8 @@ pub(super) mod tests {
     use crate::virtual_slot::index::EntryHasher;
     use keyraft_core::domain::WrapAlgorithm::{self, Cloned, InEnvelope, Rfc5649};
     use keyraft_core::domain::{
-        AttributeType as A, AttributeValue as V, EnvelopeContent, MechanismInfo, Version, WrappedKey,
+        AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, MechanismInfo, Version,
+        WrappedKey,
     };
 
     /// A key that may only sign. Its label is its type and a line break.
@@ -236,8 +204,6 @@ pub(super) mod tests {
             assert!(reason.map_or(text.is_empty(), explains), "{kind}: {text}");
             assert_eq!(refusal(&token, key(kind, form), PartialKeys::Allow, false), "");
         }
-        let older = TokenCapabilities { mechanisms: Vec::new(), refused_oaep: None, ..token() };
-        assert!(refusal(&older, key("ed25519", Rfc5649), PartialKeys::Allow, false).contains("upgrade it"));
     }
 
     #[test]

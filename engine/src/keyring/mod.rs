@@ -21,14 +21,12 @@ use crate::telemetry::LogThrottle;
 use crate::transport::random_bytes;
 use crate::virtual_slot::index::EntryHasher;
 use crate::virtual_slot::{Entry, sealed};
-use exclusions::check_record_level;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, ContentKey, Envelope, EnvelopeContent, Generation, ObjectId,
     SessionObjectId,
 };
 use keyraft_core::events::Event;
 use keyraft_custody::envelope;
-use keyraft_policy::key_owner;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Sealed};
 use keyraft_state::KeptObject;
 use keyraft_state::command::RequestContext;
@@ -94,15 +92,6 @@ impl Keyring {
             .ok_or_else(|| internal(format!("the store lacks the content of object {name}")))?;
         let key = self.envelope_key(name.generation)?;
         envelope::open(&key, self.cx.group, name, &envelope).map_err(internal)
-    }
-
-    /// Refuses content that a member of an older release could not decode or protect, such as a public key of a
-    /// newer type.
-    pub fn check_decodable(&self, content: &EnvelopeContent) -> ApiResult<()> {
-        if content.record.attributes.contains_key(&AttributeType::OWNER) {
-            self.cx.state.read(key_owner::check_supported)?;
-        }
-        self.cx.state.read(|state| check_record_level(state, &content.record))
     }
 
     /// Decrypts a session object. An invalid one is reported with `code`.

@@ -325,7 +325,6 @@ impl OwnSlot {
         body: &EnvelopeContent,
         request: RequestId,
     ) -> ApiResult<MemberObject> {
-        self.keyring.check_decodable(body)?;
         Ok(MemberObject {
             content,
             envelope: self.keyring.seal_content(content, body)?,

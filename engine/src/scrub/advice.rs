@@ -6,8 +6,6 @@ const KEEP_RUNNING: &str = "Do not restart this member, which may not start with
 /// Why no other member has supplied an envelope.
 pub(super) enum Obstacle {
     OnlyMember,
-    /// Members of older releases cannot be asked.
-    UnfinishedUpgrade,
     /// What each member has answered, and whether one of them may answer otherwise later.
     Members {
         answers: Vec<String>,
@@ -25,9 +23,6 @@ pub(super) fn for_envelope(obstacle: &Obstacle) -> String {
         Obstacle::OnlyMember => {
             format!("The group has no other member to repair it from. {KEEP_RUNNING}. {last_resort}")
         }
-        Obstacle::UnfinishedUpgrade => format!(
-            "It is repaired once all members are upgraded. {KEEP_RUNNING}: upgrade the others, or replace this one"
-        ),
         Obstacle::Members { answers, may_change: true } => format!(
             "It is not repaired yet: {}. {KEEP_RUNNING}. Bring the other members back, and it is repaired by itself",
             answers.join("; ")

@@ -5,7 +5,7 @@ use super::advice::{self, Obstacle};
 use super::round::{Interruption, Round};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, truncated};
-use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, Feature, MemberId};
+use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, MemberId};
 use keyraft_core::limits;
 use keyraft_custody::envelope;
 use keyraft_protocol::DamagedPart;
@@ -89,9 +89,6 @@ impl Scrubber {
         let members = self.cx.other_members();
         if members.is_empty() {
             return Err(Obstacle::OnlyMember);
-        }
-        if !self.cx.supports(Feature::Scrubs) {
-            return Err(Obstacle::UnfinishedUpgrade);
         }
         let (mut answers, mut may_change) = (Vec::new(), false);
         for member in members {

@@ -12,7 +12,7 @@ use crate::context::{Context, calls, internal};
 use crate::quorum::Quorum;
 use crate::reconciler::{Progress, Replica};
 use crate::telemetry::Ring;
-use keyraft_core::domain::{ContentKey, Envelope, Feature};
+use keyraft_core::domain::{ContentKey, Envelope};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Comparison, FailureKind, ScrubAnswer, ScrubReport, ScrubRequest, ScrubStatus,
@@ -83,9 +83,6 @@ impl Scrubber {
 
     pub async fn execute(&self, request: ScrubRequest) -> ApiResult<Answer> {
         Ok(Answer::Scrub(match request {
-            ScrubRequest::Status if !self.cx.supports(Feature::Scrubs) => {
-                ScrubAnswer::Status(vec![(self.cx.me, Some(self.status()))])
-            }
             ScrubRequest::Status => {
                 ScrubAnswer::Status(self.cx.ask_all(calls::scrub_status, || self.status()).await)
             }

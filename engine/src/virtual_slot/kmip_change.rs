@@ -7,8 +7,7 @@ use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue a
 use keyraft_policy::key_dates::{Dates, is_created_by_kmip};
 use keyraft_protocol::{ApiError, ApiResult, Role};
 
-/// Like [`template::change`], for a token object. No change turns its life cycle back. `may_replace` is
-/// false while members of an older release would not enforce replaced attributes.
+/// Like [`template::change`], for a token object. No change turns its life cycle back.
 ///
 /// # Errors
 /// An error in the template, or ATTRIBUTE_READ_ONLY if another change came first.
@@ -16,13 +15,12 @@ pub fn apply(
     old: &AttributeRecord,
     change: &Attributes,
     role: Option<Role>,
-    may_replace: bool,
     now: i64,
 ) -> ApiResult<AttributeRecord> {
     let refuse = |why| Err(ApiError::pkcs11(CKR_ATTRIBUTE_READ_ONLY, why));
     let stored = old.bytes(A::KMIP_ATTRIBUTES);
     let new = match (change.get(&A::KMIP_PREVIOUS), change.get(&A::KMIP_ATTRIBUTES)) {
-        (Some(V::Bytes(previous)), Some(next @ V::Bytes(bytes))) if may_replace => {
+        (Some(V::Bytes(previous)), Some(next @ V::Bytes(bytes))) => {
             // No key can be made to look registered, or an operator could release it.
             if previous != stored || is_created_by_kmip(bytes) != is_created_by_kmip(stored) {
                 return refuse("the change is not based on the object's current attributes");

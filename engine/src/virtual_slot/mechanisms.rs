@@ -1,23 +1,20 @@
 //! The mechanisms that at least one member's token has and that groups support.
 
 use cryptoki_sys::{CKF_GENERATE, CKF_HW, CKK_AES, CKK_RSA, CKM_GENERIC_SECRET_KEY_GEN};
-use keyraft_core::domain::{
-    Feature, KeyAlgorithm, MechanismInfo, SupportedMechanism, TokenCapabilities, WeakKeys, fips,
-};
+use keyraft_core::domain::{KeyAlgorithm, MechanismInfo, SupportedMechanism, TokenCapabilities, WeakKeys};
 use keyraft_core::limits::SECRET_MAX_BYTES;
 use keyraft_state::State;
 
 /// What decides which new keys a group accepts.
 pub struct KeyRules<'a> {
-    state: &'a State,
     weak_keys: WeakKeys,
     by_value: &'a dyn Fn(KeyAlgorithm) -> bool,
 }
 
 impl<'a> KeyRules<'a> {
     /// `by_value` tells whether keys of a type may be replicated by value.
-    pub fn new(state: &'a State, by_value: &'a dyn Fn(KeyAlgorithm) -> bool) -> Self {
-        Self { state, weak_keys: state.options().weak_keys, by_value }
+    pub fn new(state: &State, by_value: &'a dyn Fn(KeyAlgorithm) -> bool) -> Self {
+        Self { weak_keys: state.options().weak_keys, by_value }
     }
 
     fn allows_new(&self, token: &TokenCapabilities, key: KeyAlgorithm) -> bool {
@@ -29,30 +26,7 @@ impl<'a> KeyRules<'a> {
 /// The mechanisms of the group's slot. Members that are away count, because applications cache the list.
 pub fn of_group(state: &State, rules: &KeyRules<'_>) -> Vec<MechanismInfo> {
     let tokens: Vec<_> = state.members().map(|(_, row)| &row.info.profile).collect();
-    accepted_by_all(&tokens, rules)
-}
-
-/// Members of older releases refuse what not all tokens have, apart from what those in FIPS mode delegate.
-fn accepted_by_all(tokens: &[&TokenCapabilities], rules: &KeyRules<'_>) -> Vec<MechanismInfo> {
-    let all = offered(tokens, rules);
-    if tokens.iter().all(|token| token.has_tested_parameters()) {
-        return all;
-    }
-    let common = |info: MechanismInfo| {
-        let is_delegated = !fips::is_fully_approved(info.number) && tokens.iter().any(|token| !token.fips);
-        let mut executing = tokens.iter().filter(|token| !(token.fips && is_delegated));
-        executing.try_fold(info, |ours, token| {
-            let theirs = of_member(token, SupportedMechanism::find(ours.number)?, rules)?;
-            let (min_key, max_key) = (ours.min_key.max(theirs.min_key), ours.max_key.min(theirs.max_key));
-            SupportedMechanism::offer(MechanismInfo {
-                min_key,
-                max_key,
-                flags: ours.flags & theirs.flags,
-                ..ours
-            })
-        })
-    };
-    all.into_iter().filter_map(common).collect()
+    offered(&tokens, rules)
 }
 
 /// The mechanisms of a slot with these members, by number. Each has the key sizes and the functions of any member.
@@ -65,7 +39,6 @@ pub fn offered(tokens: &[&TokenCapabilities], rules: &KeyRules<'_>) -> Vec<Mecha
         flags: (ours.flags | theirs.flags) & !((ours.flags ^ theirs.flags) & CKF_HW),
     };
     SupportedMechanism::all()
-        .filter(|row| rules.state.supports(Feature::PostQuantum) || !row.is_post_quantum())
         .filter_map(|row| tokens.iter().filter_map(|token| of_member(token, row, rules)).reduce(unite))
         .collect()
 }
@@ -92,21 +65,16 @@ fn of_member(
     rules: &KeyRules<'_>,
 ) -> Option<MechanismInfo> {
     let generates_secrets = row.functions == CKF_GENERATE && row.key_type != CKK_AES;
-    let listed = match rules.state.supports(Feature::MoreKeyTypes) {
-        _ if generates_secrets => token.mechanism(CKM_GENERIC_SECRET_KEY_GEN),
-        true => token.provided(row.number),
-        false => token.mechanism(row.number),
+    let listed = match generates_secrets {
+        true => token.mechanism(CKM_GENERIC_SECRET_KEY_GEN),
+        false => token.provided(row.number),
     };
     let info = SupportedMechanism::offer(MechanismInfo { number: row.number, ..listed? })?;
     let mut keys = bounding_keys(row);
     // Existing keys work whatever the options say now.
-    keys.retain(|(key, _)| {
-        rules.state.supports(key.feature())
-            && if row.is_generator() {
-                rules.allows_new(token, *key)
-            } else {
-                token.supports(*key, true).is_ok()
-            }
+    keys.retain(|(key, _)| match row.is_generator() {
+        true => rules.allows_new(token, *key),
+        false => token.supports(*key, true).is_ok(),
     });
     let sizes = || keys.iter().map(|(_, size)| *size);
     let Some((mut min_key, mut max_key)) = sizes().min().zip(sizes().max()) else {
@@ -147,13 +115,13 @@ fn bounding_keys(row: &SupportedMechanism) -> Vec<(KeyAlgorithm, u64)> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use cryptoki_sys::{CKF_SIGN, CKM_ECDSA, CKM_ECDSA_SHA256, CKM_MD5_HMAC};
+    use cryptoki_sys::{
+        CKF_SIGN, CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_ECDSA, CKM_ECDSA_SHA256, CKM_MD5_HMAC,
+    };
     use keyraft_core::domain::WrapAlgorithm;
 
-    /// The rules of a group at the first level.
-    fn first() -> KeyRules<'static> {
-        static STATE: std::sync::LazyLock<State> = std::sync::LazyLock::new(State::default);
-        KeyRules::new(&STATE, &|_| false)
+    fn rules() -> KeyRules<'static> {
+        KeyRules::new(&State::default(), &|_| false)
     }
 
     fn info(number: u64, min_key: u64, max_key: u64, flags: u64) -> MechanismInfo {
@@ -175,8 +143,8 @@ pub(crate) mod tests {
         let [md5, ecdsa, hashed] =
             [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
         let members = [token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false)];
-        assert_eq!(offered(&members.each_ref(), &first()), [md5, ecdsa, hashed]);
-        assert_eq!(offered(&[&members[0]], &first()), [ecdsa]);
+        assert_eq!(offered(&members.each_ref(), &rules()), [md5, ecdsa, hashed]);
+        assert_eq!(offered(&[&members[0]], &rules()), [ecdsa]);
     }
 
     #[test]
@@ -198,27 +166,19 @@ pub(crate) mod tests {
         ];
         let mut tokens = [token(&one, false), token(&two, false)];
         let [rsa, ecdsa] = [info(1, 512, 8192, CKF_SIGN | 0x100), one[4]];
-        assert_eq!(offered(&tokens.each_ref(), &first()), [rsa, ecdsa], "no key can be generated");
-        assert_eq!(offered(&[], &first()), []);
+        assert_eq!(offered(&tokens.each_ref(), &rules()), [rsa, ecdsa], "no key can be generated");
+        assert_eq!(offered(&[], &rules()), []);
 
         tokens[0].wrap_formats.insert(WrapAlgorithm::Rfc5649);
         tokens[0].supported_key_types = [1024, 2048, 4096].map(|bits| KeyAlgorithm::Rsa { bits }).into();
         for (weak_keys, smallest) in [(WeakKeys::Refuse, 2048), (WeakKeys::Allow, 1024)] {
+            let mut listed = offered(&tokens.each_ref(), &KeyRules { weak_keys, ..rules() });
+            // Every member with RFC 5649 provides these.
+            listed.retain(|info| ![CKM_AES_KEY_WRAP_PAD, CKM_AES_KEY_WRAP_KWP].contains(&info.number));
             assert_eq!(
-                offered(&tokens.each_ref(), &KeyRules { weak_keys, ..first() }),
+                listed,
                 [info(0, smallest, 4096, 0x1_0000), MechanismInfo { min_key: 1024, ..rsa }, ecdsa]
             );
         }
-    }
-
-    #[test]
-    fn slot_offers_what_members_share_until_all_are_upgraded() {
-        let [md5, ecdsa, hashed] =
-            [CKM_MD5_HMAC, CKM_ECDSA, CKM_ECDSA_SHA256].map(|n| info(n, 0, 0, CKF_SIGN));
-        let (mut weak, mut strong) = (token(&[ecdsa], true), token(&[md5, ecdsa, hashed], false));
-        strong.record_parameters(&[], false);
-        assert_eq!(accepted_by_all(&[&weak, &strong], &first()), [md5, ecdsa]);
-        weak.record_parameters(&[], false);
-        assert_eq!(accepted_by_all(&[&weak, &strong], &first()), [md5, ecdsa, hashed]);
     }
 }

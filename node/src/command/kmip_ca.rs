@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use crate::encoding::to_pem;
-use keyraft_core::domain::{Feature, Fingerprint};
+use keyraft_core::domain::Fingerprint;
 use keyraft_engine::transport::pki;
 use keyraft_protocol::{ExpiryKind, KmipAuthorityRequest as Request};
 
@@ -26,11 +26,6 @@ impl Action for KmipCaCommand {
     }
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
-        if let Err(missing) =
-            client.request(typed::status_at_read_index()).await?.require(Feature::KmipAuthority)
-        {
-            return Err(CommandError::refused(format!("the KMIP CA needs {missing}"), "upgrade all members"));
-        }
         let request = match self {
             Self::Show => Request::Show,
             Self::Create => Request::Create,

@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use keyraft::operations::status::gather::places;
-use keyraft_core::domain::{Feature, Places};
+use keyraft_core::domain::Places;
 
 /// The id of a member. It needs no quorum. An id is not checked, because it may belong to a removed member.
 pub(crate) async fn find_member(client: Requests<'_>, member: &MemberName) -> Result<MemberId> {
@@ -28,11 +28,8 @@ pub(crate) async fn find_optional_member(
     }
 }
 
-/// The places, if the group's level has vacant ones.
+/// The places of the members, with the vacant ones.
 pub(crate) async fn vacant_places(client: Requests<'_>) -> Result<Places> {
     let group = client.status().await?;
-    if !group.supports(Feature::Places) {
-        return Ok(Places::default());
-    }
     Ok(places(&client, &group).await?)
 }

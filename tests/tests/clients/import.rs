@@ -96,29 +96,6 @@ async fn objects_arrive_together_and_once() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn group_of_an_older_level_imports_what_it_did_before() {
-    let mut group = Group::prepare(&[TokenKind::Embedded]);
-    group.environment.push(("KEYRAFT_FIRST_RELEASE".into(), "1".into()));
-    group.create_group().await;
-    with_files(
-        &group,
-        &[|s| {
-            s.run("key import ec:p256 --in ec.key --label old; key import certificate --in ec.crt");
-            s.assert_signs("old", "ec");
-            let again = s.json("key import certificate --in ec.crt");
-            assert!(again["warnings"].to_string().contains("in use"), "{again}");
-            let all = s.json("key list");
-            assert_eq!(column(&all, "class"), ["private", "public", "certificate", "certificate"]);
-            assert_eq!(column(&all, "id"), [&column(&all, "id")[0][..16]; 4]);
-            assert_eq!(column(&s.json("key list --label old"), "class"), ["private", "public"]);
-            for line in ["cat rsa.key rsa.crt | key import -", "key create aes:128 --label new --if-absent"] {
-                s.refused(line, Exit::Refused, "finish the upgrade");
-            }
-        }],
-    );
-}
-
 fn forms(s: &Shell<'_>) {
     let forms = [
         ("ec", "cat $K"),

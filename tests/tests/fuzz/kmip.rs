@@ -4,7 +4,7 @@ use crate::run::fuzz;
 use futures::FutureExt;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, AttributeValue, Feature, GroupId, KeyAlgorithm, KeyDefaults, LogIndex,
+    AttributeRecord, AttributeType, AttributeValue, GroupId, KeyAlgorithm, KeyDefaults, LogIndex,
     LoginMethod, ObjectClass, ObjectId, Principal,
 };
 use keyraft_kmip::ttlv::{Item, Value, decode, encode};
@@ -145,7 +145,7 @@ fn every_request_gets_a_valid_response() {
         if let Ok(items) = decode(bytes) {
             assert_eq!(decode(&encode(&items)), Ok(items));
         }
-        let settings = Settings { level: Feature::KmipUnwrapping.level(), keys: Some(KeyDefaults::Readable) };
+        let settings = Settings { keys: Some(KeyDefaults::Readable) };
         let slot = Slot::new(|request| async { Ok(answer(request)) }.boxed());
         let mut session = Session::new(slot.with_settings(move |_| async move { Some(settings) }.boxed()));
         let response = session.answer(bytes, UnixMillis(0)).now_or_never().expect("does not wait");

@@ -202,7 +202,7 @@ pub fn status() -> GroupStatus {
         smk: SmkStatus::default(),
         leader_changes: 2,
         removed: Vec::new(),
-        feature_level: FeatureLevel::FIRST,
+        feature_level: FeatureLevel(1),
         has_newer_values: false,
         absent_machines: Vec::new(),
         suspended_clients: Vec::new(),

@@ -9,7 +9,6 @@ use crate::domain::{
     KeyAlgorithm, MechanismInfo, OaepFeature, RSA_MAX_BITS, Residency, SupportedMechanism, TokenCapabilities,
     TokenIdentity, WrapAlgorithm,
 };
-use crate::limits::TOKEN_MECHANISMS_MAX;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
 
@@ -130,47 +129,37 @@ impl TokenCapabilities {
 
     /// What members need to decode these capabilities.
     pub fn feature(&self) -> Feature {
-        let form = (!self.fits_released_form()).then_some(Feature::NumberedFields);
-        let report = (self.machine_secrets != Default::default()).then_some(Feature::SecretReports);
-        self.key_type_features()
-            .chain(form)
-            .chain(report)
-            .max_by_key(|feature| feature.level())
-            .unwrap_or(Feature::Base)
-    }
-
-    fn key_type_features(&self) -> impl Iterator<Item = Feature> {
-        self.supported_key_types.iter().chain(&self.supported_in_memory).map(|key| key.feature())
+        if self.machine_secrets == Default::default() { Feature::Base } else { Feature::SecretReports }
     }
 
     /// Without what members at this level cannot decode.
     #[must_use]
     pub fn at_level(&self, level: FeatureLevel) -> Self {
         let mut token = self.clone();
-        let has_room = self.released_mechanisms().count() < TOKEN_MECHANISMS_MAX;
-        for (supported, upcoming) in [
-            (&mut token.supported_key_types, &mut token.upcoming_key_types),
-            (&mut token.supported_in_memory, &mut token.upcoming_in_memory),
-        ] {
-            if has_room && !level.supports(Feature::MoreKeyTypes) {
-                upcoming.extend(key_type_bits().filter(|key| supported.contains(key)));
-            }
-            supported.retain(|key| level.supports(key.feature()));
-        }
         if !level.supports(Feature::SecretReports) {
             token.machine_secrets = Default::default();
         }
         token
     }
 
-    /// True if [`TokenCapabilities::at_level`] has removed this type, so that its support is unknown until the
-    /// member announces itself again.
+    /// True if the support of this type is unknown until the member announces itself again. Release 0.3.0 joins a group
+    /// without announcing its post-quantum types.
     pub fn has_not_announced(&self, algorithm: KeyAlgorithm) -> bool {
         // An importing member lists no generator, so any mechanism of the type counts.
         let mut listed = self.mechanisms.iter().filter_map(|info| SupportedMechanism::find(info.number));
         algorithm.is_post_quantum()
-            && self.key_type_features().all(|feature| feature.level() < algorithm.feature().level())
+            && self.supported_key_types.iter().chain(&self.supported_in_memory).all(is_in_every_record)
             && listed.any(|row| row.key_type == algorithm.key_type())
+    }
+}
+
+/// True for the types that no release leaves out of a token's capabilities.
+fn is_in_every_record(key: &KeyAlgorithm) -> bool {
+    match *key {
+        KeyAlgorithm::Ec(curve) => curve.is_nist(),
+        KeyAlgorithm::Rsa { bits } => matches!(bits, 1024 | 2048 | 3072 | 4096),
+        KeyAlgorithm::GenericSecret { bytes } => bytes <= 1024,
+        other => matches!(other, KeyAlgorithm::Aes { .. } | KeyAlgorithm::Ed25519),
     }
 }
 
@@ -224,19 +213,19 @@ mod tests {
     }
 
     #[test]
-    fn key_types_of_level_5_are_the_key_sizes_of_an_invented_mechanism_below_it() {
-        let mut token = untested();
+    fn upcoming_key_types_are_the_key_sizes_of_an_invented_mechanism() {
+        let (mut token, mut older) = (untested(), untested());
         let unwrapped = ["ec:secp256k1", "rsa:8192"].map(|name| name.parse::<KeyAlgorithm>().expect(name));
+        older.upcoming_key_types.extend(unwrapped);
+        older.upcoming_in_memory.insert(KeyAlgorithm::X25519);
+        assert_bytes(&older, &[KEY_TYPES]);
+        older.record_parameters(&[Sha256, OtherMgf, Label], false);
+        assert_bytes(&older, &[KEY_TYPES, REFUSES]);
         token.supported_key_types.extend(unwrapped);
         token.supported_in_memory.insert(KeyAlgorithm::X25519);
-        assert_bytes(&token.at_level(FeatureLevel(4)), &[KEY_TYPES]);
-        token.record_parameters(&[Sha256, OtherMgf, Label], false);
-        let older = token.at_level(FeatureLevel(4));
-        assert_bytes(&older, &[KEY_TYPES, REFUSES]);
         for key in KeyAlgorithm::supported().chain(unwrapped) {
             assert_eq!(older.supports(key, false), token.supports(key, false), "{key}");
         }
-        assert_eq!(token.at_level(FeatureLevel(5)), token);
     }
 
     #[test]
@@ -251,7 +240,7 @@ mod tests {
         let bytes =
             [&[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 13, 1][..], &[7; 32], &[1, 0, 1, 8, 8, 8, 8]].concat();
         assert_eq!(encode(&token).expect("encodes"), bytes);
-        assert_eq!(token.at_level(FeatureLevel(8)), TokenCapabilities::default());
+        assert_eq!(token.at_level(Feature::Base.level()), TokenCapabilities::default());
         assert_eq!((token.feature(), read(&bytes)), (Feature::SecretReports, token));
     }
 
@@ -268,7 +257,7 @@ mod tests {
             TokenCapabilities { upcoming_key_types: [KeyAlgorithm::Ed25519].into(), ..Default::default() };
         let mut bytes = [1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 11, 1, 4];
         assert_eq!(encode(&token).expect("encodes"), bytes);
-        assert_eq!((token.feature(), read(&bytes)), (Feature::NumberedFields, token));
+        assert_eq!((token.feature(), read(&bytes)), (Feature::Base, token));
         bytes[13] = 250;
         let error = decode::<TokenCapabilities>(&bytes, 99).expect_err("is refused").to_string();
         assert!(error.contains("field 250 of TokenCapabilities is from a newer release"), "{error}");

@@ -1,5 +1,5 @@
 //! What the shared types need to work with other releases: their released encodings, and the level of each variant.
-//! docs/reference/compatibility.md has the rules, and decision 30 the design.
+//! docs/reference/compatibility.md has the rules, and `engine/state/src/released/mod.rs` explains the design.
 
 mod capabilities; // the capabilities of tokens
 pub(crate) mod features; // what each feature level adds

@@ -97,7 +97,7 @@ macro_rules! released_rest {
 impl Serialize for Options {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let form = match self.partial_keys {
-            _ if *self != self.at_level(FeatureLevel::FIRST) => Form::Numbered(*self),
+            _ if *self != self.at_level(Feature::Base.level()) => Form::Numbered(*self),
             PartialKeys::Refuse => Form::RefusePartialKeys(released_rest!(self)),
             PartialKeys::Allow => Form::AllowPartialKeys(released_rest!(self)),
         };

@@ -1,7 +1,7 @@
 //! Released values have room for one recovery key. Each begins with bytes that are never empty, so empty ones announce
 //! the newer form. Where a release had an `Option`, a list takes its place, which is encoded in the same way.
 
-use crate::domain::{CeremonyRecovery, Feature, LockedSmk, RecoveryCopies, RecoveryCopy};
+use crate::domain::{CeremonyRecovery, LockedSmk, RecoveryCopies, RecoveryCopy};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::marker::PhantomData;
@@ -32,20 +32,16 @@ impl<'de, Rest: Deserialize<'de>, Newer: Deserialize<'de>> Visitor<'de> for Form
 }
 
 impl RecoveryCopies {
-    /// What a reader needs for them.
-    pub fn feature(&self) -> Feature {
-        match &self.0[..] {
-            [only] if only.recipient != NEWER => Feature::Base,
-            _ => Feature::RecoveryKeys,
-        }
+    fn fits_released_form(&self) -> bool {
+        matches!(&self.0[..], [only] if only.recipient != NEWER)
     }
 }
 
 impl Serialize for RecoveryCopies {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.feature() {
-            Feature::Base => self.0[0].serialize(serializer),
-            _ => (NEWER, &self.0).serialize(serializer),
+        match self.fits_released_form() {
+            true => self.0[0].serialize(serializer),
+            false => (NEWER, &self.0).serialize(serializer),
         }
     }
 }
@@ -61,18 +57,11 @@ impl<'de> Deserialize<'de> for RecoveryCopies {
     }
 }
 
-impl CeremonyRecovery {
-    /// What a reader needs for it.
-    pub fn feature(&self) -> Feature {
-        if self.new_keys.is_empty() { self.copies.feature() } else { Feature::RecoveryKeys }
-    }
-}
-
 impl Serialize for CeremonyRecovery {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.feature() {
-            Feature::Base => self.copies.serialize(serializer),
-            _ => (NEWER, (&self.copies.0, &self.new_keys)).serialize(serializer),
+        match self.new_keys.is_empty() && self.copies.fits_released_form() {
+            true => self.copies.serialize(serializer),
+            false => (NEWER, (&self.copies.0, &self.new_keys)).serialize(serializer),
         }
     }
 }
@@ -88,20 +77,12 @@ impl<'de> Deserialize<'de> for CeremonyRecovery {
     }
 }
 
-impl LockedSmk {
-    /// What a reader needs for it.
-    pub fn feature(&self) -> Feature {
-        let is_released = self.check != NEWER && self.second.is_none() && self.later.is_empty();
-        if is_released { Feature::LockedGroups } else { Feature::RecoveryKeys }
-    }
-}
-
 impl Serialize for LockedSmk {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { check, recovery, second, later } = self;
-        match self.feature() {
-            Feature::LockedGroups => (check, recovery).serialize(serializer),
-            _ => (NEWER, (check, recovery, second, later)).serialize(serializer),
+        match check != NEWER && second.is_none() && later.is_empty() {
+            true => (check, recovery).serialize(serializer),
+            false => (NEWER, (check, recovery, second, later)).serialize(serializer),
         }
     }
 }

@@ -12,7 +12,8 @@ use std::fmt;
 pub struct Release {
     /// Major, minor and patch number.
     pub version: [u16; 3],
-    /// The lowest level that it supports.
+    /// The lowest level whose stored data it opens. A member's record is part of the state at such a level, and the state
+    /// machine of every release rejects a record that lacks the state's level.
     pub oldest_level: FeatureLevel,
     /// The highest level that it supports.
     pub newest_level: FeatureLevel,
@@ -64,20 +65,16 @@ impl Release {
             version_number(env!("CARGO_PKG_VERSION_MINOR")),
             version_number(env!("CARGO_PKG_VERSION_PATCH")),
         ],
-        oldest_level: FeatureLevel::FIRST,
+        oldest_level: FeatureLevel(1),
         newest_level: Feature::Finality.level(),
     };
 
     /// The release of this process. With the feature `test-hooks` and $KEYRAFT_NEXT_RELEASE, the process
-    /// claims to be the next release, with one more feature level. With $KEYRAFT_FIRST_RELEASE, it claims to
-    /// support only the first level.
+    /// claims to be the next release, with one more feature level.
     pub fn current() -> Self {
         #[cfg(feature = "test-hooks")]
         if let Some(release) = crate::simulation::RELEASE.get() {
             return release;
-        }
-        if cfg!(feature = "test-hooks") && std::env::var_os("KEYRAFT_FIRST_RELEASE").is_some() {
-            return Self { newest_level: FeatureLevel::FIRST, ..Self::BUILT };
         }
         if cfg!(feature = "test-hooks") && std::env::var_os("KEYRAFT_NEXT_RELEASE").is_some() {
             return Self::BUILT.next();

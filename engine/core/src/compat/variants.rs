@@ -18,6 +18,7 @@ released_variants! {
     AuditFull: Continue | Stop;
     CeremonyPurpose: Deliver | Lock | Rotate | Copy;
     CertificateUse: Module | Both | Kmip;
+    Certification: AddClient | ReplaceClient | ReplaceOperator | AddOperator;
     ClientChange: Add | Renew | SetKeys | Connected;
     ClientRole: User | Officer;
     Curve: P256 | P384 | P521 | Secp256k1 | BrainpoolP256r1 | BrainpoolP384r1 | BrainpoolP512r1;
@@ -29,7 +30,9 @@ released_variants! {
     HostConfigEdit: Set | AddCluster | MoveCluster | RemoveCluster | AddServer | RemoveServer | RemoveClusters
         | RemoveServers;
     IsolatedService: Serve | Fence;
+    KeyAlgorithm: Aes | GenericSecret | Rsa | Ec | Ed25519 | MlDsa | MlKem | SlhDsa | Ed448 | X25519 | X448 | Hmac;
     KeyDefaults: Protected | Readable;
+    LeaveReason: Unreachable | TokenFailed | Stopped | HistoryDiffers;
     LoginForChanges: Required | Optional;
     LoginMethod: Pin | Certificate;
     MachineState: Off | Wiped;
@@ -39,6 +42,9 @@ released_variants! {
     ObjectClass: Data | Certificate | PublicKey | PrivateKey | SecretKey;
     OperatorRole: Full | ReadOnly | BackupOnly;
     OperatorScope: Group | Partitions;
+    PartitionChange: Create | Set | Delete | Grant | Revoke | Move | Protect | Unprotect | Purge | RefuseUnlocked
+        | RecordUses;
+    RecordedScope: Partition | Keys;
     Residency: Token | Session | OnDemand;
     Resource: Objects | Bytes | Connections | Calls;
     Role: User | SecurityOfficer;
@@ -56,54 +62,6 @@ released_variants! {
     WrapAlgorithm: Rfc5649 | InEnvelope | InToken | Cloned | Locked;
 }
 
-impl KeyAlgorithm {
-    /// What members and clients need to read the record of such a key. That is enough for a public key.
-    pub const fn record_feature(self) -> Feature {
-        match self {
-            Self::Ec(curve) if !curve.is_nist() => Feature::MoreKeyTypes,
-            Self::Rsa { bits } if bits % 8 != 0 => Feature::MoreKeyTypes,
-            Self::Ed448 | Self::X25519 | Self::X448 | Self::Hmac { .. } => Feature::MoreKeyTypes,
-            Self::MlDsa(_) | Self::MlKem(_) | Self::SlhDsa(_) => Feature::PostQuantum,
-            Self::Aes { .. }
-            | Self::GenericSecret { .. }
-            | Self::Rsa { .. }
-            | Self::Ec(_)
-            | Self::Ed25519 => Feature::Base,
-        }
-    }
-
-    /// What members need to hold a secret or private key of this type and size.
-    pub const fn feature(self) -> Feature {
-        match self {
-            Self::Rsa { bits: 1024 | 2048 | 3072 | 4096 } => Feature::Base,
-            Self::Rsa { .. } | Self::GenericSecret { bytes: 1025.. } => Feature::MoreKeyTypes,
-            _ => self.record_feature(),
-        }
-    }
-}
-
-impl LeaveReason {
-    /// What a reader needs for it.
-    pub fn feature(&self) -> Feature {
-        match self {
-            Self::Unreachable | Self::TokenFailed(_) | Self::Stopped => Feature::Base,
-            Self::HistoryDiffers => Feature::Histories,
-        }
-    }
-}
-
-impl Certification {
-    /// What a group needs for it.
-    pub fn feature(&self) -> Feature {
-        match self {
-            Self::AddClient { .. } | Self::ReplaceClient { .. } | Self::ReplaceOperator => {
-                Feature::Certification
-            }
-            Self::AddOperator(_) => Feature::OperatorRoles,
-        }
-    }
-}
-
 impl ManagementChange {
     /// What a group needs for it.
     pub fn feature(&self) -> Feature {
@@ -116,37 +74,18 @@ impl ManagementChange {
             | Self::RemoveOperator(_)
             | Self::SetLogin { .. }
             | Self::SetQuotas { .. }
-            | Self::ResetQuotas(_) => Feature::Base,
-            Self::ForgetMember(_) => Feature::Places,
+            | Self::ResetQuotas(_)
+            | Self::ForgetMember(_)
+            | Self::Partition(..)
+            | Self::Certify(..)
+            | Self::RevokeOldKeys(_)
+            | Self::SetOperatorScope(..)
+            | Self::SetApprovalRule(..)
+            | Self::Client(..) => Feature::Base,
             Self::DeclareMachine(..) => Feature::Finality,
-            Self::Partition(_, change) => change.feature(),
-            Self::Certify(.., purpose) => purpose.feature(),
-            Self::RevokeOldKeys(_) => Feature::Certification,
-            Self::SetOperatorScope(..) => Feature::OperatorRoles,
-            Self::SetApprovalRule(..) => Feature::Approvals,
-            Self::Client(..) => Feature::ClientRecords,
             Self::SetMachine(..) => Feature::ClientOrigins,
             Self::ResumeClients(_) => Feature::SuspendedClients,
             Self::SuspendOperator(_) | Self::ResumeOperator(_) => Feature::SuspendedOperators,
-        }
-    }
-}
-
-impl PartitionChange {
-    /// What a group needs for it.
-    pub fn feature(&self) -> Feature {
-        match self {
-            Self::Create(_)
-            | Self::Set(_)
-            | Self::Delete
-            | Self::Grant(..)
-            | Self::Revoke(_)
-            | Self::Move(..)
-            | Self::Protect(_)
-            | Self::Unprotect(_)
-            | Self::Purge(_) => Feature::Partitions,
-            Self::RefuseUnlocked(_) => Feature::LockedGroups,
-            Self::RecordUses(RecordedScope::Partition | RecordedScope::Keys(_), _) => Feature::Auditing,
         }
     }
 }
@@ -157,14 +96,12 @@ impl GuardedAction {
         use GuardedAction::*;
         match self {
             Delete(..) | ForceDelete(..) | Modify(..) | Use(..) | Copy(..) | SetPin(..) | Partition(..) => {
-                Feature::Approvals
+                Feature::Base
             }
-            AddClient(..) | ReplaceClient(..) | LoginByCertificate(_) | ReadableKeys(_) => Feature::Approvals,
-            AddOperator(..) | ReplaceOperator(..) | SetOperatorScope(..) | RemoveOperator(_) => {
-                Feature::Approvals
-            }
-            Invite(..) | RemoveMember(_) | AcceptTokens(_) | SetOption(_) | SetRule(..) => Feature::Approvals,
-            SetRecoveryKeys(_) => Feature::Approvals,
+            AddClient(..) | ReplaceClient(..) | LoginByCertificate(_) | ReadableKeys(_) => Feature::Base,
+            AddOperator(..) | ReplaceOperator(..) | SetOperatorScope(..) | RemoveOperator(_) => Feature::Base,
+            Invite(..) | RemoveMember(_) | AcceptTokens(_) | SetOption(_) | SetRule(..) => Feature::Base,
+            SetRecoveryKeys(_) => Feature::Base,
             ResumeClients(_) => Feature::SuspendedClients,
             ResumeOperator(_) => Feature::SuspendedOperators,
         }
@@ -176,7 +113,7 @@ impl ApprovalChange {
     pub fn feature(&self) -> Feature {
         match self {
             Self::Begin { step, .. } | Self::Finish(_, step) => step.action.feature(),
-            Self::Approve(..) | Self::Cancel(..) | Self::Expire => Feature::Approvals,
+            Self::Approve(..) | Self::Cancel(..) | Self::Expire => Feature::Base,
         }
     }
 }
@@ -185,6 +122,6 @@ impl ApprovalRequest {
     /// What a reader needs for it.
     pub fn feature(&self) -> Feature {
         let features = self.steps.iter().map(|step| step.action.feature());
-        features.max_by_key(|feature| feature.level()).unwrap_or(Feature::Approvals)
+        features.max_by_key(|feature| feature.level()).unwrap_or(Feature::Base)
     }
 }

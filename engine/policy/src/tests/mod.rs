@@ -31,11 +31,7 @@ fn group() -> State {
         ..TokenCapabilities::default()
     };
     let info = MemberInfo {
-        release: Release {
-            version: [0, 2, 0],
-            oldest_level: Feature::Base.level(),
-            newest_level: Feature::Partitions.level(),
-        },
+        release: Release::BUILT,
         name: "one".into(),
         domains: vec![DomainId { name: "test".into(), check: [0; 2] }],
         address: "one:7100".into(),
@@ -60,9 +56,6 @@ fn group() -> State {
         &mut state,
         Command::AddOperator { name: name("ann"), tls: Fingerprint([8; 32]), is_read_only: false },
     );
-    while let Some(level) = state.next_feature_level() {
-        apply(&mut state, Command::Upgrade(level));
-    }
     apply(
         &mut state,
         Command::AddOperator { name: name("bob"), tls: Fingerprint([9; 32]), is_read_only: true },

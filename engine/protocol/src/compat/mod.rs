@@ -21,7 +21,7 @@ use crate::{
 use keyraft_core::domain::{Feature, FeatureLevel, MissingFeature, Release};
 
 /// The level of release 0.3.0. It limits peers only: a member opens data of every level.
-const OLDEST_PEER: FeatureLevel = FeatureLevel(8);
+const OLDEST_PEER: FeatureLevel = Feature::Base.level();
 
 /// Follows the model of a token whose PIN is sealed. Groups have stored it, so it never changes.
 pub const SEALED_PIN_MARK: &str = ", PIN sealed by a device";

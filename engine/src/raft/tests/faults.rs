@@ -228,7 +228,7 @@ async fn member_with_a_failed_store_stops_and_another_leads() {
 /// At level 8, the voters do not name their leases.
 #[tokio::test(start_paused = true)]
 async fn leader_with_a_longer_lease_than_its_voters_gives_no_stale_read_index() {
-    for (feature, uses_lease) in [(Feature::Histories, false), (Feature::Leases, true)] {
+    for (feature, uses_lease) in [(Feature::Base, false), (Feature::Leases, true)] {
         let mut group = Group::new(Timings { election_max: Duration::from_secs(20), ..SLOW_TIMINGS });
         let mut bootstrap = samples::bootstrap();
         bootstrap.info.release.newest_level = feature.level();

@@ -62,31 +62,23 @@ fn kmip_attributes_can_only_be_extended() {
 
 #[test]
 fn kmip_attributes_are_replaced_only_by_who_knows_them() {
-    use keyraft_core::domain::{Feature, FeatureLevel};
     use keyraft_kmip::{Tag, ttlv};
     let stored = |tag: Tag, date| V::Bytes(ttlv::encode(&[tag.date(date)]).to_vec());
     let [old, later] = [10, 20].map(|date| stored(Tag::DEACTIVATION_DATE, date));
     let key = secret(&[(A::KMIP_ATTRIBUTES, old.clone()), (A::DESTROYABLE, V::Bool(true))]);
-    let replace = |previous: &V, next: &V, level, now| {
+    let replace = |previous: &V, next: &V, now| {
         let change = [(A::KMIP_PREVIOUS, previous.clone()), (A::KMIP_ATTRIBUTES, next.clone())].into();
-        crate::virtual_slot::kmip_change::apply(
-            &key,
-            &change,
-            USER,
-            FeatureLevel(level).supports(Feature::KmipAttributes),
-            now,
-        )
-        .is_ok()
+        crate::virtual_slot::kmip_change::apply(&key, &change, USER, now).is_ok()
     };
-    assert!(replace(&old, &later, 6, 9));
-    assert!(!replace(&old, &later, 6, 10), "the key is deactivated");
-    assert!(!replace(&old, &later, 5, 9) && !replace(&later, &later, 6, 9));
-    assert!(!replace(&old, &stored(Tag::INITIAL_DATE, 1), 6, 9), "it would look registered");
+    assert!(replace(&old, &later, 9));
+    assert!(!replace(&old, &later, 10), "the key is deactivated");
+    assert!(!replace(&later, &later, 9));
+    assert!(!replace(&old, &stored(Tag::INITIAL_DATE, 1), 9), "it would look registered");
     for tag in [Tag::INITIAL_DATE, Tag::COMPROMISE_DATE, Tag::COMPROMISE_OCCURRENCE_DATE] {
         let key = secret(&[(A::KMIP_ATTRIBUTES, stored(tag, 1))]);
         let set = |date| {
             let change = [(A::KMIP_PREVIOUS, stored(tag, 1)), (A::KMIP_ATTRIBUTES, stored(tag, date))].into();
-            crate::virtual_slot::kmip_change::apply(&key, &change, USER, true, 9).is_ok()
+            crate::virtual_slot::kmip_change::apply(&key, &change, USER, 9).is_ok()
         };
         assert_eq!([1, 2].map(set), [true, false], "{tag}");
     }

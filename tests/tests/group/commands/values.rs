@@ -1,11 +1,10 @@
-//! Values: the commands, and what the module, clients, the audit log and upgrades make of them.
+//! Values: the commands, and what the module, clients and the audit log make of them.
 
 use keyraft::{ConnectOptions, Error, Values};
-use keyraft_core::domain::Release;
 use keyraft_engine::audit::{Outcome, Record};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::clients::{PIN, Target, add_client, group_with, set_user_pin};
+use keyraft_tests::clients::{PIN, add_client, group_with, set_user_pin};
 use keyraft_tests::commands::{run, run_json};
 use keyraft_tests::search::SecretPatterns;
 use keyraft_tests::test_application::log_in;
@@ -268,33 +267,6 @@ async fn locked_group_keeps_values_across_a_ceremony() {
     locked::ceremony(&mut group, 0, locked::ROTATE).await;
     assert_eq!(get(&group, "db/password").await, CONTENT);
     put(&group, &format!("db/password --if-revision {revision}"), b"second").await;
-}
-
-#[tokio::test]
-async fn data_objects_from_before_an_upgrade_become_values() {
-    let mut group = Group::prepare(&[Embedded]);
-    group.environment = vec![("KEYRAFT_FIRST_RELEASE".into(), "1".into())];
-    group.create_group().await;
-    set_user_pin(&group).await;
-    Target::group("a group of the first release", &group);
-    let (mut application, session) = log_in(&group.path("client.toml"));
-    application.request_ok(&format!("data {session} old first"));
-    group.environment.clear();
-    pipe(&group, "put old", b"x", Exit::Refused).await;
-
-    group.stop(0).await;
-    group.start(0).await;
-    eventually(async || match group.status(0).await.feature_level {
-        level if level == Release::BUILT.newest_level => Ok(()),
-        level => Err(format!("the group is at level {level}")),
-    })
-    .await;
-    assert_eq!(get(&group, "old").await, b"first");
-    let listing = run_json(&group, "value list").await;
-    let (_child, mut lines) = watch(&group, &format!("--after {}", listing["revision"]));
-    let revision =
-        put(&group, &format!("old --if-revision {}", listing["values"][0]["revision"]), b"second").await;
-    assert_eq!(next(&mut lines).await, format!("{revision} put old"));
 }
 
 #[tokio::test]

@@ -136,31 +136,6 @@ async fn only_member_reports_damage_and_keeps_the_copy_in_its_token() {
 }
 
 #[tokio::test]
-async fn damage_is_reported_during_an_upgrade_and_repaired_after_it() {
-    let mut group = Group::prepare(&[Embedded; 2]);
-    group.environment.push(("KEYRAFT_FIRST_RELEASE".into(), "1".into()));
-    group.create_group().await;
-    let key = create(&group, "ca").await.token_object();
-    group.environment.clear();
-    let upgrade = async |group: &mut Group, member| {
-        group.stop(member).await;
-        group.start(member).await;
-        group.wait_in_sync().await;
-    };
-    upgrade(&mut group, 0).await;
-    check_deep(&group, 0, Exit::Done).await;
-    flip_bit(&group, 0, key);
-    let report = check_deep(&group, 0, Exit::CheckFailed).await;
-    assert!(report["unrepaired"][0]["outcome"].to_string().contains("all members are upgraded"), "{report}");
-    assert_eq!(group.json(0, &["status"]).await["verdict"], "degraded");
-
-    upgrade(&mut group, 1).await;
-    wait_for_event(&group, 0, Event::FeatureLevelRaised, "").await;
-    group.wait_applied().await;
-    assert_eq!(parts(&check_deep(&group, 0, Exit::Done).await["repaired"]), [json!(["envelope", key.0])]);
-}
-
-#[tokio::test]
 async fn authentic_envelope_of_another_history_is_refused() {
     let mut group = Group::form(&[Embedded; 2]).await;
     let keys = [create(&group, "mine").await, create(&group, "other").await];

@@ -17,7 +17,6 @@ use keyraft_tests::clients::{
 };
 use keyraft_tests::group::{free_port, write_private};
 use keyraft_tests::keys::objects;
-use keyraft_tests::logs::wait_logged;
 use keyraft_tests::releases::{recorded, recording};
 use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use serde_json::Value;
@@ -29,9 +28,8 @@ use std::time::Duration;
 
 /// A group with the KMIP port of each member, and a client "web" that logs in by its certificate. The third member
 /// presents kmip.pem.
-async fn group_with_kmip(environment: &[(&str, &str)]) -> (Group, [u16; 3]) {
+async fn group_with_kmip() -> (Group, [u16; 3]) {
     let mut group = Group::prepare(&[Embedded; 3]);
-    group.environment.extend(environment.iter().map(|(name, value)| (name.to_string(), value.to_string())));
     let mut openssl = Command::new("openssl");
     let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=kmip -out kmip.pem \
                      -keyout kmip-key.pem";
@@ -53,7 +51,7 @@ async fn group_with_kmip(environment: &[(&str, &str)]) -> (Group, [u16; 3]) {
 
 #[tokio::test]
 async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
-    let (group, ports) = group_with_kmip(&[]).await;
+    let (group, ports) = group_with_kmip().await;
     let mut script = Command::new(tool("python/bin/python"));
     script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/group/kmip/kmip_client.py"));
     script
@@ -102,17 +100,6 @@ async fn kmip_clients_of_all_releases_find_their_objects() {
         kmip.group.wait_in_sync().await;
         kmip.run("kmip_released.py", &["check"]);
     }
-}
-
-#[tokio::test]
-async fn port_refuses_clients_while_a_member_would_ignore_the_states_of_keys() {
-    let (group, ports) = group_with_kmip(&[("KEYRAFT_FIRST_RELEASE", "1")]).await;
-    let mut openssl = Command::new("openssl");
-    let arguments =
-        format!("s_client -quiet -connect 127.0.0.1:{} -cert web/certificate.pem -key web/key.pem", ports[0]);
-    openssl.args(arguments.split(' ')).current_dir(group.path(""));
-    finish(openssl).expect("is disconnected");
-    wait_logged([&group.members[0]], &[Event::ConnectionRefused.code(), "KMIP needs feature level 2"]).await;
 }
 
 /// A member that has a KMIP port, and is not started yet.

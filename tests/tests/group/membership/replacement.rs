@@ -64,20 +64,14 @@ async fn application_survives_the_next_failure_after_a_replacement() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn places_outlast_a_restore_from_an_older_level_and_a_forced_quorum() {
+async fn places_outlast_a_restore_and_a_forced_quorum() {
     let (mut old, mut new) = (Group::prepare(&[Embedded; 2]), Group::prepare(&[Embedded; 2]));
     let (public, private) = new_key(&new, "recovery");
-    old.environment.push(("KEYRAFT_FIRST_RELEASE".into(), "1".into()));
     old.create_group_with(&["--recovery-key", &public]).await;
     create_site(&old, &["b", "a"]).await;
     run_json(&old, "member set-weight b 40").await;
     let file = new.path("keys.backup").display().to_string();
     old.json(1, &["backup", "create", &file]).await;
-    let removed = remove_member_at(&old, 0, "b").await;
-    assert!(
-        removed.contains("are not kept") && removed.contains("'site' depends on one member"),
-        "{removed}"
-    );
     drop(old);
 
     // b has written the backup, and a restores it.

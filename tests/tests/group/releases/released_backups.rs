@@ -2,7 +2,6 @@
 //! $KEYRAFT_PREVIOUS_RELEASE, or else with this build.
 
 use super::upgrade::{SIGN, VERIFY, run, tar};
-use keyraft_core::domain::Feature;
 use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
@@ -35,20 +34,17 @@ async fn record(archive: &Path) {
     set_user_pin(&group).await;
     run_lines(&group, "key create ec:p256 --label kept\nclient add web --out web").await;
     run(&group, SIGN).await;
-    let mut files = vec!["a/data", "keys.backup", "recovery.key", "kept.sig", "web"];
-    if group.status(0).await.feature_level.supports(Feature::Partitions) {
-        let lines = "partition create ca --pin-file user-pin --keep-deleted 3650d --objects 9
-            pin set --partition ca --role user --pin-file so-pin --keep-old 24h
-            client add signer --out signer --partition ca
-            operator add auditor --out auditor --read-only
-            key create ec:p256 --label root --partition ca --protect
-            key sign root --partition ca --in domain-secret --out root.sig
-            key delete root --partition ca --force
-            key restore root --partition ca
-            key delete root --partition ca --force";
-        run_lines(&group, lines).await;
-        files.push("root.sig");
-    }
+    let files = ["a/data", "keys.backup", "recovery.key", "kept.sig", "web", "root.sig"];
+    let lines = "partition create ca --pin-file user-pin --keep-deleted 3650d --objects 9
+        pin set --partition ca --role user --pin-file so-pin --keep-old 24h
+        client add signer --out signer --partition ca
+        operator add auditor --out auditor --read-only
+        key create ec:p256 --label root --partition ca --protect
+        key sign root --partition ca --in domain-secret --out root.sig
+        key delete root --partition ca --force
+        key restore root --partition ca
+        key delete root --partition ca --force";
+    run_lines(&group, lines).await;
     run_lines(&group, "backup create keys.backup").await;
     // Without a last checkpoint, the next start applies these commands from the log.
     group.kill(0);

@@ -1,15 +1,14 @@
 //! Members and modules of different releases. The older one is in the directory $KEYRAFT_PREVIOUS_RELEASE, which
 //! dev/previous-release.sh builds. Without it, this build is the older one, and also claims to be the next.
 
-use crate::keys::post_quantum::count_offered_types;
 use keyraft_core::atomic_file;
-use keyraft_core::domain::{Feature, FeatureLevel, Release};
+use keyraft_core::domain::{FeatureLevel, Release};
 use keyraft_core::events::Event;
 use keyraft_engine::member::{Identity, data_dir};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::backups::{new_key, restore};
-use keyraft_tests::clients::{PIN, StepRunner, Target, add_client, module, set_user_pin};
+use keyraft_tests::clients::{PIN, add_client, module, set_user_pin};
 use keyraft_tests::commands;
 use keyraft_tests::keys::{list, wait_replicated};
 use keyraft_tests::logs::wait_logged;
@@ -33,11 +32,6 @@ impl Build {
 
     fn next() -> Self {
         Self { environment: vec![("KEYRAFT_NEXT_RELEASE".into(), "1".into())], ..Self::present() }
-    }
-
-    /// This build, which claims to support only the first feature level.
-    fn first() -> Self {
-        Self { environment: vec![("KEYRAFT_FIRST_RELEASE".into(), "1".into())], ..Self::present() }
     }
 
     /// The older and the newer build, with the release of the newer one.
@@ -110,7 +104,6 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     let mut group = old.create_group(3).await;
     let first = group.status(0).await;
     let (old_release, old_level) = (first.members[0].release, first.feature_level);
-    let adds_post_quantum = !old_level.supports(Feature::PostQuantum);
     let config = add_client(&group).await.join("client.toml");
     let mut applications = [&old, &new].map(|build| {
         let (mut application, session) = build.application(&config);
@@ -127,28 +120,6 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
         keyraft_tests::commands::make_primary(&group, index).await;
         wait_for_signatures(&mut applications).await;
         assert_eq!(group.status(index).await.feature_level, old_level, "a member is not upgraded yet");
-        if !old_level.supports(Feature::Partitions) {
-            new.select(&mut group);
-            group
-                .run(index, &["partition", "create", "ca"])
-                .await
-                .assert_error(Exit::Refused, "feature level 4");
-            for command in [
-                &["key", "create", "aes:128", "--label", "brief"][..],
-                &["key", "list"],
-                &["key", "delete", "brief"],
-                &["client", "list"],
-                &["status"],
-            ] {
-                group.json(index, command).await;
-            }
-        }
-        if adds_post_quantum {
-            new.select(&mut group);
-            let reason = refusal_of_post_quantum_key(&group, index).await;
-            // An old primary does not know the key type.
-            assert!(release == old_release || reason.contains("feature level"), "{reason}");
-        }
     }
     new.install(&mut group, 0, new_release).await;
     wait_for_level(&group, new_release.newest_level).await;
@@ -159,10 +130,6 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     let (mut late, session) = old.application(&config);
     assert_eq!(late.request_ok(&format!("find {session} root")), "[]");
     let mut objects = 0;
-    if adds_post_quantum {
-        group.json(0, CREATE_POST_QUANTUM).await;
-        objects += 2;
-    }
     wait_for_signatures(&mut applications).await;
 
     for application in &mut applications {
@@ -178,9 +145,6 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     for member in &group.members {
         assert_eq!(wait_replicated(&member.socket, 3).await, objects + 1, "{} has other keys", member.name);
     }
-    if adds_post_quantum {
-        check_old_clients_ignore_post_quantum_key(&mut group, &old).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,19 +157,8 @@ async fn rolling_upgrade_keeps_restores_of_keys_truthful() {
     for line in ["key create aes:256 --label kept", "backup create keys.backup"] {
         commands::run(&group, 0, line, Exit::Done).await;
     }
-    let old_level = group.status(0).await.feature_level;
     new.select(&mut group);
-    if old_level.supports(Feature::BackupRecords) {
-        check_restores_with_old_members(&mut group, &new, new_release, old_level).await;
-    } else {
-        for index in 0..3 {
-            let text = commands::run(&group, 0, RESTORE_KEY, Exit::Refused).await;
-            assert!(text.contains("feature level 4"), "{text}");
-            new.install(&mut group, index, new_release).await;
-        }
-        wait_for_level(&group, new_release.newest_level).await;
-        assert!(commands::run(&group, 0, RESTORE_KEY, Exit::Done).await.contains("already exists"));
-    }
+    check_restores_with_old_members(&mut group, &new, new_release).await;
     commands::run(&group, 0, "key delete kept", Exit::Done).await;
     assert!(commands::run(&group, 0, RESTORE_KEY, Exit::Done).await.contains("was restored"));
     assert_eq!(list(&group.members[0].socket).await.len(), 1);
@@ -214,27 +167,12 @@ async fn rolling_upgrade_keeps_restores_of_keys_truthful() {
 const RESTORE_KEY: &str = "backup restore keys.backup --recovery-key recovery.key --key kept";
 
 /// The key exists. It is restored at an old primary, and then through an old member at an upgraded primary.
-async fn check_restores_with_old_members(
-    group: &mut Group,
-    new: &Build,
-    new_release: Release,
-    old_level: FeatureLevel,
-) {
-    let compares_keys = old_level.supports(Feature::Fingerprints);
+async fn check_restores_with_old_members(group: &mut Group, new: &Build, new_release: Release) {
     let check_old_member = async |group: &Group| {
-        let (exit, expected) = if compares_keys {
-            (Exit::Done, "already exists")
-        } else {
-            (Exit::Refused, "cannot compare keys")
-        };
-        let text = commands::run(group, 0, RESTORE_KEY, exit).await;
-        assert!(text.contains(expected) && !text.contains("delete"), "{text}");
+        let text = commands::run(group, 0, RESTORE_KEY, Exit::Done).await;
+        assert!(text.contains("already exists") && !text.contains("delete"), "{text}");
     };
     check_old_member(group).await;
-    if !compares_keys {
-        let text = commands::run(group, 0, "member can-stop m2", Exit::CheckFailed).await;
-        assert!(text.contains("cannot tell") && !text.contains("quorum"), "{text}");
-    }
 
     new.install(group, 1, new_release).await;
     commands::make_primary(group, 1).await;
@@ -243,66 +181,6 @@ async fn check_restores_with_old_members(
         let text = commands::run(group, at, &format!("{RESTORE_KEY}{options}"), Exit::Done).await;
         assert!(text.contains("already exists"), "{text}");
     }
-}
-
-const CREATE_POST_QUANTUM: &[&str] = &["key", "create", "ml-dsa:65", "--label", "quantum"];
-
-/// A member neither offers nor creates post-quantum keys. Returns the reason that the command prints.
-async fn refusal_of_post_quantum_key(group: &Group, index: usize) -> String {
-    assert_eq!(count_offered_types(&group.members[index]).await, 0);
-    let output = group.run(index, CREATE_POST_QUANTUM).await;
-    assert_ne!(output.code, 0, "{}", output.text());
-    println!("member {index}: {}", output.stderr);
-    output.stderr
-}
-
-/// A program and a module that do not know the key of [`CREATE_POST_QUANTUM`] list all keys, and sign with others.
-async fn check_old_clients_ignore_post_quantum_key(group: &mut Group, old: &Build) {
-    let count = list(&group.members[0].socket).await.len();
-    old.select(group);
-    group.json(0, &["status"]).await;
-    let listed = group.json(0, &["key", "list", "--limit", "1000000"]).await;
-    let rows = listed["objects"].as_array().expect("is a list");
-    assert_eq!(rows.len(), count);
-    let without_type = rows.iter().filter(|row| row["kind"].is_null()).map(|row| row["label"].as_str());
-    assert_eq!(without_type.collect::<Vec<_>>(), [Some("quantum"); 2]);
-
-    let mut target = Target { module: old.module.clone(), ..Target::group("the old module", group) };
-    target.environment.extend(old.environment.clone());
-    let arguments = format!("--module {} --login --pin {PIN} --list-objects", old.module.display());
-    let listed = StepRunner::new(&target).run_line("pkcs11-tool", &arguments).expect("lists");
-    assert_eq!(listed.stdout.matches("Key Object").count(), count, "{}", listed.text());
-
-    let (mut application, session) = old.application(&group.path("client.toml"));
-    let key = application.request_ok(&format!("ec {session} token kept"));
-    application.request_ok(&format!("sign {session} {key}"));
-    for command in [SIGN, VERIFY] {
-        run(group, command).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn post_quantum_keys_need_all_members_upgraded_but_no_client() {
-    let (old, new) = (Build::first(), Build::present());
-    let mut group = old.create_group(3).await;
-    set_user_pin(&group).await;
-    for index in 0..3 {
-        new.select(&mut group);
-        let reason = refusal_of_post_quantum_key(&group, 0).await;
-        assert!(reason.contains("feature level"), "{reason}");
-        new.install(&mut group, index, Release::BUILT).await;
-    }
-    wait_for_level(&group, Release::BUILT.newest_level).await;
-    assert!(list(&group.members[0].socket).await.is_empty(), "a refused key leaves nothing behind");
-
-    // The members announce their new key types without another restart.
-    group.json(0, CREATE_POST_QUANTUM).await;
-    run(&group, &["key", "sign", "quantum", "--in", "domain-secret", "--out", "quantum.sig"]).await;
-    for member in &group.members {
-        assert_eq!(count_offered_types(member).await, 18);
-        assert_eq!(wait_replicated(&member.socket, 3).await, 2);
-    }
-    check_old_clients_ignore_post_quantum_key(&mut group, &old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

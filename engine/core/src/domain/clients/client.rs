@@ -1,4 +1,4 @@
-//! What a group records about a client from feature level 6 on. The order of all variants is the log format.
+//! What a group records about a client. The order of all variants is the log format.
 
 use crate::clock::UnixMillis;
 use crate::domain::{ClientRole, Fingerprint, KeyAlgorithm, LogIndex, LoginMethod, Name};
@@ -45,7 +45,7 @@ pub struct ClientCertificate {
 /// A client's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientDetails {
-    /// None if it was added below feature level 6, and this was never set.
+    /// None if an early release has added it, and this was never set.
     pub keys: Option<KeyDefaults>,
     /// Its newest known certificate.
     pub certificate: Option<ClientCertificate>,

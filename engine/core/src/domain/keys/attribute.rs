@@ -78,7 +78,7 @@ const CKA_KEYRAFT_CIPHERTEXT: u64 = CKA_VENDOR_DEFINED | 0x4B52_0003;
 /// The only client that gets the value of a registered key, as text: its name, and the key of its certificate. An empty
 /// value in the template of C_CreateObject stands for the caller.
 const CKA_KEYRAFT_OWNER: u64 = CKA_VENDOR_DEFINED | 0x4B52_0004;
-/// Only in a change: the CKA_KEYRAFT_KMIP_ATTRIBUTES that it replaces. Needs feature level 6.
+/// Only in a change: the CKA_KEYRAFT_KMIP_ATTRIBUTES that it replaces.
 const CKA_KEYRAFT_KMIP_PREVIOUS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0005;
 /// Only in answers to the KMIP port: KMIP's Digest, in place of a secret value.
 const CKA_KEYRAFT_KMIP_DIGEST: u64 = CKA_VENDOR_DEFINED | 0x4B52_0006;

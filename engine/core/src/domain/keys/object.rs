@@ -25,7 +25,7 @@ pub enum WrapAlgorithm {
     InToken,
     /// Wrapped for certain tokens, without an SMK: an encoded [`ClonedKey`](crate::domain::ClonedKey).
     Cloned,
-    /// RFC 5649 under a locked SMK. From feature level 7.
+    /// RFC 5649 under a locked SMK.
     Locked {
         /// The SMK that wraps it.
         smk: LockedSmkId,

@@ -60,22 +60,18 @@ fn ml_kem_public_keys_have_only_numbers_below_the_modulus() {
 }
 
 #[test]
-fn other_names_and_sizes_have_their_levels() {
-    for (name, shown, record_level, level) in [
-        ("EC:prime256v1", "ec:p256", 1, 1),
-        ("brainpoolp384r1", "ec:brainpoolP384r1", 5, 5),
-        ("curve25519", "x25519", 5, 5),
-        ("HMAC-SHA1", "hmac-sha1:24", 5, 5),
-        ("hmac-sha3-256:7", "hmac-sha3-256:7", 5, 5),
-        ("rsa:2049", "rsa:2049", 5, 5),
-        ("rsa:8192", "rsa:8192", 1, 5),
-        ("secret:1024", "secret:1024", 1, 1),
-        ("secret:4096", "secret:4096", 1, 5),
+fn other_names_and_sizes_are_read() {
+    for (name, shown) in [
+        ("EC:prime256v1", "ec:p256"),
+        ("brainpoolp384r1", "ec:brainpoolP384r1"),
+        ("curve25519", "x25519"),
+        ("HMAC-SHA1", "hmac-sha1:24"),
+        ("hmac-sha3-256:7", "hmac-sha3-256:7"),
+        ("rsa:2049", "rsa:2049"),
+        ("rsa:8192", "rsa:8192"),
+        ("secret:1024", "secret:1024"),
+        ("secret:4096", "secret:4096"),
     ] {
-        let key: KeyAlgorithm = name.parse().expect(name);
-        assert_eq!(
-            (&*key.to_string(), key.record_feature().level().0, key.feature().level().0),
-            (shown, record_level, level)
-        );
+        assert_eq!(name.parse::<KeyAlgorithm>().expect(name).to_string(), shown);
     }
 }

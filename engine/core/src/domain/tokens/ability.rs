@@ -29,19 +29,16 @@ pub enum Ability {
     Mechanism(&'static str),
 }
 
-/// The members that have each ability. Parameters are left out while a member of an older release has not tested
-/// them, so that equal tokens do not differ during an upgrade.
+/// The members that have each ability.
 pub fn members_by_ability<'a, M: Clone>(
     members: impl IntoIterator<Item = (M, &'a TokenCapabilities)>,
 ) -> BTreeMap<Ability, Vec<M>> {
-    let (mut all, mut are_tested) = (BTreeMap::<_, Vec<M>>::new(), true);
+    let mut all = BTreeMap::<_, Vec<M>>::new();
     for (member, token) in members {
-        are_tested &= token.has_tested_parameters();
         for ability in token.abilities() {
             all.entry(ability).or_default().push(member.clone());
         }
     }
-    all.retain(|ability, _| are_tested || !matches!(ability, Ability::Oaep(_)));
     all
 }
 
@@ -185,15 +182,13 @@ mod tests {
     }
 
     #[test]
-    fn members_differ_only_in_what_all_have_tested() {
+    fn members_differ_in_the_parameters_that_they_refuse() {
         let (full, limited) = (tested(&[], false), tested(&[OaepFeature::Sha256], true));
         let only_first = |first| -> Vec<String> {
             let all = members_by_ability([(1, first), (2, &limited)]).into_iter();
             all.filter(|(_, members)| *members == [1]).map(|(ability, _)| ability.to_string()).collect()
         };
         assert_eq!(only_first(&full), ["CKM_RSA_PKCS_OAEP with SHA-256", "CKM_AES_GCM with the caller's IV"]);
-        let older = untested();
-        assert_eq!(only_first(&older), ["CKM_AES_GCM with the caller's IV"]);
         let created = full.abilities().into_iter().filter(|ability| matches!(ability, Ability::Creates(_)));
         assert_eq!(created.map(|ability| ability.to_string()).collect::<Vec<_>>(), ["creates aes:256"]);
     }
