@@ -14,7 +14,7 @@ pub(crate) use empty_peer::EmptyPeer;
 pub(crate) use exchange::Responder;
 pub use exchange::ask;
 
-use keyraft_core::domain::Name;
+use keyraft_core::domain::{HostPort, Name};
 use keyraft_core::limits;
 use keyraft_custody::admission::JoinSecret;
 use std::collections::BTreeSet;
@@ -60,11 +60,8 @@ pub fn check_peers(list: &[String], own: &str) -> Result<BTreeSet<String>, Inval
     }
     let mut peers = BTreeSet::new();
     for peer in list {
-        let is_address = peer.rsplit_once(':').is_some_and(|(host, port)| {
-            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:[]%".contains(c);
-            !host.is_empty() && host.chars().all(is_allowed) && port.parse::<std::num::NonZeroU16>().is_ok()
-        });
-        if !is_address || peer.len() > limits::TEXT_MAX_BYTES {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:[]%".contains(c);
+        if !HostPort::parse_advertised(peer).is_some_and(|address| address.host.chars().all(is_allowed)) {
             return Err(InvalidPeers::Address(peer.clone()));
         }
         if !peers.insert(peer.clone()) {

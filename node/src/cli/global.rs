@@ -9,7 +9,7 @@ use crate::member_client::MemberClient;
 use crate::member_client::operator::connect_as_operator;
 use crate::process;
 use clap::Args;
-use keyraft_core::domain::{KeyAlgorithm, Name, PartitionId};
+use keyraft_core::domain::{HostPort, KeyAlgorithm, Name, PartitionId};
 use keyraft_core::limits;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -149,8 +149,8 @@ pub(crate) fn default_partition() -> Name {
 }
 
 fn host_and_port(text: &str) -> Result<String, &'static str> {
-    match text.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
-        _ => Err("this is not an address: use one like 10.1.0.2:7400, as shown by 'keyraft member list'"),
+    match HostPort::parse(text) {
+        Some(_) => Ok(text.into()),
+        None => Err("this is not an address: use one like 10.1.0.2:7400, as shown by 'keyraft member list'"),
     }
 }

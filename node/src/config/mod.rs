@@ -29,7 +29,7 @@ use crate::pin_key::PinKey;
 use crate::secret::SecretSource;
 use file::{DomainFile, File, LogFile, MemberFile, TimingsFile, TokenFile};
 use keyraft_client::toml_file::{self, Lines, TomlError};
-use keyraft_core::domain::Residency;
+use keyraft_core::domain::{HostPort, Residency};
 use keyraft_core::limits;
 use keyraft_engine::raft::{Timings, TimingsError, check_timings};
 use keyraft_engine::transport::KmipConfig;
@@ -39,7 +39,7 @@ use serde_path_to_error::Segment;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tracing::level_filters::LevelFilter;
 use values::{Fips, HashName, LogFormat, Login, ResidencyName, Text, duration_or};
@@ -342,21 +342,16 @@ fn advertise_address(configured: Option<String>, listen: SocketAddr) -> Checked<
         }
         return Ok(listen.to_string());
     };
-    let is_address = address
-        .rsplit_once(':')
-        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0));
-    if !is_address || address.len() > limits::TEXT_MAX_BYTES || address.contains(char::is_whitespace) {
+    let Some(parts) = HostPort::parse_advertised(&address) else {
         return Err(config_error(
             "member.advertise",
             "is not an address of the form host:port",
             "write it like 192.0.2.7:7400",
         ));
-    }
-    let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    let problem = if ip.is_ok_and(|ip| ip.is_unspecified()) {
+    };
+    let problem = if parts.ip().is_some_and(|ip| ip.is_unspecified()) {
         "which other members cannot connect to"
-    } else if is_reserved_for_examples(host) {
+    } else if is_reserved_for_examples(parts.host) {
         "which is a placeholder"
     } else {
         return Ok(address);

@@ -6,6 +6,7 @@ use super::runtime::{spawn, spawn_cancellable};
 use crate::error::fill_random;
 use crate::operations::ensure::{Ensured, NewToken, Origin, ensure_member};
 use crate::{Error, KmipOptions};
+use keyraft_client::domain::HostPort;
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
 use keyraft_engine::formation::Formation;
@@ -395,7 +396,7 @@ impl MemberOptions {
         let (name, secret) = &self.domain;
         let domain = Domain::new(name.clone(), Zeroizing::new(secret.as_bytes().to_vec()))
             .map_err(|error| Error::Refused(format!("MemberOptions::domain: {error}")))?;
-        let port = self.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let port = HostPort::parse(&self.address).map(|address| address.port);
         let port = port.ok_or_else(|| Error::Refused(format!("'{}' is not host:port", self.address)))?;
         let listen = self.listen.or(self.address.parse().ok());
         let listen = listen.unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));

@@ -4,6 +4,7 @@ use super::Diagnostics;
 use crate::context::calls;
 use crate::transport::pki;
 use futures::future::join_all;
+use keyraft_core::domain::HostPort;
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, CertificateReport, Expiry, ExpiryKind};
 use keyraft_state::{ClientExpiryKind, State};
@@ -29,7 +30,7 @@ impl Diagnostics {
         }
         let advertised =
             self.cx.state.read(|state| state.member(self.cx.me).map(|row| row.info.address.clone()))?;
-        Some(format!("{}:{}", advertised.rsplit_once(':')?.0, listen.port()))
+        Some(HostPort { port: listen.port(), ..HostPort::parse(&advertised)? }.to_string())
     }
 
     /// Also those of the KMIP CA and of the clients.
