@@ -279,4 +279,14 @@ mod tests {
         assert!(check(|hello| hello.epoch = ClusterEpoch(1)).is_err());
         assert!(check(|hello| hello.epoch = ClusterEpoch(3)).is_err());
     }
+
+    #[test]
+    fn member_of_any_release_is_found_by_a_connection_that_only_shows_who_answers() {
+        let ours = Hello { member: Some(MemberId(1)), ..Hello::anonymous() };
+        let old =
+            Hello { release: Release { newest_level: FeatureLevel(1), ..ours.release }, ..ours.clone() };
+        assert!(check_member(&ours, &old, MemberId(1)).is_err());
+        let probe = Hello { release: ours.release.claiming_all_levels(), ..ours };
+        assert_eq!(check_member(&probe, &old, MemberId(1)), Ok(()));
+    }
 }

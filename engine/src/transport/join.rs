@@ -37,6 +37,10 @@ impl JoinConnector for Pinned {
         }
         .boxed()
     }
+
+    fn is_running<'a>(&'a self, address: &'a str, key: Fingerprint) -> BoxFuture<'a, bool> {
+        JoinClient::is_listening(address, key).boxed()
+    }
 }
 
 impl PeerNetwork for Pinned {

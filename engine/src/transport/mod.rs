@@ -265,6 +265,12 @@ pub trait JoinConnector: Send + Sync {
         address: &'a str,
         key: Fingerprint,
     ) -> BoxFuture<'a, ApiResult<Box<dyn JoinTarget>>>;
+
+    /// True if the member with this TLS key runs at the address, even with a release that cannot be talked to.
+    fn is_running<'a>(&'a self, address: &'a str, key: Fingerprint) -> BoxFuture<'a, bool> {
+        let connecting = self.connect(address, key);
+        Box::pin(async move { connecting.await.is_ok() })
+    }
 }
 
 /// The network of a machine that looks for its peers: [`Pinned`], or that of a simulation.

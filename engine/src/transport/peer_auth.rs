@@ -73,7 +73,10 @@ impl PeerAuth {
         }
         let (connection, theirs) = opened?;
         handshake::check_member(&ours, &theirs, to).map_err(LinkError::Refused)?;
-        handshake::check_group_level(&theirs, self.directory.group_level()).map_err(LinkError::Refused)?;
+        if !ours.release.claims_all_levels() {
+            handshake::check_group_level(&theirs, self.directory.group_level())
+                .map_err(LinkError::Refused)?;
+        }
         Ok(connection)
     }
 }

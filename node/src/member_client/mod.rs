@@ -116,7 +116,7 @@ impl<'a> Requests<'a> {
         Ok(Self { partition, ..self })
     }
 
-    /// All partitions. Empty below feature level 4.
+    /// All partitions.
     pub async fn partition_rows(self) -> Result<Vec<PartitionRow>, ApiError> {
         match self.request(typed::partitions()).await {
             Err(failure) if failure.kind == FailureKind::Unsupported => Ok(Vec::new()),

@@ -89,9 +89,15 @@ impl Release {
         Self { version: [major, minor.saturating_add(1), 0], newest_level, ..self }
     }
 
-    /// This release, as if it supported all later levels too, so that no member refuses it as too old.
+    /// This release, as if it supported all later levels too, so that no member refuses it as too old. It is for
+    /// connections that only show who answers.
     pub fn claiming_all_levels(self) -> Self {
         Self { newest_level: FeatureLevel(u16::MAX), ..self }
+    }
+
+    /// True for the result of [`Release::claiming_all_levels`].
+    pub fn claims_all_levels(self) -> bool {
+        self == self.claiming_all_levels()
     }
 
     /// Checks whether this release can be a member of a group at this level.

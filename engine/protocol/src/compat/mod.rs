@@ -30,7 +30,8 @@ impl Hello {
     /// Refuses a peer whose release does not work with that of this hello, with a message for the operator.
     pub fn check_peer(&self, peer: &Self) -> Result<(), String> {
         let (ours, theirs) = (self.release, peer.release);
-        if theirs.newest_level < OLDEST_PEER {
+        // `force-quorum` must find members of every release, because they may still be a quorum.
+        if theirs.newest_level < OLDEST_PEER && !ours.claims_all_levels() {
             return Err(format!(
                 "keyraft {theirs} is too old: it has feature level {}, and keyraft {ours} works only with level \
                  {OLDEST_PEER} (release 0.3.0) and later. Upgrade that module, command or member. Upgrade the \

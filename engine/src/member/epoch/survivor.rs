@@ -305,8 +305,9 @@ async fn running_members(
     let others = state.members().filter(|(id, _)| *id != me);
     let attempts = others.map(|(id, row)| async move {
         let address = &row.info.address;
-        let connected = tokio::time::timeout(limits::ATTEMPT, connector.connect(address, row.info.tls)).await;
-        matches!(connected, Ok(Ok(_))).then(|| (id, address.clone()))
+        let is_running =
+            tokio::time::timeout(limits::ATTEMPT, connector.is_running(address, row.info.tls)).await;
+        matches!(is_running, Ok(true)).then(|| (id, address.clone()))
     });
     join_all(attempts).await.into_iter().flatten().collect()
 }
