@@ -1,6 +1,6 @@
 //! Checks requests for C_EncapsulateKey and C_DecapsulateKey (PKCS#11 v3.2).
 
-use super::source::ObjectSource;
+use super::creation::source::ObjectSource;
 use super::{Objects, SlotError};
 use crate::virtual_slot::template;
 use cryptoki_sys::{

@@ -1,6 +1,6 @@
 //! Gives a key its owner: when a client registers or generates it, and when an operator releases it.
 
-use super::source::ObjectSource;
+use super::creation::source::ObjectSource;
 use super::{Objects, SlotError, by_operator};
 use crate::context::{token_failure, unexpected_answer};
 use crate::virtual_slot::template;

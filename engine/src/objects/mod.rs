@@ -2,36 +2,26 @@
 //! objects run at the primary. Everything else is executed here, or by another in-sync member if this one
 //! cannot.
 
-mod attributes; // changes and deletes objects
-mod batch; // creates several objects at once
-mod create; // creates objects
-mod crypto_ops; // operations with keys
-mod delegates; // which members get a refused call (pure)
-mod delegation; // calls that need another member's token
-mod delete; // deletes objects
+mod changes; // changes of objects, at the primary
+mod creation; // creates objects
 mod deleted; // deleted objects that are kept
 mod encapsulation; // checks encapsulations
 mod erasure; // erases purged objects and earlier versions from this member's files
-mod fallback; // the result of a request that is tried at several members (pure)
-mod find; // searches and reads objects
 mod forwarding; // calls that this member cannot execute
 mod key_comparison; // compares objects without a token (pure)
 mod key_identity; // fingerprints, and whether a key exists
 mod key_lock; // keys in a locked group
 mod key_owner; // gives registered keys their owner
-mod key_rings; // what members do for key rings
-mod kmip; // what only the calls of KMIP clients need
 mod names; // who may take a label or an id
+mod operations; // operations with keys
 mod permits; // asks for the permit of a call
-mod replication; // replicates new objects
-mod source; // how objects are created (pure)
-mod stream_table; // the limits and lifetimes of streams (pure)
+mod reads; // searches and reads objects
 mod streams; // operations that are too long for one call
 mod use_counts; // reports how often keys have encrypted
 mod values; // values by name
 
-pub(crate) use replication::Destination;
-pub(crate) use source::{ObjectSource, origin_of, set_token_attributes};
+pub(crate) use creation::replication::Destination;
+pub(crate) use creation::source::{ObjectSource, origin_of, set_token_attributes};
 
 use crate::audit::AuditLog;
 use crate::context::{Context, internal};
@@ -68,7 +58,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
-use stream_table::StreamTable;
+use streams::table::StreamTable;
 use tokio::sync::Notify;
 use tracing::warn;
 

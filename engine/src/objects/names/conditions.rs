@@ -3,9 +3,9 @@
 //! Labels are encrypted in the log, so the state machine cannot check a condition. The primary does, for one batch at a
 //! time, and proposes the batch in the term of that check.
 
-use super::Objects;
-use super::names::is_in;
+use super::is_in;
 use crate::context::{consensus_failure, internal};
+use crate::objects::Objects;
 use crate::virtual_slot::template::{self, ImportedObject};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
@@ -22,7 +22,7 @@ use tokio::sync::MutexGuard;
 impl Objects {
     /// Waits until no other condition, new name or move is under way, and the index has all earlier ones. Returns the term
     /// for which that holds.
-    pub(super) async fn lock_names(&self) -> ApiResult<(MutexGuard<'_, ()>, u64)> {
+    pub(crate) async fn lock_names(&self) -> ApiResult<(MutexGuard<'_, ()>, u64)> {
         let term = self.cx.consensus.current_leadership().term;
         let turn = self.naming.lock().await;
         // The lock's last holder may have been cancelled with its proposal under way. This one is applied after it.
@@ -36,7 +36,7 @@ impl Objects {
 
     /// Proposes a creation or a new name if its condition holds. Otherwise the result is that no objects were created, also
     /// if the creation was refused: its caller wants the object that exists.
-    pub(super) async fn propose_if(
+    pub(crate) async fn propose_if(
         &self,
         condition: &Condition,
         permit: &Permit<'_>,
@@ -76,7 +76,7 @@ impl Objects {
     }
 }
 
-pub(super) fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
+pub(crate) fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
     let (count, max) = (parts.iter().map(BatchPart::count).sum::<usize>(), limits::OBJECTS_PER_BATCH_MAX);
     if !(1..=max).contains(&count) {
         return Err(format!("these are {count} objects, and 1 to {max} can be created together: split them"));
@@ -95,7 +95,7 @@ pub(super) fn check_form(Batch { parts, condition }: &Batch) -> Result<(), Strin
 }
 
 /// None if the token has reported no public key.
-pub(super) fn public_key_of(
+pub(crate) fn public_key_of(
     private: &AttributeRecord,
     template: &Attributes,
 ) -> ApiResult<Option<EnvelopeContent>> {

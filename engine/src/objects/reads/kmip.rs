@@ -1,6 +1,6 @@
 //! What only the calls of KMIP clients need: Locate, tombstones, the Digest of a sensitive key, and unwrapped keys with an owner.
 
-use super::{Objects, SlotResult};
+use crate::objects::{Objects, SlotResult};
 use crate::virtual_slot::template::{self, ImportPlan};
 use crate::virtual_slot::visible;
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
@@ -52,7 +52,7 @@ impl IndexedObjects for VisibleObjects<'_> {
 
 impl Objects {
     /// The result of a Locate, and whether it has stopped early. None for all other searches.
-    pub(super) async fn locate(
+    pub(crate) async fn locate(
         &self,
         template: &Attributes,
         permit: &Permit<'_>,
@@ -65,7 +65,7 @@ impl Objects {
 
     /// The tombstone of an object that is about to be deleted. Objects that KMIP has never touched get none, so that they
     /// do not displace the others. Neither does a damaged one, which must still be deleted.
-    pub(super) fn new_tombstone(&self, object: ObjectId, permit: &Permit<'_>) -> Option<Tombstone> {
+    pub(crate) fn new_tombstone(&self, object: ObjectId, permit: &Permit<'_>) -> Option<Tombstone> {
         let record = self.keyring.record(self.cx.active_content(permit.partition(), object)?).ok()?;
         let is_known = is_kmip(permit) || record.attributes.contains_key(&A::KMIP_ATTRIBUTES);
         (is_known && self.cx.supports(Feature::Tombstones))
@@ -73,7 +73,7 @@ impl Objects {
     }
 
     /// Adds the object's tombstone to the error of a read.
-    pub(super) fn with_tombstone(
+    pub(crate) fn with_tombstone(
         &self,
         failure: ApiError,
         object: ObjectId,
@@ -89,7 +89,7 @@ impl Objects {
     }
 
     /// Reads an object. The owner of a sensitive secret gets its Digest in place of the value.
-    pub(super) async fn slot_read_value(&self, object: ObjectId, permit: &Permit<'_>) -> SlotResult {
+    pub(crate) async fn slot_read_value(&self, object: ObjectId, permit: &Permit<'_>) -> SlotResult {
         let mut answer = self.slot_read(object, permit).await?;
         if let SlotAnswer::Record(record) = &mut answer
             && is_kmip(permit)
@@ -113,7 +113,7 @@ impl Objects {
 
     /// The condition that the Name of a key from a wrapped Register is unused. Other creations are batches, which bring
     /// their condition with them.
-    pub(super) fn unique_name_of_unwrapped(
+    pub(crate) fn unique_name_of_unwrapped(
         &self,
         by: &CreateMethod,
         permit: &Permit<'_>,
@@ -156,7 +156,7 @@ impl Objects {
     }
 
     /// Checks the template of an unwrapped key. Only a KMIP client can ask to own that key.
-    pub(super) fn plan_unwrapped_key(
+    pub(crate) fn plan_unwrapped_key(
         &self,
         unwrapping: &AttributeRecord,
         template: &Attributes,

@@ -1,8 +1,8 @@
 //! Deletes objects.
 
-use super::{Objects, SlotResult};
 use crate::blocking::spawn_blocking;
 use crate::context::{failpoints, internal, rejection_failure, unexpected};
+use crate::objects::{Objects, SlotResult};
 use crate::transport::random_bytes;
 use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_OBJECT_HANDLE_INVALID};
 use futures::{StreamExt, stream};
@@ -16,7 +16,7 @@ use std::time::Instant;
 
 impl Objects {
     /// Deletes an object. Runs at the primary.
-    pub(super) async fn delete(
+    pub(crate) async fn delete(
         &self,
         change: Change,
         object: ObjectId,
@@ -55,7 +55,7 @@ impl Objects {
     }
 
     /// Deletes all finalized objects of a partition. Repeating it continues with the remaining ones.
-    pub(super) async fn delete_everything(&self, permit: &Permit<'_>) -> ApiResult<()> {
+    pub(crate) async fn delete_everything(&self, permit: &Permit<'_>) -> ApiResult<()> {
         if let Some(object) =
             self.cx.state.read(|state| state.protected_after(permit.partition(), None).next())
         {
@@ -93,7 +93,7 @@ impl Objects {
     }
 
     /// Deletes an object. Runs at the primary.
-    pub(super) async fn slot_destroy(
+    pub(crate) async fn slot_destroy(
         &self,
         change: Change,
         object: ObjectId,

@@ -2,8 +2,8 @@
 //! the mechanism or a parameter, is in FIPS mode, or only imports keys of this type.
 
 use super::delegates::Delegates;
-use super::{Objects, SlotError, attempt_limit, to_slot_result};
 use crate::context::{calls, internal, unexpected_answer};
+use crate::objects::{Objects, SlotError, attempt_limit, to_slot_result};
 use crate::router::Losses;
 use crate::virtual_slot::sealed;
 use keyraft_core::domain::{EnvelopeContent, Generation, MemberId};
@@ -18,7 +18,7 @@ use std::time::Instant;
 
 impl Objects {
     /// The error of a call, as [`FailureKind::Unsupported`] if this member is excluded from one of its keys.
-    pub(super) fn explain_missing_key(&self, call: &SlotCall, failure: ApiError) -> ApiError {
+    pub(crate) fn explain_missing_key(&self, call: &SlotCall, failure: ApiError) -> ApiError {
         if failure.kind != FailureKind::NotInSync || self.serving.check_may_answer().is_err() {
             return failure;
         }
@@ -33,7 +33,7 @@ impl Objects {
 
     /// Refuses a call for which this member's token is known to lack something that another member's has. If all lack
     /// it, the token answers with its own code.
-    pub(super) fn check_own_abilities(&self, call: &SlotCall) -> ApiResult<()> {
+    pub(crate) fn check_own_abilities(&self, call: &SlotCall) -> ApiResult<()> {
         let Some((mechanism, function)) = call.request.key_use().filter(|_| !call.is_to_member_slot()) else {
             return Ok(());
         };
@@ -48,7 +48,7 @@ impl Objects {
         Err(ApiError::new(FailureKind::Unsupported, text))
     }
 
-    pub(super) fn has_other_kind_of_token(&self) -> bool {
+    pub(crate) fn has_other_kind_of_token(&self) -> bool {
         self.cx.state.read(|state| state.members().any(|(id, _)| !has_same_kind(state, id, self.cx.me)))
     }
 
@@ -66,7 +66,7 @@ impl Objects {
 
     /// Asks the other in-sync members that may be able to execute a call in turn, standby members last, after `by` has
     /// refused it. `by` is set to the member that executed it.
-    pub(super) async fn delegate(
+    pub(crate) async fn delegate(
         &self,
         call: &SlotCall,
         mut losses: Losses,
@@ -107,7 +107,7 @@ impl Objects {
         Err(delegates.end())
     }
 
-    pub(super) async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
+    pub(crate) async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
         if member == self.cx.me {
             return Box::pin(self.execute_delegated(&call)).await;
         }
@@ -123,7 +123,7 @@ impl Objects {
 
     /// Lets another member's token create the objects of a call, for this primary to replicate. They arrive
     /// wrapped and encrypted like session objects, so a lost answer leaves nothing behind.
-    pub(super) async fn delegate_creation(
+    pub(crate) async fn delegate_creation(
         &self,
         call: &SlotCall,
         refusal: ApiError,
@@ -206,7 +206,7 @@ impl Objects {
 
     /// Checks whether this member may use keys for a caller. A standby member executes delegated calls, because
     /// no active member could.
-    pub(super) fn check_may_serve(&self, permit: &Permit<'_>) -> ApiResult<()> {
+    pub(crate) fn check_may_serve(&self, permit: &Permit<'_>) -> ApiResult<()> {
         if permit.is_delegated() {
             self.serving.check_may_answer()
         } else {
@@ -216,7 +216,7 @@ impl Objects {
 }
 
 /// True if the tokens of two members can be expected to refuse the same calls.
-pub(super) fn has_same_kind(state: &State, one: MemberId, other: MemberId) -> bool {
+pub(crate) fn has_same_kind(state: &State, one: MemberId, other: MemberId) -> bool {
     let rows = state.member(one).zip(state.member(other));
     rows.is_some_and(|(one, other)| one.info.profile.is_same_kind(&other.info.profile))
 }

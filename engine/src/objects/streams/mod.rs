@@ -1,7 +1,8 @@
 //! MACs and AES-GCM with more data than fits in one call. A stream begins wherever a single call would be executed,
 //! and stays at that member. Each of its steps passes the checks of a single call.
 
-use super::stream_table::StreamUse;
+pub(crate) mod table; // the limits and lifetimes of streams (pure)
+
 use super::{Objects, SlotError, attempt_limit};
 use crate::context::internal;
 use crate::transport::{ConnectionId, random_bytes};
@@ -16,6 +17,7 @@ use keyraft_protocol::{
     SlotCall, SlotRequest, StreamAction, StreamId, StreamStep,
 };
 use std::sync::Arc;
+use table::StreamUse;
 
 /// Stands for a stream's data in the checks of lengths. Every mechanism that is streamed accepts it.
 const SOME_DATA: [u8; limits::CIPHER_OVERHEAD_MAX_BYTES] = [0; _];

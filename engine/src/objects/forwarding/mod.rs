@@ -1,10 +1,14 @@
 //! Decides which other members get a call that this one cannot execute.
 
-use super::delegation::has_same_kind;
-use super::fallback::{FallbackOutcome, needs_second_opinion};
+pub(crate) mod delegates; // which members get a refused call (pure)
+pub(crate) mod delegation; // calls that need another member's token
+pub(crate) mod fallback; // the result of a request that is tried at several members (pure)
+
 use super::{Objects, attempt_limit, is_change};
 use crate::context::internal;
 use crate::router::Losses;
+use delegation::has_same_kind;
+use fallback::{FallbackOutcome, needs_second_opinion};
 use futures::FutureExt;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;

@@ -1,8 +1,10 @@
 //! Creates objects by all functions of PKCS#11. Objects of the group are replicated through the log. Session
 //! objects are encrypted and returned to the module, which keeps them.
 
-use super::batch::{check_form, public_key_of};
-use super::source::{ObjectSource, PartSource, origin_of, set_storage_attributes, templates_of};
+pub(crate) mod replication; // replicates new objects
+pub(crate) mod source; // how objects are created (pure)
+
+use super::names::conditions::{check_form, public_key_of};
 use super::{Destination, Objects, OpenedObject, SlotError};
 use crate::context::{internal, token_failure};
 use crate::keyring::may_pass_by_value;
@@ -26,6 +28,7 @@ use keyraft_protocol::{
 };
 use keyraft_state::State;
 use keyraft_token::WrappedNewKey;
+use source::{ObjectSource, PartSource, origin_of, set_storage_attributes, templates_of};
 use std::time::Instant;
 
 impl Objects {

@@ -1,7 +1,7 @@
 //! C_SetAttributeValue, and compare-and-set.
 
-use super::{Objects, SlotError, SlotResult};
 use crate::context::{rejection_failure, unexpected};
+use crate::objects::{Objects, SlotError, SlotResult};
 use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
@@ -42,7 +42,7 @@ fn unexpected_state(state: &RequestState) -> ApiError {
 }
 
 impl Objects {
-    pub(super) async fn set_session_attributes(
+    pub(crate) async fn set_session_attributes(
         &self,
         key: &KeyRef,
         attributes: &Attributes,
@@ -62,7 +62,7 @@ impl Objects {
     }
 
     /// Replaces an object by its next version. Runs at the primary.
-    pub(super) async fn set_object_attributes(
+    pub(crate) async fn set_object_attributes(
         &self,
         change: Change,
         object: ObjectId,
@@ -119,7 +119,7 @@ impl Objects {
 
     /// Takes a usage from a key in the name of a caller, because no approval rule restricts an application. One that has not
     /// logged in as the user, as for C_InitToken, acts as an operator. Runs at the primary.
-    pub(super) async fn remove_usage(
+    pub(crate) async fn remove_usage(
         &self,
         permit: &Permit<'_>,
         object: ObjectId,

@@ -1,6 +1,8 @@
 //! Keeps other objects from the names of protected keys, and of secrets under an approval rule. Labels are encrypted in the
 //! log, so the primary decides, for every way in which an object gets a name in a partition.
 
+pub(crate) mod conditions; // creates several objects at once
+
 use super::Objects;
 use crate::context::{quoted_label, rejection_failure};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;

@@ -1,5 +1,7 @@
 //! C_GetSlotInfo, C_FindObjects and C_GetAttributeValue.
 
+pub(crate) mod kmip; // what only the calls of KMIP clients need
+
 use super::{Objects, SlotResult};
 use crate::keyring::may_pass_by_value;
 use crate::virtual_slot::{mechanisms, visible};

@@ -1,10 +1,10 @@
 //! Creates objects: the primary's token generates a key, the log replicates it, all in-sync members import
 //! it, and only then is the request acknowledged.
 
-use super::Objects;
 use super::source::{ObjectSource, set_token_attributes};
 use crate::context::{failpoints, rejection_failure, unexpected};
 use crate::keyring::excluded_members;
+use crate::objects::Objects;
 use crate::telemetry::step_ended;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
@@ -156,7 +156,7 @@ impl Objects {
     }
 
     /// Refuses new or longer objects once the group has reached its limits.
-    pub(super) fn check_limits(&self) -> ApiResult<()> {
+    pub(crate) fn check_limits(&self) -> ApiResult<()> {
         let (objects, bytes) = self.index.size();
         if objects < limits::OBJECTS_MAX && bytes < limits::OBJECTS_MAX_BYTES {
             return Ok(());
@@ -195,7 +195,7 @@ impl Objects {
     }
 
     /// A message for each member that does not get an object.
-    pub(super) fn exclusion_warnings(&self, object: ObjectId) -> Vec<String> {
+    pub(crate) fn exclusion_warnings(&self, object: ObjectId) -> Vec<String> {
         let excluded = self.cx.state.read(|state| state.object(object).map(|row| row.excluded.clone()));
         let warning = |Refusal { member, reason }| {
             format!("object {object} is not on {}: {reason}", self.cx.named(member))
@@ -203,7 +203,7 @@ impl Objects {
         excluded.unwrap_or_default().into_values().map(warning).collect()
     }
 
-    pub(super) fn seal(
+    pub(crate) fn seal(
         &self,
         content: ContentKey,
         body: &EnvelopeContent,

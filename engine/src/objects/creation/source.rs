@@ -61,7 +61,7 @@ impl ObjectSource {
         }
     }
 
-    pub(super) fn has_large_rsa(&self) -> bool {
+    pub(crate) fn has_large_rsa(&self) -> bool {
         match self {
             Self::Batch(parts) => parts.iter().any(|part| part.source.has_large_rsa()),
             _ => self.key_algorithm().is_some_and(KeyAlgorithm::is_large_rsa),
@@ -82,7 +82,7 @@ impl ObjectSource {
     }
 
     /// True for the sources of restores, copies and adoptions.
-    pub(super) fn existed_before(&self) -> bool {
+    pub(crate) fn existed_before(&self) -> bool {
         matches!(self, Self::Record { .. } | Self::Delegated(_) | Self::Kept(_))
     }
 
@@ -97,7 +97,7 @@ impl ObjectSource {
     }
 
     /// See [`key_lock::remove_default_derive`].
-    pub(super) fn remove_default_derive(&mut self, by: &CreateMethod) {
+    pub(crate) fn remove_default_derive(&mut self, by: &CreateMethod) {
         let is_requested =
             templates_of(by).iter().any(|template| template.get(&A::DERIVE) == Some(&V::Bool(true)));
         key_lock::remove_default_derive(match self {
@@ -114,7 +114,7 @@ impl ObjectSource {
     }
 
     /// True if one of them is private.
-    pub(super) fn is_private(&self) -> bool {
+    pub(crate) fn is_private(&self) -> bool {
         let private = |attributes: &Attributes| attributes.get(&A::PRIVATE) == Some(&V::Bool(true));
         match self {
             Self::Key { plan, .. } | Self::Value { plan, .. } => private(&plan.attributes),
@@ -139,12 +139,12 @@ pub(crate) fn set_token_attributes(record: &mut AttributeRecord, id: ObjectId) {
 }
 
 /// Adds the attributes that depend on where the object is stored.
-pub(super) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
+pub(crate) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
     record.attributes.insert(A::TOKEN, V::Bool(token));
     record.attributes.insert(A::UNIQUE_ID, V::Bytes(unique.into_bytes()));
 }
 
-pub(super) fn templates_of(by: &CreateMethod) -> Vec<&Attributes> {
+pub(crate) fn templates_of(by: &CreateMethod) -> Vec<&Attributes> {
     match by {
         CreateMethod::GeneratePair { public, private, .. } => vec![public, private],
         CreateMethod::Generate { template, .. }

@@ -1,8 +1,8 @@
 //! What members do for key rings, whichever interface a caller uses. A ring's versions are ordinary keys, and its
 //! newest one encrypts if it has CKA_ENCRYPT. So a version loses that before it can become the newest again.
 
-use super::{Objects, by_operator};
 use crate::context::internal;
+use crate::objects::{Objects, by_operator};
 use crate::transport::random_bytes;
 use cryptoki_sys::CKM_AES_KEY_GEN;
 use futures::FutureExt;
@@ -46,7 +46,7 @@ struct Ring {
 
 impl Objects {
     /// The version that an object is if it also has the ring's CKA_ID. This decrypts nothing.
-    pub(super) fn version_by_label(&self, object: ObjectId) -> Option<RingVersion> {
+    pub(crate) fn version_by_label(&self, object: ObjectId) -> Option<RingVersion> {
         let entry = self.index.entry(object)?;
         RingVersion::of_label(entry.algorithm, &entry.label)
     }
@@ -76,7 +76,7 @@ impl Objects {
 
     /// Precedes the deletion of an object, and any other change after which it is no version of its ring. Older versions
     /// count too, because the newer ones may be deleted at the same time.
-    pub(super) fn prevent_fallback<'a>(
+    pub(crate) fn prevent_fallback<'a>(
         &'a self,
         permit: &'a Permit<'_>,
         object: ObjectId,
@@ -113,7 +113,7 @@ impl Objects {
     }
 
     /// The same before objects move to another partition.
-    pub(super) async fn prevent_fallback_by_move(
+    pub(crate) async fn prevent_fallback_by_move(
         &self,
         from: PartitionId,
         objects: &[ObjectId],
@@ -133,7 +133,7 @@ impl Objects {
 
     /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that
     /// `was_deleted` itself may have leaked, so it also yields to a key that has replaced it under its number.
-    pub(super) async fn is_superseded(
+    pub(crate) async fn is_superseded(
         &self,
         partition: PartitionId,
         record: &AttributeRecord,
@@ -156,7 +156,7 @@ impl Objects {
     }
 
     /// Adds a version like this one, unless its ring has a later one. A protected ring gains no extractable one.
-    pub(super) async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
+    pub(crate) async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
         let placement = self.cx.state.read(|state| state.placement(object));
         let Some(name) = self.cx.active_content(placement.partition, object) else { return Ok(()) };
         let record = self.keyring.record(name)?;
