@@ -62,7 +62,7 @@ impl KeyCopies {
                 exported => KeyCopyAnswer::Exported(exported?),
             },
             KeyCopyRequest::Import { target, objects, partition, protected } => {
-                let permit = self.objects.operator_permit(partition)?;
+                let permit = self.objects.permits.of_operator(partition)?;
                 let to = Destination { protected, ..Destination::new(&permit) };
                 KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
             }
@@ -78,7 +78,7 @@ impl KeyCopies {
                 KeyCopyAnswer::ExportedLocked(request.into())
             }
             KeyCopyRequest::ImportLocked { change, answer, part, partition } => {
-                let permit = self.objects.operator_permit(partition)?;
+                let permit = self.objects.permits.of_operator(partition)?;
                 let to = Destination { protected: answer.summary.protected, ..Destination::new(&permit) };
                 KeyCopyAnswer::Imported(self.import_locked(change, &answer, part, &to, until).await?)
             }
@@ -219,7 +219,7 @@ impl KeyCopies {
     ) -> ApiResult<Vec<ObjectId>> {
         let context = self.keyring.request_context(target.change.request, target.change.watermark, sealed)?;
         if let Some(state) = self.cx.repeated(&context)? {
-            return self.objects.created(self.objects.wait_finished(context.id, state).await?);
+            return self.objects.creation.created(context.id, state).await;
         }
         let CopiedObjects { source, contents } =
             key_copy::open(&self.admission.domain_keys(self.cx.group).await?, target, sealed).map_err(
@@ -246,8 +246,11 @@ impl KeyCopies {
         to: &Destination<'_>,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
-        let objects =
-            self.objects.create_and_replicate(context, &ObjectSource::Delegated(received), to, until).await?;
+        let objects = self
+            .objects
+            .creation
+            .create_and_replicate(context, &ObjectSource::Delegated(received), to, until)
+            .await?;
         info!(code = Event::ObjectsImported.code(), ?objects, from = %source, "objects of another group were created");
         Ok(objects)
     }
@@ -260,6 +263,7 @@ impl KeyCopies {
         generation: Generation,
     ) -> ApiResult<EnvelopeContent> {
         self.objects
+            .creation
             .check_key_type(content.record.algorithm.filter(|_| content.record.class.is_resident()))?;
         // Only the security officer of this group decides which keys may export its others.
         content.record.attributes.entry(A::TRUSTED).and_modify(|trusted| *trusted = V::Bool(false));

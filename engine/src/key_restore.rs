@@ -90,7 +90,9 @@ impl KeyRestores {
         }
         let mut found = Vec::new();
         for (origin, content) in &sent.objects {
-            found.push(self.objects.find_same_key((generation, content), *origin, partition).await?);
+            found.push(
+                self.objects.identities.find_same_key((generation, content), *origin, partition).await?,
+            );
         }
         Ok(found)
     }
@@ -104,7 +106,7 @@ impl KeyRestores {
         is_recorded: bool,
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
-        let _running = self.objects.lock_restores().await;
+        let _running = self.objects.identities.lock_restores().await;
         let context = self.keyring.request_context(change.request, change.watermark, &(partition, sealed))?;
         let sent = self.open(generation, TO_CREATE, sealed)?;
         let find = || self.cx.run_until(until, Box::pin(self.find(Some(partition), generation, &sent)));
@@ -125,9 +127,9 @@ impl KeyRestores {
         let (origins, contents): (Vec<_>, Vec<_>) = missing.map(|(object, _)| object.clone()).unzip();
         let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
         let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
-        let permit = self.objects.operator_permit(partition)?;
+        let permit = self.objects.permits.of_operator(partition)?;
         let to = Destination { protected: sent.protected, is_recorded, ..Destination::new(&permit) };
-        let created = self.objects.create_and_replicate(context, &source, &to, until).await?;
+        let created = self.objects.creation.create_and_replicate(context, &source, &to, until).await?;
         // The first attempt of a repeated request may have created only one half of a pair.
         if created.len() == origins.len() {
             let record = Command::RecordOrigins(created.iter().copied().zip(origins).collect());

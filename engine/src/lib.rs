@@ -4,6 +4,11 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+/// Creates a shared feature from clones of what it uses.
+macro_rules! feature {
+    ($feature:ident, $($used:expr),+) => { Arc::new($feature::new($($used.clone()),+)) };
+}
+
 pub mod access; // certificates, applications and operators
 pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK

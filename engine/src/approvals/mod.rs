@@ -73,7 +73,9 @@ impl Approvals {
         }
         self.quorum.wait_read_index_with_retry().await?;
         let value = match guarded {
-            Guarded::Value(partition, call, _) => self.objects.affected_value(partition, call).await?,
+            Guarded::Value(partition, call, _) => {
+                self.objects.values.affected_object(partition, call).await?
+            }
             _ => None,
         };
         let state = self.cx.state.read(State::clone);

@@ -82,7 +82,7 @@ impl KeyCopies {
         let contents = contents.ok_or_else(|| refused("the answer has no such part"))?;
         let context = self.keyring.request_context(change.request, change.watermark, &(answer, part))?;
         let objects = if let Some(state) = self.cx.repeated(&context)? {
-            self.objects.created(self.objects.wait_finished(context.id, state).await?)?
+            self.objects.creation.created(context.id, state).await?
         } else {
             let generation = self.keyring.writable_generation().await?;
             let mut received = Vec::new();

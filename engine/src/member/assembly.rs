@@ -57,11 +57,6 @@ pub(super) struct Parts {
     pub responder: Option<crate::formation::Responder>,
 }
 
-/// Creates a shared feature from clones of what it uses.
-macro_rules! feature {
-    ($feature:ident, $($used:expr),+) => { Arc::new($feature::new($($used.clone()),+)) };
-}
-
 pub(super) fn assemble(
     parts: Parts,
     config: &MemberConfig,

@@ -1,6 +1,6 @@
 //! Erases purged objects, and the earlier versions of keys that have lost a permission, from this member's files.
 
-use super::Objects;
+use crate::context::Context;
 use crate::raft::ConsensusError;
 use keyraft_core::domain::LogIndex;
 use keyraft_core::events::Event;
@@ -24,52 +24,49 @@ fn marks_of(state: &State) -> Marks {
     [erasure.locked, kept.purged.max(erasure.restricted), kept.expired]
 }
 
-impl Objects {
-    /// Begins anew after a start, because the last process may have been interrupted.
-    pub(super) async fn erase_unused_envelopes(self: Arc<Self>) {
-        let (mut schedule, mut due_since) = (ErasureSchedule::default(), None);
-        loop {
-            let marks = self.cx.state.read(marks_of);
-            // Meanwhile the other members receive these entries, so that they need no snapshot.
-            sleep(limits::KEPT_CHECK_INTERVAL).await;
-            let start = self.cx.clock.now();
-            if !schedule.is_due(marks, start) {
+/// Begins anew after a start, because the last process may have been interrupted.
+pub(super) async fn erase_unused_envelopes(cx: Arc<Context>) {
+    let (mut schedule, mut due_since) = (ErasureSchedule::default(), None);
+    loop {
+        let marks = cx.state.read(marks_of);
+        // Meanwhile the other members receive these entries, so that they need no snapshot.
+        sleep(limits::KEPT_CHECK_INTERVAL).await;
+        let start = cx.clock.now();
+        if !schedule.is_due(marks, start) {
+            continue;
+        }
+        let due = *due_since.get_or_insert(start);
+        let result = cx.consensus.erase_up_to(last(marks)).await;
+        let why = match &result {
+            Ok(true) => {
+                schedule.record(marks, start, cx.clock.now());
+                due_since = None;
+                cx.consensus.set_postponed_erasure(None);
                 continue;
             }
-            let due = *due_since.get_or_insert(start);
-            let result = self.cx.consensus.erase_up_to(last(marks)).await;
-            let why = match &result {
-                Ok(true) => {
-                    schedule.record(marks, start, self.cx.clock.now());
-                    due_since = None;
-                    self.cx.consensus.set_postponed_erasure(None);
-                    continue;
-                }
-                Ok(false) => "a backup or another member still reads an earlier state: let that end".into(),
-                Err(error) => error.to_string(),
-            };
-            if self.cx.clock.now().saturating_duration_since(due) >= limits::ERASE_OVERDUE {
-                self.report_postponed_erasure(&why);
+            Ok(false) => "a backup or another member still reads an earlier state: let that end".into(),
+            Err(error) => error.to_string(),
+        };
+        if cx.clock.now().saturating_duration_since(due) >= limits::ERASE_OVERDUE {
+            report_postponed_erasure(&cx, &why);
+        }
+        match result {
+            Err(ConsensusError::Store(error)) if !is_disk_full(error.kind()) => {
+                error!(code = Event::ContentsNotDeleted.code(), %error, "unused envelopes could not be erased");
+                report_postponed_erasure(&cx, &why);
+                sleep(limits::KEPT_AGING_INTERVAL).await;
             }
-            match result {
-                Err(ConsensusError::Store(error)) if !is_disk_full(error.kind()) => {
-                    error!(code = Event::ContentsNotDeleted.code(), %error, "unused envelopes could not be erased");
-                    self.report_postponed_erasure(&why);
-                    sleep(limits::KEPT_AGING_INTERVAL).await;
-                }
-                _ => debug!(why, "the erasure of unused envelopes is repeated"),
-            }
+            _ => debug!(why, "the erasure of unused envelopes is repeated"),
         }
     }
+}
 
-    fn report_postponed_erasure(&self, why: &str) {
-        let me = self.cx.named(self.cx.me);
-        let text = format!(
-            "{me} cannot erase purged objects and earlier versions of keys from its files yet: {why}"
-        );
-        if self.cx.consensus.set_postponed_erasure(Some(text.clone())).is_none() {
-            warn!(code = Event::ErasurePostponed.code(), "{text}");
-        }
+fn report_postponed_erasure(cx: &Context, why: &str) {
+    let me = cx.named(cx.me);
+    let text =
+        format!("{me} cannot erase purged objects and earlier versions of keys from its files yet: {why}");
+    if cx.consensus.set_postponed_erasure(Some(text.clone())).is_none() {
+        warn!(code = Event::ErasurePostponed.code(), "{text}");
     }
 }
 

@@ -1,26 +1,36 @@
-//! Operations with keys. They do not use the log.
+//! Operations with keys. They do not use the log, so a deletion or a loss of the lease can overtake them. Each is
+//! therefore checked again after the token has worked, before its result is returned.
 
-use super::{ObjectRef, Objects, OpenedObject, SlotError, SlotResult, to_slot_result, use_limit};
-use crate::context::token_failure;
+use super::call::{SlotError, SlotResult, use_limit};
+use super::lookup::Lookup;
+use super::session_objects::SessionObjects;
+use crate::context::{Context, token_failure};
+use crate::keyring::Keyring;
+use crate::serving::Serving;
 use crate::virtual_slot::inputs;
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
-use keyraft_core::domain::{
-    ContentKey, KeyAlgorithm, Mechanism, ObjectClass, ObjectId, Parameters, PartitionId, UseKind,
-    is_slow_signature,
-};
+use keyraft_core::domain::{ContentKey, KeyAlgorithm, Mechanism, Parameters, PartitionId, UseKind};
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{KeyUsage, may_use, may_wrap};
-use keyraft_policy::{Action, Caller, ObjectFlags, Permit, Refusal};
-use keyraft_protocol::{
-    Answer, ApiError, ApiResult, FailureKind, KeyRef, RetryAdvice, SecretBytes, SlotAnswer, SlotCall,
-    SlotRequest, StreamAction, StreamStep,
-};
-use keyraft_token::{Pace, TokenError, UsedKey};
+use keyraft_policy::{ObjectFlags, Permit};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyRef, SecretBytes, SlotAnswer};
+use keyraft_token::{Pace, Token, TokenError, UsedKey};
 use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-impl Objects {
+/// Has the token sign, encrypt and wrap, between the checks that precede and follow it.
+#[derive(derive_new::new)]
+pub(crate) struct Operations {
+    cx: Arc<Context>,
+    token: Token,
+    keyring: Arc<Keyring>,
+    serving: Arc<Serving>,
+    session_objects: Arc<SessionObjects>,
+    lookup: Arc<Lookup>,
+}
+
+impl Operations {
     pub(super) async fn slot_use(
         &self,
         key: &KeyRef,
@@ -51,61 +61,18 @@ impl Objects {
         permit: &Permit<'_>,
     ) -> ApiResult<Option<ContentKey>> {
         match (key, permit.version_of(key)) {
-            (KeyRef::Object(object), None) => {
-                self.linearizable_lookup(permit.partition(), *object, usage.bad_handle()).await.map(Some)
-            }
+            (KeyRef::Object(object), None) => self
+                .lookup
+                .linearizable_lookup(permit.partition(), *object, usage.bad_handle())
+                .await
+                .map(Some),
             (_, version) => Ok(version),
         }
     }
 
-    /// Uses a key, or adds a part to a stream, on the calling thread. None if something has to be waited for, or if
-    /// another member has to be asked.
-    pub fn try_slot_call_inline(&self, caller: &Caller, call: &SlotCall) -> Option<ApiResult<Answer>> {
-        let is_use = match &call.request {
-            _ if call.is_to_member_slot() => return None,
-            SlotRequest::Use { kind, mechanism, .. } if !is_slow_signature(kind, mechanism) => true,
-            SlotRequest::Stream {
-                step: StreamStep::Continue { id, action: StreamAction::Update(_), .. },
-                ..
-            } if id.member == self.cx.me => false,
-            _ => return None,
-        };
-        let (index, decision) = self.cx.state.read(|state| {
-            let must_wait =
-                state.applied() < call.seen || is_use && call.is_distributed_in(state.options().service_mode);
-            (!must_wait).then(|| (state.applied(), self.authorize(state, caller, Action::Call(call), false)))
-        })?;
-        let permit = &match decision {
-            Ok(permit) => permit,
-            Err(Refusal::Call(failure)) if is_use => return self.final_inline(failure).map(Err),
-            // A refusal in the partition is final only at the read index.
-            Err(_) => return None,
-        };
-        let mut answer = if let SlotRequest::Use { key, kind, mechanism, data } = &call.request {
-            match to_slot_result(self.try_use_key_inline(call, key, kind, mechanism, &data.0, permit)) {
-                Ok(answer) => answer,
-                Err(failure) => return self.final_inline(failure).map(Err),
-            }
-        } else {
-            self.try_update_stream_inline(call, permit)?
-        };
-        let restricted = self.cx.state.read(|state| permit.restrict(state, &mut answer));
-        Some(restricted.map(|()| Answer::Slot(Box::new(self.slot_reply(index, answer)))))
-    }
-
-    /// None for an error after which the other path waits, or asks another member.
-    fn final_inline(&self, failure: ApiError) -> Option<ApiError> {
-        let goes_on = failure.is_not_found() && self.cx.needs_lease()
-            || failure.kind == FailureKind::Unsupported
-            || failure.is_token_limit() && self.has_other_kind_of_token()
-            || failure.retry_advice() != RetryAdvice::Fail
-            || failure.is_doubtful();
-        (!goes_on).then_some(failure)
-    }
-
-    fn try_use_key_inline(
+    /// Uses a key on the calling thread. Whatever would have to be waited for is an error that permits a retry.
+    pub(super) fn try_use_key_inline(
         &self,
-        call: &SlotCall,
         key: &KeyRef,
         kind: &UseKind,
         mechanism: &Mechanism,
@@ -113,7 +80,6 @@ impl Objects {
         permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
         let (usage, before) = (KeyUsage::from(kind), permit.version_of(key));
-        self.check_own_abilities(call)?;
         if let (KeyRef::Object(object), None) = (key, before) {
             let text = format!("{} does not know object {object} yet", self.cx.me);
             return Err(ApiError::new(FailureKind::NotInSync, text).into());
@@ -130,7 +96,6 @@ impl Objects {
             .operate_blocking(&used, kind, mechanism, data);
         let output = output.map_err(|error| token_failure(self.cx.me, &error))?;
         self.check_still_allowed(key, before, usage, mechanism, permit)?;
-        self.operation_log.record_caller(call);
         Ok(SlotAnswer::Output(SecretBytes(output)))
     }
 
@@ -157,15 +122,18 @@ impl Objects {
         };
         match key {
             KeyRef::Object(object) => {
-                let (traits, used) = self.known_key(*object, version.ok_or_else(|| usage.unknown())?)?;
+                let (traits, used) =
+                    self.lookup.known_key(*object, version.ok_or_else(|| usage.unknown())?)?;
                 let pace = check(&traits)?;
                 if usage == KeyUsage::Encrypt && matches!(mechanism.parameters, Parameters::Gcm { .. }) {
-                    self.keyring.uses.count_version(*object, || self.version_by_label(*object).is_some());
+                    self.keyring
+                        .uses
+                        .count_version(*object, || self.lookup.version_by_label(*object).is_some());
                 }
                 Ok((used, pace))
             }
             KeyRef::Session { name, sealed } => {
-                let opened = self.open_session_object(*name, sealed.as_deref(), usage.bad_handle())?;
+                let opened = self.session_objects.open(*name, sealed.as_deref(), usage.bad_handle())?;
                 let pace = check(&opened.traits)?;
                 let used = match &opened.public {
                     Some(public) => UsedKey::Public(public.clone()),
@@ -179,21 +147,6 @@ impl Objects {
         }
     }
 
-    /// The properties of an object that an operation needs. Its envelope is only decrypted if the index of
-    /// objects is not up to date.
-    pub fn known_key(&self, object: ObjectId, name: ContentKey) -> ApiResult<(ObjectFlags, UsedKey)> {
-        let entry = self.index.entry(object).filter(|entry| entry.version == name.version);
-        let (traits, public) = match entry {
-            Some(entry) => (entry.traits.clone(), entry.public_key().map(Arc::new)),
-            None => {
-                let record = self.keyring.record(name)?;
-                let traits = ObjectFlags::of(&record);
-                (traits, (record.class == ObjectClass::PublicKey).then(|| Arc::new(record)))
-            }
-        };
-        Ok((traits, public.map_or(UsedKey::Replicated(object), UsedKey::Public)))
-    }
-
     pub(super) async fn slot_wrap(
         &self,
         mechanism: &Mechanism,
@@ -202,11 +155,13 @@ impl Objects {
         permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
         self.check_may_serve(permit)?;
-        let before =
-            (self.version_of(permit.partition(), wrapping), self.version_of(permit.partition(), key));
-        let by = self.open_object(permit, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
-        let target = self.open_object(permit, key, CKR_KEY_HANDLE_INVALID).await?;
-        may_wrap(&by.content.record, &self.record_for(&target, permit), mechanism.number, permit)?;
+        let before = (
+            self.lookup.version_of(permit.partition(), wrapping),
+            self.lookup.version_of(permit.partition(), key),
+        );
+        let by = self.lookup.open_object(permit, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
+        let target = self.lookup.open_object(permit, key, CKR_KEY_HANDLE_INVALID).await?;
+        may_wrap(&by.content.record, &self.lookup.record_for(&target, permit), mechanism.number, permit)?;
         let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
         inputs::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
         let token = self.token.for_client(permit.token_share());
@@ -215,11 +170,15 @@ impl Objects {
         self.serving.check_lease()?;
         self.check_still_exists(permit.partition(), wrapping, KeyUsage::Wrap)?;
         self.check_still_exists(permit.partition(), key, KeyUsage::Sign)?;
-        if before != (self.version_of(permit.partition(), wrapping), self.version_of(permit.partition(), key))
+        if before
+            != (
+                self.lookup.version_of(permit.partition(), wrapping),
+                self.lookup.version_of(permit.partition(), key),
+            )
         {
-            let by = self.open_object(permit, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
-            let target = self.open_object(permit, key, CKR_KEY_HANDLE_INVALID).await?;
-            may_wrap(&by.content.record, &self.record_for(&target, permit), mechanism.number, permit)?;
+            let by = self.lookup.open_object(permit, wrapping, CKR_WRAPPING_KEY_HANDLE_INVALID).await?;
+            let target = self.lookup.open_object(permit, key, CKR_KEY_HANDLE_INVALID).await?;
+            may_wrap(&by.content.record, &self.lookup.record_for(&target, permit), mechanism.number, permit)?;
         }
         Ok(SlotAnswer::Output(SecretBytes(Zeroizing::new(wrapped))))
     }
@@ -248,27 +207,10 @@ impl Objects {
         limit: Duration,
         work: impl Future<Output = Result<T, TokenError>>,
     ) -> ApiResult<T> {
-        let result = tokio::time::timeout(limit, work).await.map_err(|_| self.timeout_error(limit))?;
+        let result = tokio::time::timeout(limit, work)
+            .await
+            .map_err(|_| timeout_error(&self.cx, &self.token, limit))?;
         result.map_err(|error| token_failure(self.cx.me, &error))
-    }
-
-    /// The token did not complete the operation in time.
-    pub(super) fn timeout_error(&self, limit: Duration) -> ApiError {
-        let me = self.cx.named(self.cx.me);
-        if self.token.is_hung() {
-            return ApiError::new(FailureKind::TokenFailed, format!("the token of {me} does not answer"));
-        }
-        let seconds = limit.as_secs();
-        let text = format!("the token of {me} is busy: it did not get to this request in {seconds} s");
-        ApiError::new(FailureKind::Busy, text)
-    }
-
-    /// The current version of a finalized key.
-    pub(super) fn version_of(&self, partition: PartitionId, key: &KeyRef) -> Option<ContentKey> {
-        match key {
-            KeyRef::Object(object) => self.cx.active_content(partition, *object),
-            KeyRef::Session { .. } => None,
-        }
     }
 
     /// Refuses the result if the key was deleted, or its permission was removed, after the token started.
@@ -281,10 +223,10 @@ impl Objects {
         permit: &Permit<'_>,
     ) -> ApiResult<()> {
         self.serving.check_lease()?;
-        match (key, self.version_of(permit.partition(), key)) {
+        match (key, self.lookup.version_of(permit.partition(), key)) {
             (KeyRef::Object(_), None) => Err(usage.unknown()),
             (KeyRef::Object(object), Some(now)) if Some(now) != before => {
-                let (traits, _) = self.known_key(*object, now)?;
+                let (traits, _) = self.lookup.known_key(*object, now)?;
                 may_use(&traits, usage, mechanism.number, permit)
             }
             _ => Ok(()),
@@ -301,19 +243,25 @@ impl Objects {
             KeyRef::Object(_) | KeyRef::Session { .. } => Ok(()),
         }
     }
-}
 
-impl OpenedObject {
-    /// The key for the token.
-    pub(super) fn used_key(&self) -> UsedKey {
-        if self.content.record.class == ObjectClass::PublicKey {
-            return UsedKey::Public(Arc::new(self.content.record.clone()));
-        }
-        match self.which {
-            ObjectRef::Replicated(object) => UsedKey::Replicated(object),
-            ObjectRef::Session(name) => {
-                UsedKey::Session { name, content: Some((self.generation, self.content.clone())) }
-            }
+    /// Checks whether this member may use keys for a caller. A standby member executes delegated calls, because
+    /// no active member could.
+    pub(super) fn check_may_serve(&self, permit: &Permit<'_>) -> ApiResult<()> {
+        if permit.is_delegated() {
+            self.serving.check_may_answer()
+        } else {
+            self.serving.check_may_use_keys()
         }
     }
+}
+
+/// The token did not complete the operation in time.
+pub(super) fn timeout_error(cx: &Context, token: &Token, limit: Duration) -> ApiError {
+    let me = cx.named(cx.me);
+    if token.is_hung() {
+        return ApiError::new(FailureKind::TokenFailed, format!("the token of {me} does not answer"));
+    }
+    let seconds = limit.as_secs();
+    let text = format!("the token of {me} is busy: it did not get to this request in {seconds} s");
+    ApiError::new(FailureKind::Busy, text)
 }

@@ -1,13 +1,24 @@
 //! Asks for the [`Permit`] that a call to a slot needs, with the facts that only a member knows.
 
-use super::Objects;
+use crate::context::Context;
+use crate::logins::Logins;
+use crate::quotas::Quotas;
 use keyraft_core::domain::PartitionId;
 use keyraft_core::events::Event;
 use keyraft_policy::{Action, Caller, Facts, Permit, Refusal, authorize};
 use keyraft_protocol::{ApiResult, SlotCall};
 use keyraft_state::State;
+use std::sync::Arc;
 
-impl Objects {
+/// Issues the permits of the calls that this member executes.
+#[derive(derive_new::new)]
+pub(crate) struct Permits {
+    cx: Arc<Context>,
+    quotas: Arc<Quotas>,
+    logins: Arc<Logins>,
+}
+
+impl Permits {
     pub(super) fn authorize<'a>(
         &self,
         state: &State,
@@ -40,7 +51,7 @@ impl Objects {
     }
 
     /// The permit of a request that the request table opens only to operators.
-    pub fn operator_permit(&self, partition: PartitionId) -> ApiResult<Permit<'static>> {
+    pub fn of_operator(&self, partition: PartitionId) -> ApiResult<Permit<'static>> {
         Ok(self
             .cx
             .state

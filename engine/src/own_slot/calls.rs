@@ -100,7 +100,7 @@ impl OwnSlot {
             self.quorum.catch_up(limits::FIND_WAIT).await;
         }
         let caller = Caller::of_call(call);
-        let permit = &self.objects.permit(&caller, call, false)?;
+        let permit = &self.objects.permits.of_call(&caller, call, false)?;
         match &call.request {
             SlotRequest::Info => self.direct_info(permit),
             SlotRequest::Find { template, after } => self.direct_find(template, *after, permit).await,
@@ -129,7 +129,7 @@ impl OwnSlot {
     }
 
     fn direct_info(&self, permit: &Permit<'_>) -> SlotResult {
-        let mut info = self.objects.slot_info(permit, permit.partition())?;
+        let mut info = self.objects.reads.slot_info(permit, permit.partition())?;
         self.cx.state.read(|state| {
             if let Some(row) = state.member(self.cx.me) {
                 let by_value = |key| may_pass_by_value(state, key);
@@ -191,7 +191,7 @@ impl OwnSlot {
                     || ApiError::pkcs11(code, format!("{} has no object {object} of its own", self.cx.me));
                 let (content, opened) = self.local_changes.get(*object).ok_or_else(not_found)?;
                 let name = session_name(content);
-                self.objects.admit_member_object(name, opened);
+                self.objects.session_objects.admit_member_object(name, opened);
                 *key = KeyRef::Session { name, sealed: None };
                 Ok(())
             }
@@ -233,7 +233,7 @@ impl OwnSlot {
             return Ok(SlotAnswer::Record(Box::new(visible(&opened.content.record))));
         }
         self.find_local_content(object, CKR_OBJECT_HANDLE_INVALID)?;
-        self.objects.slot_read(object, permit).await
+        self.objects.reads.slot_read(object, permit).await
     }
 
     async fn direct_read_ahead(
@@ -248,11 +248,12 @@ impl OwnSlot {
                 may_see(&opened.traits, permit).ok()?;
                 Some(visible(&opened.content.record))
             }
-            None => {
-                self.objects.read_along(self.find_local_content(id, CKR_OBJECT_HANDLE_INVALID).ok()?, permit)
-            }
+            None => self
+                .objects
+                .reads
+                .read_along(self.find_local_content(id, CKR_OBJECT_HANDLE_INVALID).ok()?, permit),
         };
-        Ok(self.objects.with_next((object, first), next, read))
+        Ok(self.objects.reads.with_next((object, first), next, read))
     }
 
     /// Waits until no other change of this member's own objects is in progress, but not for the end of a long
@@ -283,10 +284,10 @@ impl OwnSlot {
             let SlotRequest::Create { by, .. } = self.with_local_keys(request)? else {
                 return Err(internal("a call became another one").into());
             };
-            let source = self.cx.run_until(until, Box::pin(self.objects.plan_create(&by, permit))).await?;
+            let source = self.cx.run_until(until, Box::pin(self.objects.planner.plan(&by, permit))).await?;
             let (generation, contents) = self
                 .cx
-                .run_until(until, Box::pin(self.objects.create_local_objects(&source, permit)))
+                .run_until(until, Box::pin(self.objects.creation.create_local_objects(&source, permit)))
                 .await?;
             // A source key may have been deleted, or this member isolated, while the token was working.
             self.serving.check_lease()?;
@@ -296,8 +297,8 @@ impl OwnSlot {
                 if let SlotRequest::Create { by, .. } = request { origin_of(by) } else { Origin::Elsewhere };
             let mut new_objects = Vec::new();
             for (object, mut content) in ids.iter().zip(contents) {
-                self.objects.check_lock(permit.partition(), generation, &content)?;
-                self.objects.check_known_names(&content, origin, permit)?;
+                self.objects.creation.check_lock(permit.partition(), generation, &content)?;
+                self.objects.names.check_known(&content, origin, permit)?;
                 set_token_attributes(&mut content.record, *object);
                 let content_key = ContentKey { object: *object, version: FIRST_VERSION, generation };
                 new_objects.push(self.seal_direct(content_key, &content, change.request)?);
@@ -357,12 +358,12 @@ impl OwnSlot {
         let changed =
             self.objects.change_local_object(&opened.content, record, old.generation, old.generation);
         let body = self.cx.run_until(until, Box::pin(changed)).await?;
-        self.objects.check_known_names(&body, Origin::Changed(&opened.content.record), permit)?;
+        self.objects.names.check_known(&body, Origin::Changed(&opened.content.record), permit)?;
         let next = ContentKey { version: Version(old.version.0 + 1), ..old };
         let request = check_not_adopted(list.object(object).ok_or_else(not_found)?)?.request;
         list.put(vec![self.seal_direct(next, &body, request)?])?;
         self.local_changes.replace(&before, list).await?;
-        self.objects.forget_member_object(old).await;
+        self.objects.session_objects.forget_member_object(old).await;
         Ok(SlotAnswer::Record(Box::new(visible(&body.record))))
     }
 
@@ -384,11 +385,11 @@ impl OwnSlot {
             may_touch(&opened.traits, A::DESTROYABLE, permit)?;
             list.remove(object, change.request);
             self.local_changes.replace(&before, list).await?;
-            self.objects.forget_member_object(content).await;
+            self.objects.session_objects.forget_member_object(content).await;
             return Ok(SlotAnswer::Done);
         }
         let name = self.find_local_content(object, CKR_OBJECT_HANDLE_INVALID)?;
-        let (traits, _) = self.objects.known_key(object, name)?;
+        let (traits, _) = self.objects.lookup.known_key(object, name)?;
         may_touch(&traits, A::DESTROYABLE, permit)?;
         list.delete(object, change.request)?;
         self.local_changes.replace(&before, list).await?;

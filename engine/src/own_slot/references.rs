@@ -49,7 +49,7 @@ impl OwnSlot {
         obsolete.iter().for_each(|content| list.discard(content.object));
         self.local_changes.replace(&before, list).await?;
         for content in obsolete {
-            self.objects.forget_member_object(content).await;
+            self.objects.session_objects.forget_member_object(content).await;
         }
         Ok(())
     }

@@ -76,7 +76,7 @@ impl OwnSlot {
         old.deleted().for_each(|object| list.restore(object));
         self.local_changes.replace(old, list).await?;
         for local_object in old.created() {
-            self.objects.forget_member_object(local_object.content).await;
+            self.objects.session_objects.forget_member_object(local_object.content).await;
         }
         self.compare_soon();
         let deadline = self.cx.clock.now() + self.cx.timeouts.change();
@@ -174,7 +174,7 @@ impl OwnSlot {
         let mut list = LocalChangeList::clone(&before);
         list.discard(object);
         self.local_changes.replace(&before, list).await?;
-        self.objects.forget_member_object(local_object.content).await;
+        self.objects.session_objects.forget_member_object(local_object.content).await;
         Ok(())
     }
 

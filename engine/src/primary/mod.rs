@@ -23,11 +23,11 @@ use crate::leadership::{CandidateTable, LeaderHistory};
 use crate::quorum::Quorum;
 use crate::reconciler::Progress;
 use keyraft_core::clock::BootTime;
-use keyraft_core::domain::{GroupOption, LogIndex, MemberId, ObjectId};
+use keyraft_core::domain::{GroupOption, LogIndex, MemberId, ObjectId, RequestId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Answer, ApiResult, Report};
-use keyraft_state::{Command, CommandResult, RequestContext};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Report};
+use keyraft_state::{Command, CommandResult, RequestContext, RequestState};
 use member_reports::MemberReports;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -115,6 +115,35 @@ impl Primary {
             GroupOption::IsolatedService(value) => self.set_isolated_service(value, id).await,
             _ => self.cx.propose_simple(Command::SetOption(option).once(id)).await,
         }
+    }
+
+    /// Waits until a request is neither being created nor being deleted.
+    pub async fn wait_finished(&self, id: RequestId, mut state: RequestState) -> ApiResult<RequestState> {
+        self.wake();
+        if let RequestState::Creating(ids) = &state
+            && mutant::is_on(Mutant::AcknowledgeBeforeFinalize)
+        {
+            return Ok(RequestState::Created(ids.clone()));
+        }
+        let mut applied = self.cx.state.applied();
+        let result = tokio::time::timeout(self.cx.timeouts.change(), async {
+            while matches!(state, RequestState::Creating(_) | RequestState::Removing(_)) {
+                // Marked as seen before the check, so that an entry applied after it wakes this task again.
+                applied.borrow_and_update();
+                if let Some(now) = self.cx.state.read(|s| s.request(id)) {
+                    state = now;
+                }
+                let is_unfinished = matches!(state, RequestState::Creating(_) | RequestState::Removing(_));
+                if is_unfinished && applied.changed().await.is_err() {
+                    break;
+                }
+            }
+            state
+        });
+        result.await.map_err(|_| {
+            let text = "the members did not finish the change in time. It may still happen";
+            ApiError::new(FailureKind::Deadline, text)
+        })
     }
 
     /// There may be a request to finalize.

@@ -211,14 +211,14 @@ impl Handler for Service {
         self.0.admission.forget_join(connection);
         self.0.responder.iter().for_each(|responder| responder.forget(connection));
         self.0.operation_log.forget_dependence(connection);
-        self.0.objects.disconnect_streams(connection);
+        self.0.objects.streams.disconnect(connection);
         self.0.backups.disconnect(connection);
         self.0.diagnostics.forget_comparison(connection);
     }
 
     fn observe(&self, connection: ConnectionId, caller: &Caller, request: &Request) {
         self.0.operation_log.record_dependence(connection, caller, request);
-        self.0.objects.record_stream_connection(connection, request);
+        self.0.objects.streams.record_connection(connection, request);
         self.0.audit.note_sudo_user(connection, caller, request);
     }
 

@@ -1,12 +1,14 @@
-//! C_SetAttributeValue, and compare-and-set.
+//! C_SetAttributeValue, compare-and-set, and the release of a key to a client.
 
-use crate::context::{rejection_failure, unexpected};
-use crate::objects::{Objects, SlotError, SlotResult};
+use crate::context::{rejection_failure, token_failure, unexpected, unexpected_answer};
+use crate::objects::Objects;
+use crate::objects::call::{SlotError, SlotResult, by_operator};
+use crate::objects::session_objects::new_session_name;
 use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
-    ApplicationName, AttributeType as A, AttributeValue, Attributes, ContentKey, Feature, ObjectId, Version,
-    WrapAlgorithm,
+    ApplicationName, AttributeRecord, AttributeType as A, AttributeValue, AttributeValue as V, Attributes,
+    ContentKey, EnvelopeContent, Feature, Generation, ObjectId, Version, WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{may_change, may_touch};
@@ -14,7 +16,7 @@ use keyraft_policy::names::{Claim, Origin, version_of};
 use keyraft_policy::{ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CompareAndSet, Condition, CreatedObject, FailureKind, KeyRef,
-    SlotAnswer, unextractable,
+    SlotAnswer, SlotRequest, unextractable,
 };
 use keyraft_state::{Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState};
 use std::collections::BTreeMap;
@@ -42,13 +44,13 @@ fn unexpected_state(state: &RequestState) -> ApiError {
 }
 
 impl Objects {
-    pub(crate) async fn set_session_attributes(
+    pub async fn set_session_attributes(
         &self,
         key: &KeyRef,
         attributes: &Attributes,
         permit: &Permit<'_>,
     ) -> Result<SlotAnswer, SlotError> {
-        let old = self.open_object(permit, key, CKR_OBJECT_HANDLE_INVALID).await?;
+        let old = self.lookup.open_object(permit, key, CKR_OBJECT_HANDLE_INVALID).await?;
         let record = &old.content.record;
         may_touch(&ObjectFlags::of(record), A::MODIFIABLE, permit)?;
         let record = template::change(record, attributes, permit.role())?;
@@ -56,13 +58,13 @@ impl Objects {
         let content = self.change_local_object(&old.content, record, old.generation, generation).await?;
         let record = Some(visible(&content.record));
         // A token finds a session object by its name, so a changed object needs a new name.
-        let name = self.new_session_name(permit.partition())?.recorded_if(self.audit.is_recorded_key(key));
-        let key = self.seal_session(name, generation, content)?;
+        let name = new_session_name(permit.partition())?.recorded_if(self.audit.is_recorded_key(key));
+        let key = self.session_objects.seal(name, generation, content)?;
         Ok(SlotAnswer::Created(vec![CreatedObject { key, record, warnings: Vec::new() }]))
     }
 
     /// Replaces an object by its next version. Runs at the primary.
-    pub(crate) async fn set_object_attributes(
+    pub async fn set_object_attributes(
         &self,
         change: Change,
         object: ObjectId,
@@ -97,7 +99,8 @@ impl Objects {
         if self.cx.state.read(|state| state.object(object).is_none()) {
             self.cx.run_until(until, Box::pin(self.quorum.wait_read_index_with_retry())).await?;
         }
-        let permit = &self.operator_permit(self.cx.state.read(|state| state.placement(object).partition))?;
+        let permit =
+            &self.permits.of_operator(self.cx.state.read(|state| state.placement(object).partition))?;
         let attributes = &Attributes::from([(attribute, value)]);
         let swap = Swap {
             request,
@@ -119,7 +122,7 @@ impl Objects {
 
     /// Takes a usage from a key in the name of a caller, because no approval rule restricts an application. One that has not
     /// logged in as the user, as for C_InitToken, acts as an operator. Runs at the primary.
-    pub(crate) async fn remove_usage(
+    pub(super) async fn remove_usage(
         &self,
         permit: &Permit<'_>,
         object: ObjectId,
@@ -127,7 +130,7 @@ impl Objects {
     ) -> ApiResult<()> {
         let change = Change { request: self.cx.own_request()?, watermark: 0 };
         let (attributes, operator) =
-            ([(usage, AttributeValue::Bool(false))].into(), self.operator_permit(permit.partition())?);
+            ([(usage, AttributeValue::Bool(false))].into(), self.permits.of_operator(permit.partition())?);
         let permit = if permit.sees_private() { permit } else { &operator };
         let until = self.cx.clock.now() + limits::OVERALL;
         self.set_object_attributes(change, object, &attributes, permit, until).await.map(drop)
@@ -138,7 +141,7 @@ impl Objects {
         let request = self.keyring.request_context(change.request, change.watermark, &object)?;
         let partition = self.cx.state.read(|state| state.placement(object).partition);
         let mark = async {
-            let name = self.linearizable_lookup(partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
+            let name = self.lookup.linearizable_lookup(partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
             let mut content = self.keyring.content(name)?;
             match content.wrapped.as_mut().map(|key| &mut key.algorithm) {
                 Some(WrapAlgorithm::Locked { was_unlocked: was @ false, .. }) => *was = true,
@@ -147,10 +150,10 @@ impl Objects {
             let generation = self.keyring.writable_generation().await?;
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
             let content = self.rotation.rewrap_content(content, name.generation, generation).await?;
-            let replace = ObjectChange::Replace(self.seal(next, &content, &BTreeMap::new())?);
+            let replace = ObjectChange::Replace(self.creation.seal(next, &content, &BTreeMap::new())?);
             match self
                 .cx
-                .propose(Command::of_objects(request, self.operator_permit(partition)?.author(), replace))
+                .propose(Command::of_objects(request, self.permits.of_operator(partition)?.author(), replace))
                 .await?
             {
                 CommandResult::Request(RequestState::Replaced(_)) => {
@@ -201,7 +204,8 @@ impl Objects {
     /// Both are only valid for the version that was read here.
     async fn swap_once(&self, swap: &Swap<'_>, permit: &Permit<'_>) -> ApiResult<Option<RequestState>> {
         let Swap { request, object, .. } = *swap;
-        let found = Box::pin(self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID));
+        let found =
+            Box::pin(self.lookup.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID));
         let name = self.cx.run_until(swap.until, found).await?;
         let old = self.keyring.content(name)?;
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
@@ -213,20 +217,14 @@ impl Objects {
             (self.cx.run_until(swap.until, released).await?, false)
         } else {
             may_change(&old.record, swap.attributes, permit)?;
-            let record = kmip_change::apply(
-                &old.record,
-                swap.attributes,
-                permit.role(),
-                self.cx.supports(Feature::KmipAttributes),
-                permit.now(),
-            )?;
+            let record = kmip_change::apply(&old.record, swap.attributes, permit.role(), permit.now())?;
             // No quota prevents a revocation.
             let grows =
                 !swap.attributes.keys().eq([&A::STATE]) && record.value_bytes() > old.record.value_bytes();
             (key_lock::with_record(&old, record)?, grows)
         };
         if grows {
-            self.check_limits()?;
+            self.creation.check_limits()?;
         }
         let command = if differs {
             Command::CompareFailed { request, object, version: name.version }
@@ -234,7 +232,7 @@ impl Objects {
             let claim = Claim { record: &content.record, origin: Origin::Changed(&before) };
             if claim.takes(A::LABEL) || claim.takes(A::ID) {
                 self.cx
-                    .run_until(swap.until, Box::pin(self.check_names(&content, claim.origin, permit)))
+                    .run_until(swap.until, Box::pin(self.names.check(&content, claim.origin, permit)))
                     .await?;
                 // A move checks the names that its objects have, so a new one waits for its turn.
                 condition.get_or_insert_default();
@@ -247,7 +245,7 @@ impl Objects {
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
             let rewrapped = Box::pin(self.rotation.rewrap_content(content, name.generation, generation));
             let content = self.cx.run_until(swap.until, rewrapped).await?;
-            let mut object = self.seal(next, &content, &BTreeMap::new())?;
+            let mut object = self.creation.seal(next, &content, &BTreeMap::new())?;
             // Otherwise a client could store its data in the objects of others.
             if grows {
                 self.quotas.assign_owner(std::slice::from_mut(&mut object), &permit.author())?;
@@ -267,7 +265,7 @@ impl Objects {
         };
         let result = match condition {
             Some(condition) => {
-                Box::pin(self.propose_if(&condition, permit, &request, Ok(command), swap.until)).await?
+                Box::pin(self.names.propose_if(&condition, permit, &request, Ok(command), swap.until)).await?
             }
             None => self.cx.propose(command).await?,
         };
@@ -283,5 +281,90 @@ impl Objects {
             CommandResult::Rejected(rejection) => Err(rejection_failure(&rejection)),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// An object that is not replicated with another record, moved from one generation to another or to the same.
+    pub async fn change_local_object(
+        &self,
+        old: &EnvelopeContent,
+        record: AttributeRecord,
+        from: Generation,
+        to: Generation,
+    ) -> ApiResult<EnvelopeContent> {
+        Box::pin(self.rotation.rewrap_unless_closed(key_lock::with_record(old, record)?, from, to)).await
+    }
+
+    /// The next version of a key that an operator releases to a client. Runs at the primary.
+    async fn release_key(
+        &self,
+        permit: &Permit<'_>,
+        change: Change,
+        name: ContentKey,
+        old: EnvelopeContent,
+        client: &ApplicationName,
+        until: Instant,
+    ) -> ApiResult<EnvelopeContent> {
+        let refusal = match self.release_here(name, old, client).await {
+            Err(refusal) if refusal.needs_another_token() => refusal,
+            result => return result,
+        };
+        let attributes = [(A::OWNER, V::Bytes(client.to_string().into_bytes()))].into();
+        let call = by_operator(
+            permit.partition(),
+            SlotRequest::SetAttributes { change, key: KeyRef::Object(name.object), attributes },
+        );
+        // If that member has read a later version, the log rejects the replacement of this one.
+        match self.delegate_creation(&call, refusal, until).await.map(|mut released| released.pop()) {
+            Ok(Some((_, content))) => Ok(content),
+            Err(SlotError::Failed(failure)) => Err(failure),
+            Ok(None) | Err(SlotError::Unknown(_)) => Err(unexpected_answer("a member")),
+        }
+    }
+
+    /// The same for a primary whose token cannot read the key, encrypted like a session object.
+    pub async fn release_for_primary(
+        &self,
+        permit: &Permit<'_>,
+        object: ObjectId,
+        change: &Attributes,
+    ) -> ApiResult<CreatedObject> {
+        let partition = permit.partition();
+        let client = key_owner::released_to(change).ok_or_else(|| {
+            ApiError::new(FailureKind::BadRequest, "of all changes, only a release can be delegated")
+        })?;
+        let name = self.lookup.linearizable_lookup(partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
+        let content = self.release_here(name, self.keyring.content(name)?, &client).await?;
+        let temporary = new_session_name(partition)?;
+        let key = self.session_objects.seal(temporary, self.keyring.writable_generation().await?, content)?;
+        self.session_objects.forget(temporary);
+        Ok(CreatedObject { key, record: None, warnings: Vec::new() })
+    }
+
+    async fn release_here(
+        &self,
+        name: ContentKey,
+        old: EnvelopeContent,
+        client: &ApplicationName,
+    ) -> ApiResult<EnvelopeContent> {
+        let certificate = self.cx.state.read(|state| state.first_key_of(client)).ok_or_else(|| {
+            let text = format!("there is no client '{client}': see 'keyraft client list'");
+            ApiError::new(FailureKind::Refused, text)
+        })?;
+        let mut record = key_owner::release(name.object, &old.record, key_owner::value(client, certificate))?;
+        let Some(key) = old.wrapped.as_ref().filter(|_| !record.flag(A::SENSITIVE)) else {
+            return Ok(EnvelopeContent { record, wrapped: old.wrapped });
+        };
+        // The value of a readable key is in its record.
+        let value = if key.algorithm == WrapAlgorithm::InEnvelope {
+            key.bytes.clone()
+        } else {
+            self.serving.check_token_works()?;
+            // The token would report a missing SMK as its own failure.
+            self.keyring.envelope_key(name.generation)?;
+            let value = self.token.read_wrapped_key(name.generation, &old.record, key).await;
+            value.map_err(|error| token_failure(self.cx.me, &error))?.to_vec()
+        };
+        record.attributes.insert(A::VALUE, V::Bytes(value));
+        Ok(EnvelopeContent { record, wrapped: None })
     }
 }

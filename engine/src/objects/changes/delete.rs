@@ -1,22 +1,55 @@
-//! Deletes objects.
+//! Deletes objects, and restores and expires the deleted objects that a partition keeps.
 
 use crate::blocking::spawn_blocking;
 use crate::context::{failpoints, internal, rejection_failure, unexpected};
-use crate::objects::{Objects, SlotResult};
+use crate::objects::Objects;
+use crate::objects::call::SlotResult;
+use crate::objects::creation::replication::Destination;
+use crate::objects::creation::source::ObjectSource;
+use crate::timer::next_tick;
 use crate::transport::random_bytes;
 use cryptoki_sys::{CKR_FUNCTION_REJECTED, CKR_OBJECT_HANDLE_INVALID};
 use futures::{StreamExt, stream};
-use keyraft_core::domain::{AttributeType as A, ClientId, ObjectId, RequestId};
+use keyraft_core::domain::{
+    AttributeType as A, ClientId, ContentKey, EnvelopeContent, LogIndex, ObjectId, PartitionId, RequestId,
+};
 use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::key_uses::may_touch;
-use keyraft_protocol::{ApiError, ApiResult, Change, FailureKind, SlotAnswer};
+use keyraft_policy::names::Origin;
+use keyraft_protocol::{ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, SlotAnswer};
 use keyraft_state::{Command, CommandResult, DeletionKind, ObjectChange, Rejection, RequestState, State};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Instant;
+use tokio::time::timeout;
+use tracing::debug;
 
 impl Objects {
     /// Deletes an object. Runs at the primary.
-    pub(crate) async fn delete(
+    pub async fn slot_destroy(
+        &self,
+        change: Change,
+        object: ObjectId,
+        permit: &Permit<'_>,
+        kind: DeletionKind,
+        until: Instant,
+    ) -> SlotResult {
+        if self.cx.state.read(|state| state.request(change.request)).is_none() {
+            let found = Box::pin(self.lookup.linearizable_lookup(
+                permit.partition(),
+                object,
+                CKR_OBJECT_HANDLE_INVALID,
+            ));
+            let name = self.cx.run_until(until, found).await?;
+            let (traits, _) = self.lookup.known_key(object, name)?;
+            may_touch(&traits, A::DESTROYABLE, permit)?;
+        }
+        self.delete(change, object, permit, kind).await
+    }
+
+    /// Deletes an object. Runs at the primary.
+    pub async fn delete(
         &self,
         change: Change,
         object: ObjectId,
@@ -26,7 +59,7 @@ impl Objects {
         self.prevent_fallback(permit, object, kind == DeletionKind::Forced).await?;
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
-        let removal = match self.new_tombstone(object, permit) {
+        let removal = match self.reads.new_tombstone(object, permit) {
             Some(tombstone) => ObjectChange::Destroy(object, kind, tombstone),
             None => ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
         };
@@ -42,7 +75,7 @@ impl Objects {
             },
         };
         failpoints::point("delete.removed").await;
-        let state = self.wait_finished(request.id, state).await?;
+        let state = self.primary.wait_finished(request.id, state).await?;
         failpoints::point("delete.finalized").await;
         match state {
             RequestState::Removed(_) => Ok(SlotAnswer::Done),
@@ -55,7 +88,7 @@ impl Objects {
     }
 
     /// Deletes all finalized objects of a partition. Repeating it continues with the remaining ones.
-    pub(crate) async fn delete_everything(&self, permit: &Permit<'_>) -> ApiResult<()> {
+    pub async fn delete_everything(&self, permit: &Permit<'_>) -> ApiResult<()> {
         if let Some(object) =
             self.cx.state.read(|state| state.protected_after(permit.partition(), None).next())
         {
@@ -92,22 +125,98 @@ impl Objects {
         Ok(())
     }
 
-    /// Deletes an object. Runs at the primary.
-    pub(crate) async fn slot_destroy(
+    /// Creates new objects from kept ones. Runs at the primary.
+    pub async fn restore_deleted(
         &self,
         change: Change,
-        object: ObjectId,
+        deleted: &[ObjectId],
         permit: &Permit<'_>,
-        kind: DeletionKind,
         until: Instant,
     ) -> SlotResult {
-        if self.cx.state.read(|state| state.request(change.request)).is_none() {
-            let found =
-                Box::pin(self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID));
-            let name = self.cx.run_until(until, found).await?;
-            let (traits, _) = self.known_key(object, name)?;
-            may_touch(&traits, A::DESTROYABLE, permit)?;
+        let partition = permit.partition();
+        if !(1..=limits::OBJECTS_PER_REQUEST_MAX).contains(&deleted.len()) {
+            return Err(not_a_pair());
         }
-        self.delete(change, object, permit, kind).await
+        let context =
+            self.keyring.request_context(change.request, change.watermark, &(partition, deleted))?;
+        self.cx.run_until(until, Box::pin(self.quorum.wait_read_index_with_retry())).await?;
+        let _restoring = self
+            .cx
+            .run_until(until, Box::pin(async { Ok::<_, ApiError>(self.identities.lock_restores().await) }))
+            .await?;
+        // Read first: if an earlier attempt has used the objects up, the request table then has its result.
+        let kept = self.open_kept(partition, deleted);
+        let ids = match self.cx.repeated(&context)? {
+            Some(state) => self.creation.created(context.id, state).await?,
+            None => {
+                let kept = kept?;
+                self.cx.run_until(until, Box::pin(self.identities.check_not_restored(&kept))).await?;
+                let to = Destination { origin: Origin::Kept, ..Destination::new(permit) };
+                self.creation.create_and_replicate(context, &ObjectSource::Kept(kept), &to, until).await?
+            }
+        };
+        let created = |id| CreatedObject {
+            key: KeyRef::Object(id),
+            record: None,
+            warnings: self.creation.exclusion_warnings(id),
+        };
+        Ok(SlotAnswer::Created(ids.into_iter().map(created).collect()))
     }
+
+    fn open_kept(
+        &self,
+        partition: PartitionId,
+        deleted: &[ObjectId],
+    ) -> ApiResult<Vec<(ContentKey, EnvelopeContent)>> {
+        let pinned = self.cx.consensus.pin_applied();
+        let open = |id: &ObjectId| {
+            let name = pinned.state.kept_in(partition, *id).map_err(|why| rejection_failure(&why))?.content;
+            Ok((name, self.keyring.content(name)?))
+        };
+        let kept: Vec<(ContentKey, _)> = deleted.iter().map(open).collect::<ApiResult<_>>()?;
+        // The members that cannot hold new objects are determined once for a request.
+        let keys =
+            kept.iter().map(|(_, content)| &content.record).filter(|record| record.class.is_resident());
+        if BTreeSet::from_iter(keys.map(|record| record.algorithm)).len() > 1 {
+            return Err(not_a_pair());
+        }
+        Ok(kept)
+    }
+
+    /// Every member measures the time since the timer's last step, so a change of the primary loses none.
+    pub async fn age_kept_objects(self: Arc<Self>) {
+        let last_step = || self.cx.state.read(State::kept_marks).aged;
+        loop {
+            let (since, start) = (last_step(), self.cx.clock.now());
+            while last_step() == since {
+                next_tick(limits::KEPT_CHECK_INTERVAL).await;
+                let elapsed = self.cx.clock.now().saturating_duration_since(start);
+                if self.cx.leads()
+                    && self.cx.state.read(State::next_aging).is_some_and(|due| due <= elapsed)
+                    && self.cx.check_no_conflicts().is_ok()
+                {
+                    self.step_timer(since, elapsed.as_millis() as u64).await;
+                }
+            }
+        }
+    }
+
+    async fn step_timer(&self, since: LogIndex, elapsed_ms: u64) {
+        let mut due = self.cx.state.read(|state| {
+            Vec::from_iter(state.expiring(elapsed_ms).map(|row| (row.partition, row.content.object)))
+        });
+        let step = Command::AgeKept { since, elapsed_ms };
+        if let Ok(Err(failure)) = timeout(limits::OVERALL, self.cx.propose(step)).await {
+            debug!(%failure, "the expiry of deleted objects is repeated");
+        }
+        self.cx.state.read(|state| due.retain(|(_, id)| state.kept(*id).is_none()));
+        self.audit.audit_expiry(due);
+    }
+}
+
+fn not_a_pair() -> ApiError {
+    ApiError::new(
+        FailureKind::BadRequest,
+        "a restore names one deleted object or a key pair: restore others separately",
+    )
 }

@@ -1,16 +1,22 @@
 //! What members do for key rings, whichever interface a caller uses. A ring's versions are ordinary keys, and its
 //! newest one encrypts if it has CKA_ENCRYPT. So a version loses that before it can become the newest again.
+//!
+//! Members also report their counts of encryptions to the primary, which rotates a ring whose newest version is used
+//! up.
 
-use crate::context::internal;
-use crate::objects::{Objects, by_operator};
+use crate::context::{calls, internal};
+use crate::objects::Objects;
+use crate::objects::call::by_operator;
+use crate::objects::names::Ring;
 use crate::transport::random_bytes;
 use cryptoki_sys::CKM_AES_KEY_GEN;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism,
-    ObjectClass, ObjectId, PartitionId, RingVersion,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, Mechanism,
+    ObjectId, PartitionId, RingVersion, UseCounts,
 };
+use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::names::version_of;
@@ -19,7 +25,9 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind, Persistence,
     RetryAdvice, SlotAnswer, SlotRequest,
 };
-use std::collections::BTreeSet;
+use keyraft_state::RotationChange;
+use std::sync::Arc;
+use tracing::{debug, warn};
 
 /// The flags that only a token sets, or that only the security officer may.
 const NOT_INHERITED: [A; 4] = [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE, A::TRUSTED];
@@ -37,34 +45,9 @@ fn successor_template(predecessor: &AttributeRecord, bits: u16, next: &RingVersi
     template
 }
 
-/// The objects with the CKA_ID of a ring.
-struct Ring {
-    objects: BTreeSet<ObjectId>,
-    /// Those that are versions, the oldest first.
-    versions: BTreeSet<(RingVersion, ObjectId)>,
-}
-
 impl Objects {
-    /// The version that an object is if it also has the ring's CKA_ID. This decrypts nothing.
-    pub(crate) fn version_by_label(&self, object: ObjectId) -> Option<RingVersion> {
-        let entry = self.index.entry(object)?;
-        RingVersion::of_label(entry.algorithm, &entry.label)
-    }
-
-    async fn ring_of(&self, partition: PartitionId, version: &RingVersion) -> ApiResult<Ring> {
-        self.quorum.wait_read_index_with_retry().await?;
-        let template = [(A::ID, V::Bytes(version.id().into()))].into();
-        let page = self.cx.state.read(|state| {
-            let is_active = |id| state.content_in(partition, id).is_some();
-            self.index.search(&template, true, None, state.content_count(), is_active)
-        });
-        let versions = page.objects.iter().filter_map(|id| Some((self.version_by_label(*id)?, *id)));
-        let versions = versions.filter(|(other, _)| other.ring == version.ring).collect();
-        Ok(Ring { objects: page.objects.into_iter().collect(), versions })
-    }
-
     /// None if the change will be refused anyway. A damaged envelope must not keep its object from being deleted.
-    fn record_if_changeable(
+    pub(super) fn record_if_changeable(
         &self,
         partition: PartitionId,
         object: ObjectId,
@@ -76,7 +59,7 @@ impl Objects {
 
     /// Precedes the deletion of an object, and any other change after which it is no version of its ring. Older versions
     /// count too, because the newer ones may be deleted at the same time.
-    pub(crate) fn prevent_fallback<'a>(
+    pub(super) fn prevent_fallback<'a>(
         &'a self,
         permit: &'a Permit<'_>,
         object: ObjectId,
@@ -86,11 +69,11 @@ impl Objects {
         let prevent = async move {
             let record = self.record_if_changeable(partition, object, is_forced);
             let Some(version) = record.as_ref().and_then(version_of) else { return Ok(()) };
-            let Ring { versions, .. } = self.ring_of(partition, &version).await?;
+            let Ring { versions, .. } = self.names.ring_of(partition, &version).await?;
             let Some((earlier, id)) = versions.iter().rfind(|(other, _)| *other < version) else {
                 return Ok(());
             };
-            if self.index.entry(*id).is_none_or(|entry| !entry.flags.is_set(A::ENCRYPT)) {
+            if !self.lookup.has_flag(*id, A::ENCRYPT) {
                 return Ok(());
             }
             let is_newest = versions.last().is_some_and(|(_, newest)| *newest == object);
@@ -112,51 +95,8 @@ impl Objects {
         prevent.boxed()
     }
 
-    /// The same before objects move to another partition.
-    pub(crate) async fn prevent_fallback_by_move(
-        &self,
-        from: PartitionId,
-        objects: &[ObjectId],
-        to: PartitionId,
-    ) -> ApiResult<()> {
-        let permit = &self.operator_permit(from)?;
-        for object in objects {
-            self.prevent_fallback(permit, *object, false).await?;
-            if let Some(record) = self.record_if_changeable(from, *object, false)
-                && self.is_superseded(to, &record, false).await?
-            {
-                self.remove_usage(permit, *object, A::ENCRYPT).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that
-    /// `was_deleted` itself may have leaked, so it also yields to a key that has replaced it under its number.
-    pub(crate) async fn is_superseded(
-        &self,
-        partition: PartitionId,
-        record: &AttributeRecord,
-        was_deleted: bool,
-    ) -> ApiResult<bool> {
-        let Some(version) = version_of(record).filter(|_| record.flag(A::ENCRYPT)) else { return Ok(false) };
-        match self.ring_of(partition, &version).await?.versions.last() {
-            Some((newest, _)) if *newest > version => return Ok(false),
-            Some((newest, _)) if was_deleted && newest.number == version.number && *newest != version => {
-                return Ok(true);
-            }
-            _ => {}
-        }
-        let pinned = self.cx.consensus.pin_applied();
-        let kept = pinned.state.kept_after(None);
-        Ok(kept
-            .filter(|row| row.partition == partition && row.class == ObjectClass::SecretKey)
-            .filter_map(|row| version_of(&self.keyring.record(row.content).ok()?))
-            .any(|other| other.ring == version.ring && other.number > version.number))
-    }
-
     /// Adds a version like this one, unless its ring has a later one. A protected ring gains no extractable one.
-    pub(crate) async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
+    async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
         let placement = self.cx.state.read(|state| state.placement(object));
         let Some(name) = self.cx.active_content(placement.partition, object) else { return Ok(()) };
         let record = self.keyring.record(name)?;
@@ -164,7 +104,7 @@ impl Objects {
         else {
             return Ok(());
         };
-        let Ring { objects, versions } = self.ring_of(placement.partition, &version).await?;
+        let Ring { objects, versions } = self.names.ring_of(placement.partition, &version).await?;
         if versions.last().is_none_or(|(_, newest)| *newest != object) || !record.flag(A::ENCRYPT) {
             return Ok(());
         }
@@ -173,7 +113,7 @@ impl Objects {
         let next =
             RingVersion { number, random: u64::from_be_bytes(random_bytes().map_err(internal)?), ..version };
         let mut template = successor_template(&record, bits, &next);
-        if self.is_in_protected_ring(placement.partition, &record) {
+        if self.names.is_in_protected_ring(placement.partition, &record) {
             template.extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))]);
         }
         let key = BatchPart::Generate(Mechanism::plain(CKM_AES_KEY_GEN), template);
@@ -190,6 +130,48 @@ impl Objects {
             let (label, uses) = (next.label(), limits::GCM_USES_MAX);
             let detail = format!("'{label}' follows object {object}, which has encrypted about {uses} times");
             self.audit.audit_event("key-ring rotate", detail, &[("label", &label)]);
+        }
+        Ok(())
+    }
+
+    /// A lost answer makes the counts too high, which only brings a rotation forward.
+    pub async fn report_uses(self: Arc<Self>) {
+        loop {
+            let counts = self.keyring.uses.take().await;
+            if let Err(failure) = self.send_counts(counts.clone()).await {
+                debug!(%failure, "the counts of encryptions are reported later");
+                self.keyring.uses.add(counts);
+            }
+            tokio::time::sleep(limits::USE_REPORT_PAUSE).await;
+        }
+    }
+
+    async fn send_counts(&self, counts: UseCounts) -> ApiResult<()> {
+        let primary = self.cx.consensus.current_leadership().leader;
+        match primary.filter(|_| self.cx.supports(Feature::KeyUses)) {
+            Some(primary) if primary == self.cx.me => self.count_uses(counts).boxed().await,
+            Some(primary) => {
+                self.cx.call_primary(primary, calls::count_uses(counts), 2 * limits::OVERALL).await
+            }
+            None => {
+                Err(ApiError::new(FailureKind::NoQuorum, "the group has no primary that counts encryptions"))
+            }
+        }
+    }
+
+    /// Runs at the primary. The rotation of a ring that fails is repeated with the next count of its version.
+    pub async fn count_uses(&self, counts: UseCounts) -> ApiResult<()> {
+        self.cx.check_no_conflicts()?;
+        let mut versions = Vec::from_iter(counts.versions.keys().copied());
+        self.rotation.propose_rotation(RotationChange::CountUses(counts)).await?;
+        self.cx.state.read(|state| versions.retain(|object| state.is_version_used_up(*object)));
+        for object in versions {
+            if let Err(failure) = self.rotate_ring(object).boxed().await {
+                warn!(
+                    code = Event::RotationDelayed.code(), %object, %failure,
+                    "a key ring was not rotated, although its newest version has encrypted as much as it may"
+                );
+            }
         }
         Ok(())
     }

@@ -1,23 +1,23 @@
 //! Creates objects: the primary's token generates a key, the log replicates it, all in-sync members import
 //! it, and only then is the request acknowledged.
 
+use super::Creation;
 use super::source::{ObjectSource, set_token_attributes};
 use crate::context::{failpoints, rejection_failure, unexpected};
 use crate::keyring::excluded_members;
-use crate::objects::Objects;
 use crate::telemetry::step_ended;
+use crate::virtual_slot::mechanisms::unusable_hmac_warning;
+use crate::virtual_slot::visible_to_creator;
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ContentKey, EnvelopeContent, KeyAlgorithm, MemberId, ObjectId,
     PartitionId, RequestId, WeakKeys, fips,
 };
 use keyraft_core::events::Event;
-use keyraft_core::mutant::Mutant;
-use keyraft_core::{limits, mutant};
-use keyraft_custody::envelope;
+use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::names::Origin;
-use keyraft_protocol::{Adoption, Answer, ApiError, ApiResult, Condition, FailureKind};
+use keyraft_protocol::{ApiError, ApiResult, Condition, CreatedObject, FailureKind, KeyRef};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
 use keyraft_state::{Command, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ impl<'a> Destination<'a> {
     }
 }
 
-impl Objects {
+impl Creation {
     /// Creates and replicates objects. If the SMK generation changes in the meantime, the objects are
     /// generated and wrapped again. Nothing is proposed after `until`.
     pub async fn create_and_replicate(
@@ -53,7 +53,7 @@ impl Objects {
         let author = to.permit.author();
         for _ in 0..limits::STALE_GENERATION_TRIES {
             if let Some(state) = self.cx.repeated(&context)? {
-                return self.created(self.wait_finished(context.id, state).await?);
+                return self.created(context.id, state).await;
             }
             self.quotas.check_object_quota(&author, source.count())?;
             let expected = self.cx.consensus.expect_proposal();
@@ -76,7 +76,7 @@ impl Objects {
             });
             let outcome = match (to.condition, put) {
                 (Some(condition), put) => {
-                    Box::pin(self.propose_if(condition, to.permit, &context, put, until)).await?
+                    Box::pin(self.names.propose_if(condition, to.permit, &context, put, until)).await?
                 }
                 (None, Ok(put)) => self.cx.propose(put).await?,
                 // An earlier attempt of this request may have created the key that has the name.
@@ -88,10 +88,10 @@ impl Objects {
                 CommandResult::Request(RequestState::Rejected(Rejection::StaleGeneration(_)))
                 | CommandResult::Rejected(Rejection::StaleGeneration(_)) => {}
                 CommandResult::Request(state) => {
-                    let state = self.wait_finished(context.id, state).await?;
+                    let created = self.created(context.id, state).await;
                     step_ended("finalize");
                     failpoints::point("create.finalized").await;
-                    let ids = self.created(state)?;
+                    let ids = created?;
                     if to.protected || matches!(to.origin, Origin::Kept) {
                         // The next check of names must find them, and nobody has waited for a public key's index.
                         self.quorum.catch_up(limits::FIND_WAIT).await;
@@ -130,16 +130,17 @@ impl Objects {
         if source.existed_before() {
             let was_deleted = matches!(source, ObjectSource::Kept(_));
             for EnvelopeContent { record, .. } in &mut created {
-                if Box::pin(self.is_superseded(permit.partition(), record, was_deleted)).await? {
+                if Box::pin(self.names.is_superseded(permit.partition(), record, was_deleted)).await? {
                     record.attributes.insert(AttributeType::ENCRYPT, AttributeValue::Bool(false));
                 }
             }
         }
         let mut names = Ok(());
         for content in &created {
-            names = names.and(self.check_names(content, origin, permit).await);
+            names = names.and(self.names.check(content, origin, permit).await);
         }
-        let is_version = |new: &EnvelopeContent| self.is_in_protected_ring(permit.partition(), &new.record);
+        let is_version =
+            |new: &EnvelopeContent| self.names.is_in_protected_ring(permit.partition(), &new.record);
         let names = names.map(|()| matches!(origin, Origin::Generated) && created.iter().any(is_version));
         self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
@@ -156,7 +157,7 @@ impl Objects {
     }
 
     /// Refuses new or longer objects once the group has reached its limits.
-    pub(crate) fn check_limits(&self) -> ApiResult<()> {
+    pub fn check_limits(&self) -> ApiResult<()> {
         let (objects, bytes) = self.index.size();
         if objects < limits::OBJECTS_MAX && bytes < limits::OBJECTS_MAX_BYTES {
             return Ok(());
@@ -171,9 +172,9 @@ impl Objects {
         Err(ApiError::pkcs11(CKR_DEVICE_MEMORY, text))
     }
 
-    /// The objects of a finalized request.
-    pub fn created(&self, state: RequestState) -> ApiResult<Vec<ObjectId>> {
-        match state {
+    /// The objects of a request, once it is finalized.
+    pub async fn created(&self, request: RequestId, state: RequestState) -> ApiResult<Vec<ObjectId>> {
+        match self.primary.wait_finished(request, state).await? {
             RequestState::Created(ids) => Ok(ids),
             RequestState::Aborted(refusal) => Err(refused_key(&self.cx.named(refusal.member), &refusal)),
             RequestState::Rejected(rejection) => Err(rejection_failure(&rejection)),
@@ -195,7 +196,7 @@ impl Objects {
     }
 
     /// A message for each member that does not get an object.
-    pub(crate) fn exclusion_warnings(&self, object: ObjectId) -> Vec<String> {
+    pub fn exclusion_warnings(&self, object: ObjectId) -> Vec<String> {
         let excluded = self.cx.state.read(|state| state.object(object).map(|row| row.excluded.clone()));
         let warning = |Refusal { member, reason }| {
             format!("object {object} is not on {}: {reason}", self.cx.named(member))
@@ -203,7 +204,7 @@ impl Objects {
         excluded.unwrap_or_default().into_values().map(warning).collect()
     }
 
-    pub(crate) fn seal(
+    pub fn seal(
         &self,
         content: ContentKey,
         body: &EnvelopeContent,
@@ -217,55 +218,19 @@ impl Objects {
         Ok(NewObject { content, class, not_approved, envelope, excluded, owner: None })
     }
 
-    /// Waits until a request is neither being created nor being deleted.
-    pub async fn wait_finished(&self, id: RequestId, mut state: RequestState) -> ApiResult<RequestState> {
-        self.primary.wake();
-        if let RequestState::Creating(ids) = &state
-            && mutant::is_on(Mutant::AcknowledgeBeforeFinalize)
-        {
-            return Ok(RequestState::Created(ids.clone()));
-        }
-        let mut applied = self.cx.state.applied();
-        let result = tokio::time::timeout(self.cx.timeouts.change(), async {
-            while matches!(state, RequestState::Creating(_) | RequestState::Removing(_)) {
-                // Marked as seen before the check, so that an entry applied after it wakes this task again.
-                applied.borrow_and_update();
-                if let Some(now) = self.cx.state.read(|s| s.request(id)) {
-                    state = now;
-                }
-                let is_unfinished = matches!(state, RequestState::Creating(_) | RequestState::Removing(_));
-                if is_unfinished && applied.changed().await.is_err() {
-                    break;
-                }
-            }
-            state
-        });
-        result.await.map_err(|_| {
-            let text = "the members did not finish the change in time. It may still happen";
-            ApiError::new(FailureKind::Deadline, text)
+    /// A created object, even if it was deleted since: the caller receives its handle, and using it will
+    /// report the deletion.
+    pub fn created_object(&self, partition: PartitionId, object: ObjectId) -> ApiResult<CreatedObject> {
+        let record =
+            self.cx.active_content(partition, object).map(|name| self.keyring.record(name)).transpose()?;
+        let mut warnings = self.exclusion_warnings(object);
+        warnings
+            .extend(self.cx.state.read(|state| unusable_hmac_warning(state, record.as_ref()?.algorithm?)));
+        Ok(CreatedObject {
+            key: KeyRef::Object(object),
+            record: record.as_ref().map(visible_to_creator),
+            warnings,
         })
-    }
-
-    /// Makes an object of a single member an object of the group: the same key with a new id. Runs at the
-    /// primary.
-    pub async fn adopt(
-        &self,
-        adoption: Adoption,
-        partition: PartitionId,
-        until: Instant,
-    ) -> ApiResult<Answer> {
-        let name = adoption.content;
-        let context = self.keyring.request_context(adoption.request, 0, &(name.object, name.version))?;
-        let bad_request = |text: String| ApiError::new(FailureKind::BadRequest, text);
-        let key = self.keyring.envelope_key(name.generation)?;
-        let content = envelope::open(&key, self.cx.group, name, &adoption.envelope)
-            .map_err(|error| bad_request(format!("the object is not one of this group's: {error}")))?;
-        self.keyring.check_not_forged(&content, name.generation, cryptoki_sys::CKR_ACTION_PROHIBITED)?;
-        let generation = content.wrapped.is_some().then_some(name.generation);
-        let source = ObjectSource::Record { generation, content: Box::new(content) };
-        let permit = self.operator_permit(partition)?;
-        self.create_and_replicate(context, &source, &Destination::new(&permit), until).await?;
-        Ok(Answer::Done)
     }
 }
 

@@ -18,7 +18,7 @@ const UNMARKED_LIMITS: [u64; 5] = [
 ];
 
 /// The search for a member that can execute a request.
-pub(crate) struct Delegates<'a> {
+pub(super) struct Delegates<'a> {
     request: &'a SlotRequest,
     refusal: ApiError,
     /// The request may be wrong, so no token of the same kind as these is asked.

@@ -3,12 +3,13 @@
 
 use super::delegates::Delegates;
 use crate::context::{calls, internal, unexpected_answer};
-use crate::objects::{Objects, SlotError, attempt_limit, to_slot_result};
+use crate::objects::Objects;
+use crate::objects::call::{SlotError, attempt_limit, to_slot_result};
 use crate::router::Losses;
 use crate::virtual_slot::sealed;
 use keyraft_core::domain::{EnvelopeContent, Generation, MemberId};
 use keyraft_core::limits;
-use keyraft_policy::{Caller, Permit};
+use keyraft_policy::Caller;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CreateMethod, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall,
     SlotReply, SlotRequest,
@@ -18,7 +19,7 @@ use std::time::Instant;
 
 impl Objects {
     /// The error of a call, as [`FailureKind::Unsupported`] if this member is excluded from one of its keys.
-    pub(crate) fn explain_missing_key(&self, call: &SlotCall, failure: ApiError) -> ApiError {
+    pub fn explain_missing_key(&self, call: &SlotCall, failure: ApiError) -> ApiError {
         if failure.kind != FailureKind::NotInSync || self.serving.check_may_answer().is_err() {
             return failure;
         }
@@ -33,7 +34,7 @@ impl Objects {
 
     /// Refuses a call for which this member's token is known to lack something that another member's has. If all lack
     /// it, the token answers with its own code.
-    pub(crate) fn check_own_abilities(&self, call: &SlotCall) -> ApiResult<()> {
+    pub fn check_own_abilities(&self, call: &SlotCall) -> ApiResult<()> {
         let Some((mechanism, function)) = call.request.key_use().filter(|_| !call.is_to_member_slot()) else {
             return Ok(());
         };
@@ -48,7 +49,7 @@ impl Objects {
         Err(ApiError::new(FailureKind::Unsupported, text))
     }
 
-    pub(crate) fn has_other_kind_of_token(&self) -> bool {
+    pub fn has_other_kind_of_token(&self) -> bool {
         self.cx.state.read(|state| state.members().any(|(id, _)| !has_same_kind(state, id, self.cx.me)))
     }
 
@@ -66,7 +67,7 @@ impl Objects {
 
     /// Asks the other in-sync members that may be able to execute a call in turn, standby members last, after `by` has
     /// refused it. `by` is set to the member that executed it.
-    pub(crate) async fn delegate(
+    pub(super) async fn delegate(
         &self,
         call: &SlotCall,
         mut losses: Losses,
@@ -107,7 +108,7 @@ impl Objects {
         Err(delegates.end())
     }
 
-    pub(crate) async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
+    pub(super) async fn delegate_to(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
         if member == self.cx.me {
             return Box::pin(self.execute_delegated(&call)).await;
         }
@@ -123,7 +124,7 @@ impl Objects {
 
     /// Lets another member's token create the objects of a call, for this primary to replicate. They arrive
     /// wrapped and encrypted like session objects, so a lost answer leaves nothing behind.
-    pub(crate) async fn delegate_creation(
+    pub async fn delegate_creation(
         &self,
         call: &SlotCall,
         refusal: ApiError,
@@ -171,23 +172,25 @@ impl Objects {
     async fn delegated_answer(&self, call: &SlotCall) -> Result<SlotAnswer, SlotError> {
         self.wait_for_seen_index(call).await?;
         let caller = Caller::of_call(call);
-        let permit = &self.permit(&caller, call, true)?;
+        let permit = &self.permits.of_call(&caller, call, true)?;
         self.check_own_abilities(call)?;
         match &call.request {
             SlotRequest::Use { key, kind, mechanism, data } => {
-                self.slot_use(key, kind, mechanism, &data.0, permit).await
+                self.operations.slot_use(key, kind, mechanism, &data.0, permit).await
             }
-            SlotRequest::ReadValue(object) => Ok(Box::pin(self.slot_read_value(*object, permit)).await?),
-            SlotRequest::Stream { .. } => Box::pin(self.slot_stream(call, permit)).await,
+            SlotRequest::ReadValue(object) => {
+                Ok(Box::pin(self.reads.slot_read_value(*object, permit)).await?)
+            }
+            SlotRequest::Stream { .. } => Box::pin(self.streams.execute(call, permit)).await,
             SlotRequest::Wrap { mechanism, wrapping, key } => {
-                self.slot_wrap(mechanism, wrapping, key, permit).await
+                self.operations.slot_wrap(mechanism, wrapping, key, permit).await
             }
             SlotRequest::Create { keep, by, .. } => {
                 let created = self.slot_create_in_session(by, permit).await?;
                 // A copy under the temporary name would outlive the deletion of the key.
                 for object in created.iter().filter(|_| *keep != Persistence::Session) {
                     if let KeyRef::Session { name, .. } = object.key {
-                        self.session_objects.lock().forget(name);
+                        self.session_objects.forget(name);
                     }
                 }
                 Ok(SlotAnswer::Created(created))
@@ -203,20 +206,10 @@ impl Objects {
             }
         }
     }
-
-    /// Checks whether this member may use keys for a caller. A standby member executes delegated calls, because
-    /// no active member could.
-    pub(crate) fn check_may_serve(&self, permit: &Permit<'_>) -> ApiResult<()> {
-        if permit.is_delegated() {
-            self.serving.check_may_answer()
-        } else {
-            self.serving.check_may_use_keys()
-        }
-    }
 }
 
 /// True if the tokens of two members can be expected to refuse the same calls.
-pub(crate) fn has_same_kind(state: &State, one: MemberId, other: MemberId) -> bool {
+pub(super) fn has_same_kind(state: &State, one: MemberId, other: MemberId) -> bool {
     let rows = state.member(one).zip(state.member(other));
     rows.is_some_and(|(one, other)| one.info.profile.is_same_kind(&other.info.profile))
 }

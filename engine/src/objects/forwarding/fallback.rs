@@ -3,17 +3,17 @@
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, RetryAdvice, SlotRequest};
 
 /// True for an error that may be caused by the token or by the request, if another token can repeat the request.
-pub(crate) fn needs_second_opinion(request: &SlotRequest, failure: &ApiError) -> bool {
+pub(super) fn needs_second_opinion(request: &SlotRequest, failure: &ApiError) -> bool {
     matches!(request, SlotRequest::Use { .. } | SlotRequest::Wrap { .. }) && failure.is_doubtful()
 }
 
 /// True if a member has lost the retired SMK of a session object. That says nothing about any other member.
-pub(crate) fn lacks_retired_smk(failure: &ApiError) -> bool {
+pub(super) fn lacks_retired_smk(failure: &ApiError) -> bool {
     failure.is_doubtful() && failure.is_not_found()
 }
 
 /// This member's error, until another member has a better answer.
-pub(crate) struct FallbackOutcome {
+pub(super) struct FallbackOutcome {
     failure: ApiError,
     /// The error comes from a token, and may be caused by the token or by the request. Only a result of
     /// another token overrides it.

@@ -1,18 +1,23 @@
 //! Decides which other members get a call that this one cannot execute.
 
-pub(crate) mod delegates; // which members get a refused call (pure)
-pub(crate) mod delegation; // calls that need another member's token
-pub(crate) mod fallback; // the result of a request that is tried at several members (pure)
+mod delegates; // which members get a refused call (pure)
+mod delegation; // calls that need another member's token
+mod fallback; // the result of a request that is tried at several members (pure)
 
-use super::{Objects, attempt_limit, is_change};
+use super::Objects;
+use super::call::{attempt_limit, is_change};
 use crate::context::internal;
 use crate::router::Losses;
 use delegation::has_same_kind;
 use fallback::{FallbackOutcome, needs_second_opinion};
-use futures::FutureExt;
-use keyraft_core::domain::MemberId;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiResult, ClientRequest, FailureKind, RetryAdvice, SlotCall, SlotRequest};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
+    StreamStep,
+};
 use std::time::{Duration, Instant};
 
 impl Objects {
@@ -133,4 +138,62 @@ impl Objects {
             .login_with_fallback(&call, self.change_at_primary(ClientRequest::Slot(call.clone()), patience))
             .await
     }
+
+    /// Asks the other members for a caller that knows only this one, if an unconfirmed search has found nothing.
+    /// Returns the first confirmed result, or else that of the newest state. Other answers stay as they are.
+    async fn confirm_empty_search(&self, call: &SlotCall, own: Answer) -> ApiResult<Answer> {
+        let Some((mut newest, true)) = unconfirmed_search(&own).filter(|_| !call.ranked) else {
+            return Ok(own);
+        };
+        let others = self.cx.other_members();
+        // A member without a primary first waits for one.
+        let limit = (limits::FIND_WAIT + limits::MEMBER_DEAD).min(call.time_left() / 2);
+        let mut answers = FuturesUnordered::new();
+        for member in others {
+            answers.push(self.router.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
+        }
+        let (mut best, mut is_empty, mut busy) = (own, true, None);
+        while let Some(answer) = answers.next().await {
+            match answer.map(|answer| (unconfirmed_search(&answer), answer)) {
+                Ok((None, answer)) => return Ok(answer),
+                // An older state may still have deleted keys.
+                Ok((Some((index, found_nothing)), answer)) if index > newest => {
+                    (best, newest, is_empty) = (answer, index, found_nothing);
+                }
+                // It runs, and may know the key.
+                Err(failure) if failure.kind == FailureKind::Busy => busy = Some(failure),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        busy.filter(|_| is_empty).map_or(Ok(best), Err)
+    }
+
+    /// Lets the member of a stream execute a step after the first one.
+    pub async fn continue_stream(&self, member: MemberId, call: SlotCall) -> ApiResult<Answer> {
+        if self.cx.state.read(|state| state.member(member).is_none()) {
+            return Err(ApiError::stream_lost(format!("{member} is not in the group")));
+        }
+        let waits = matches!(
+            call.request,
+            SlotRequest::Stream { step: StreamStep::Continue { can_replay: false, .. }, .. }
+        );
+        let result = self.delegate_to(member, SlotCall { members_lost: 0, ..call }).await;
+        result.map_err(|failure| match failure.kind {
+            _ if failure.retry_advice() == RetryAdvice::Fail => failure,
+            // The caller repeats the step after this kind, and does not count it against this member.
+            FailureKind::Busy | FailureKind::Deadline | FailureKind::NotInSync | FailureKind::NoQuorum
+                if waits =>
+            {
+                ApiError { kind: FailureKind::Deadline, ..failure }
+            }
+            _ => ApiError::stream_lost(failure),
+        })
+    }
+}
+
+/// The index of a search that no primary has confirmed, and whether it has found nothing.
+fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
+    let Answer::Slot(reply) = answer else { return None };
+    let SlotAnswer::Found { objects, .. } = &reply.answer else { return None };
+    reply.may_be_stale.then_some((reply.index, objects.is_empty()))
 }

@@ -1,28 +1,22 @@
-//! Creates several objects with one log entry, and only if their names are not in use.
+//! Proposes a creation or a new name only if certain names are not in use.
 //!
-//! Labels are encrypted in the log, so the state machine cannot check a condition. The primary does, for one batch at a
-//! time, and proposes the batch in the term of that check.
+//! Labels are encrypted in the log, so the state machine cannot check a condition. The primary does, for one request at
+//! a time, and proposes the entry in the term of that check.
 
-use super::is_in;
-use crate::context::{consensus_failure, internal};
-use crate::objects::Objects;
-use crate::virtual_slot::template::{self, ImportedObject};
-use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
-    ObjectId,
-};
-use keyraft_core::limits;
+use super::{Names, is_in};
+use crate::context::consensus_failure;
+use keyraft_core::domain::{AttributeValue as V, ObjectId};
 use keyraft_policy::Permit;
 use keyraft_policy::key_values::may_match;
-use keyraft_protocol::{ApiResult, Batch, BatchPart, Condition};
+use keyraft_protocol::{ApiResult, Condition};
 use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState};
 use std::time::Instant;
 use tokio::sync::MutexGuard;
 
-impl Objects {
+impl Names {
     /// Waits until no other condition, new name or move is under way, and the index has all earlier ones. Returns the term
     /// for which that holds.
-    pub(crate) async fn lock_names(&self) -> ApiResult<(MutexGuard<'_, ()>, u64)> {
+    pub async fn lock(&self) -> ApiResult<(MutexGuard<'_, ()>, u64)> {
         let term = self.cx.consensus.current_leadership().term;
         let turn = self.naming.lock().await;
         // The lock's last holder may have been cancelled with its proposal under way. This one is applied after it.
@@ -36,7 +30,7 @@ impl Objects {
 
     /// Proposes a creation or a new name if its condition holds. Otherwise the result is that no objects were created, also
     /// if the creation was refused: its caller wants the object that exists.
-    pub(crate) async fn propose_if(
+    pub async fn propose_if(
         &self,
         condition: &Condition,
         permit: &Permit<'_>,
@@ -44,7 +38,7 @@ impl Objects {
         creation: ApiResult<Command>,
         until: Instant,
     ) -> ApiResult<CommandResult> {
-        let (turn, term) = self.cx.run_until(until, Box::pin(self.lock_names())).await?;
+        let (turn, term) = self.cx.run_until(until, Box::pin(self.lock())).await?;
         if let Some(state) = self.cx.repeated(context)? {
             return Ok(CommandResult::Request(state));
         }
@@ -54,7 +48,7 @@ impl Objects {
         drop(turn);
         // The caller will search for it.
         if let Phase::Creating(request) = phase {
-            self.wait_finished(request, RequestState::Creating(vec![object])).await?;
+            self.primary.wait_finished(request, RequestState::Creating(vec![object])).await?;
         }
         Ok(CommandResult::Request(RequestState::Created(Vec::new())))
     }
@@ -73,42 +67,5 @@ impl Objects {
             })?;
             Some((object, state.object(object)?.phase.clone()))
         })
-    }
-}
-
-pub(crate) fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
-    let (count, max) = (parts.iter().map(BatchPart::count).sum::<usize>(), limits::OBJECTS_PER_BATCH_MAX);
-    if !(1..=max).contains(&count) {
-        return Err(format!("these are {count} objects, and 1 to {max} can be created together: split them"));
-    }
-    // The time limits are those for one key.
-    if parts.len() > 1 && parts.iter().any(|part| part.mechanism().is_some()) {
-        return Err("a generated key cannot be created together with other objects".into());
-    }
-    // A search for an empty value reads the whole index, so there must be few of them.
-    let is_name =
-        |(attribute, _): &(A, _)| matches!(*attribute, A::LABEL | A::ID | A::PUBLIC_KEY_INFO | A::VALUE);
-    if condition.unused.len() > limits::CONDITION_VALUES_MAX || !condition.unused.iter().all(is_name) {
-        return Err("the condition has too many values, or others than labels, ids and contents".into());
-    }
-    Ok(())
-}
-
-/// None if the token has reported no public key.
-pub(crate) fn public_key_of(
-    private: &AttributeRecord,
-    template: &Attributes,
-) -> ApiResult<Option<EnvelopeContent>> {
-    let spki = private.bytes(A::PUBLIC_KEY_INFO);
-    let Some(algorithm) = private.algorithm.filter(|_| !spki.is_empty()) else { return Ok(None) };
-    let mut template = template.clone();
-    template.extend([
-        (A::CLASS, V::Number(ObjectClass::PublicKey.number())),
-        (A::KEY_TYPE, V::Number(algorithm.key_type())),
-        (A::PUBLIC_KEY_INFO, V::Bytes(spki.to_vec())),
-    ]);
-    match template::create(&template)? {
-        ImportedObject::Plain(record) => Ok(Some(EnvelopeContent { record, wrapped: None })),
-        ImportedObject::Key(..) => Err(internal("a public key has a secret value")),
     }
 }

@@ -1,33 +1,55 @@
 //! Keeps other objects from the names of protected keys, and of secrets under an approval rule. Labels are encrypted in the
 //! log, so the primary decides, for every way in which an object gets a name in a partition.
 
-pub(crate) mod conditions; // creates several objects at once
+mod conditions; // proposes an entry only if its names are unused
 
-use super::Objects;
-use crate::context::{quoted_label, rejection_failure};
+use super::lookup::Lookup;
+use crate::context::{Context, quoted_label};
+use crate::keyring::Keyring;
+use crate::primary::Primary;
+use crate::quorum::Quorum;
+use crate::reconciler::ObjectIndex;
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ManagementChange,
-    ObjectClass, ObjectId, PartitionChange, PartitionId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
+    ObjectId, PartitionId, RingVersion,
 };
-use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::names::{Claim, Conflict, Holder, Origin, belongs_to_kmip, is_key, version_of};
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, ManagementRequest};
-use keyraft_state::{PartitionRejection, Phase, Rejection, State};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use keyraft_state::{Phase, State};
 use keyraft_token::fingerprint_without_token;
-use std::sync::atomic::Ordering;
-use tokio::sync::MutexGuard;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-/// True for an object that the partition has or is about to have.
-pub(super) fn is_in(state: &State, partition: PartitionId, id: ObjectId) -> bool {
-    state.object(id).is_some_and(|row| !matches!(row.phase, Phase::Deleting(_)))
-        && !state.is_foreign(partition, id)
+/// Decides which labels and ids new objects may have.
+#[derive(derive_new::new)]
+pub(crate) struct Names {
+    cx: Arc<Context>,
+    index: Arc<ObjectIndex>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    primary: Arc<Primary>,
+    lookup: Arc<Lookup>,
+    /// Held from the check of a condition or a move until its objects are in the state.
+    #[new(default)]
+    naming: tokio::sync::Mutex<()>,
+    /// The last term in which this member's index has reached the read index for a check of names.
+    #[new(default)]
+    indexed_term: AtomicU64,
 }
 
-impl Objects {
+/// The objects with the CKA_ID of a ring.
+pub(super) struct Ring {
+    pub objects: BTreeSet<ObjectId>,
+    /// Those that are versions, the oldest first.
+    pub versions: BTreeSet<(RingVersion, ObjectId)>,
+}
+
+impl Names {
     /// Refuses an object whose label or id is another's. Runs at the primary.
-    pub(super) async fn check_names(
+    pub(super) async fn check(
         &self,
         content: &EnvelopeContent,
         origin: Origin<'_>,
@@ -36,56 +58,17 @@ impl Objects {
         // A new primary may not have indexed what its predecessor has protected. From then on it answers each change itself.
         let term = self.cx.consensus.current_leadership().term;
         if self.indexed_term.load(Ordering::Relaxed) != term
-            || self.check_known_names(content, origin, permit).is_err()
+            || self.check_known(content, origin, permit).is_err()
         {
             self.quorum.wait_read_index_with_retry().await?;
             self.indexed_term.store(term, Ordering::Relaxed);
-            return self.check_known_names(content, origin, permit);
+            return self.check_known(content, origin, permit);
         }
         Ok(())
     }
 
-    /// Precedes a change of a partition. Objects that it moves must be able to have their names there, and get no others until
-    /// the result is dropped.
-    pub async fn prepare_partition_change(
-        &self,
-        request: &ManagementRequest,
-    ) -> ApiResult<Option<MutexGuard<'_, ()>>> {
-        let ManagementRequest::Change { id, change: ManagementChange::Partition(from, change) } = request
-        else {
-            return Ok(None);
-        };
-        let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
-        let objects =
-            &change.objects()[..change.objects().len().min(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)];
-        let to = match (change, id_of(from)) {
-            (PartitionChange::Move(_, to), _) if to != from => to,
-            (PartitionChange::Protect(_), Some(partition))
-                if self.cx.state.read(|state| state.is_guarded(partition)) =>
-            {
-                return self.check_values_stay(partition, objects).await.map(|()| None);
-            }
-            _ => return Ok(None),
-        };
-        let (turn, _) = self.lock_names().await?;
-        if self.cx.state.read(|state| state.request(id.request).is_some()) {
-            return Ok(None);
-        }
-        let [from, to] =
-            self.cx.state.read(|state| [from, to].map(|name| state.partition_named(name).map(|(id, _)| id)));
-        let missing = |rejection: PartitionRejection| rejection_failure(&rejection.into());
-        let (from, permit) = (from.map_err(missing)?, self.operator_permit(to.map_err(missing)?)?);
-        for object in objects {
-            // One that is still being created would arrive unchecked.
-            let name = self.cx.active_content(from, *object);
-            let name = name.ok_or_else(|| rejection_failure(&Rejection::NoSuchObject(*object)))?;
-            self.check_known_names(&self.keyring.content(name)?, Origin::Elsewhere, &permit)?;
-        }
-        self.prevent_fallback_by_move(from, objects, permit.partition()).await.map(|()| Some(turn))
-    }
-
-    /// Like [`Objects::check_names`], by what this member has indexed.
-    pub fn check_known_names(
+    /// Like [`Self::check`], by what this member has indexed.
+    pub fn check_known(
         &self,
         content: &EnvelopeContent,
         origin: Origin<'_>,
@@ -121,7 +104,8 @@ impl Objects {
                 true => self.matches(partition, &template),
                 false => Vec::new(),
             };
-            let newest = versions.into_iter().filter_map(|id| Some(self.version_by_label(id)?.number)).max();
+            let newest =
+                versions.into_iter().filter_map(|id| Some(self.lookup.version_by_label(id)?.number)).max();
             let checked = claim.check(name, &holders, newest.unwrap_or(0));
             checked.map_err(|conflict| refusal(&conflict, name, &record.label()))?;
         }
@@ -135,7 +119,7 @@ impl Objects {
                 self.protected_matches(partition, &[(A::ID, V::Bytes(version.id().into()))].into());
             protected
                 .into_iter()
-                .any(|id| self.version_by_label(id).is_some_and(|it| it.ring == version.ring))
+                .any(|id| self.lookup.version_by_label(id).is_some_and(|it| it.ring == version.ring))
         })
     }
 
@@ -167,7 +151,7 @@ impl Objects {
             object,
             class: row.class,
             algorithm: self.index.entry(object).and_then(|entry| entry.algorithm),
-            version: self.version_by_label(object),
+            version: self.lookup.version_by_label(object),
             has_same_public_key,
         }))
     }
@@ -210,9 +194,51 @@ impl Objects {
             Err(ApiError::new(FailureKind::Refused, text))
         })
     }
+
+    pub(super) async fn ring_of(&self, partition: PartitionId, version: &RingVersion) -> ApiResult<Ring> {
+        self.quorum.wait_read_index_with_retry().await?;
+        let template = [(A::ID, V::Bytes(version.id().into()))].into();
+        let page = self.cx.state.read(|state| {
+            let is_active = |id| state.content_in(partition, id).is_some();
+            self.index.search(&template, true, None, state.content_count(), is_active)
+        });
+        let versions = page.objects.iter().filter_map(|id| Some((self.lookup.version_by_label(*id)?, *id)));
+        let versions = versions.filter(|(other, _)| other.ring == version.ring).collect();
+        Ok(Ring { objects: page.objects.into_iter().collect(), versions })
+    }
+
+    /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that
+    /// `was_deleted` itself may have leaked, so it also yields to a key that has replaced it under its number.
+    pub(super) async fn is_superseded(
+        &self,
+        partition: PartitionId,
+        record: &AttributeRecord,
+        was_deleted: bool,
+    ) -> ApiResult<bool> {
+        let Some(version) = version_of(record).filter(|_| record.flag(A::ENCRYPT)) else { return Ok(false) };
+        match self.ring_of(partition, &version).await?.versions.last() {
+            Some((newest, _)) if *newest > version => return Ok(false),
+            Some((newest, _)) if was_deleted && newest.number == version.number && *newest != version => {
+                return Ok(true);
+            }
+            _ => {}
+        }
+        let pinned = self.cx.consensus.pin_applied();
+        let kept = pinned.state.kept_after(None);
+        Ok(kept
+            .filter(|row| row.partition == partition && row.class == ObjectClass::SecretKey)
+            .filter_map(|row| version_of(&self.keyring.record(row.content).ok()?))
+            .any(|other| other.ring == version.ring && other.number > version.number))
+    }
 }
 
-fn refusal(conflict: &Conflict, name: A, label: &str) -> ApiError {
+/// True for an object that the partition has or is about to have.
+fn is_in(state: &State, partition: PartitionId, id: ObjectId) -> bool {
+    state.object(id).is_some_and(|row| !matches!(row.phase, Phase::Deleting(_)))
+        && !state.is_foreign(partition, id)
+}
+
+pub(super) fn refusal(conflict: &Conflict, name: A, label: &str) -> ApiError {
     let text = match conflict {
         Conflict::Key(holder) => {
             let name = if name == A::ID { "id" } else { "label" };

@@ -1,34 +1,50 @@
-//! C_GetSlotInfo, C_FindObjects and C_GetAttributeValue.
+//! C_GetSlotInfo, C_FindObjects and C_GetAttributeValue, and the lists that operators ask for.
 
-pub(crate) mod kmip; // what only the calls of KMIP clients need
+mod kmip; // what only the calls of KMIP clients need
 
-use super::{Objects, SlotResult};
-use crate::keyring::may_pass_by_value;
-use crate::virtual_slot::{mechanisms, visible};
+use super::call::SlotResult;
+use super::lookup::Lookup;
+use super::operations::Operations;
+use crate::context::Context;
+use crate::keyring::{Keyring, may_pass_by_value};
+use crate::logins::Logins;
+use crate::quorum::Quorum;
+use crate::reconciler::ObjectIndex;
+use crate::serving::Serving;
+use crate::virtual_slot::{key_lock, mechanisms, visible};
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, ClientRole, ContentKey, IsolatedService, LogIndex, ObjectId,
-    PartitionId,
+    AttributeRecord, AttributeType, Attributes, ClientRole, ContentKey, IsolatedService, KeyLock, ObjectId,
+    PartitionId, Unlocked,
 };
-use keyraft_core::limits;
+use keyraft_core::{codec, limits};
 use keyraft_policy::key_uses::may_see;
-use keyraft_policy::key_values::may_match;
+use keyraft_policy::key_values::{may_match, remove_secret_value};
 use keyraft_policy::{Caller, ObjectFlags, Permit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, FailureKind, GrantedPartition, RetryAdvice, SlotAnswer,
+    ApiError, ApiResult, DeletedObject, FailureKind, GrantedPartition, KeyLocks, RetryAdvice, SlotAnswer,
     SlotCall, SlotInfo,
 };
+use keyraft_token::Token;
+use std::sync::Arc;
 
-/// The index of a search that no primary has confirmed, and whether it has found nothing.
-fn unconfirmed_search(answer: &Answer) -> Option<(LogIndex, bool)> {
-    let Answer::Slot(reply) = answer else { return None };
-    let SlotAnswer::Found { objects, .. } = &reply.answer else { return None };
-    reply.may_be_stale.then_some((reply.index, objects.is_empty()))
+/// Answers the calls that only read the state, the index and the envelopes.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each part that it uses")]
+pub(crate) struct Reads {
+    cx: Arc<Context>,
+    token: Token,
+    index: Arc<ObjectIndex>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    serving: Arc<Serving>,
+    logins: Arc<Logins>,
+    lookup: Arc<Lookup>,
+    operations: Arc<Operations>,
 }
 
-impl Objects {
+impl Reads {
     pub fn slot_info(&self, permit: &Permit<'_>, partition: PartitionId) -> ApiResult<Box<SlotInfo>> {
         let (user_pin, so_pin) = self.logins.pin_states(permit.who(), partition);
         let info = self.cx.state.read(|state| {
@@ -141,38 +157,10 @@ impl Objects {
         Ok((SlotAnswer::Found { objects, more }, is_confirmed))
     }
 
-    /// Asks the other members for a caller that knows only this one, if an unconfirmed search has found nothing.
-    /// Returns the first confirmed result, or else that of the newest state. Other answers stay as they are.
-    pub(super) async fn confirm_empty_search(&self, call: &SlotCall, own: Answer) -> ApiResult<Answer> {
-        let Some((mut newest, true)) = unconfirmed_search(&own).filter(|_| !call.ranked) else {
-            return Ok(own);
-        };
-        let others = self.cx.other_members();
-        // A member without a primary first waits for one.
-        let limit = (limits::FIND_WAIT + limits::MEMBER_DEAD).min(call.time_left() / 2);
-        let mut answers = FuturesUnordered::new();
-        for member in others {
-            answers.push(self.router.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
-        }
-        let (mut best, mut is_empty, mut busy) = (own, true, None);
-        while let Some(answer) = answers.next().await {
-            match answer.map(|answer| (unconfirmed_search(&answer), answer)) {
-                Ok((None, answer)) => return Ok(answer),
-                // An older state may still have deleted keys.
-                Ok((Some((index, found_nothing)), answer)) if index > newest => {
-                    (best, newest, is_empty) = (answer, index, found_nothing);
-                }
-                // It runs, and may know the key.
-                Err(failure) if failure.kind == FailureKind::Busy => busy = Some(failure),
-                Ok(_) | Err(_) => {}
-            }
-        }
-        busy.filter(|_| is_empty).map_or(Ok(best), Err)
-    }
-
     pub async fn slot_read(&self, object: ObjectId, permit: &Permit<'_>) -> SlotResult {
         self.serving.wait_read_index_if_fenced().await?;
-        let name = self.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID).await;
+        let name =
+            self.lookup.linearizable_lookup(permit.partition(), object, CKR_OBJECT_HANDLE_INVALID).await;
         let name = name.map_err(|failure| self.with_tombstone(failure, object, permit))?;
         let record = self.keyring.record(name)?;
         self.serving.check_lease()?;
@@ -218,6 +206,61 @@ impl Objects {
             }
             first => first,
         }
+    }
+
+    /// Leaves out the objects that are no keys, or not in this partition.
+    pub(super) fn list_locks(&self, permit: &Permit<'_>, objects: &[ObjectId]) -> SlotResult {
+        let partition = permit.partition();
+        if objects.len() > limits::READ_AHEAD_MAX {
+            return Err(ApiError::new(FailureKind::BadRequest, "too many objects are named in one request"));
+        }
+        let setting =
+            self.cx.state.read(|state| state.is_locked().then(|| state.refuses_unlocked_keys(partition)));
+        let Some(refuses_unlocked) = setting else { return Ok(SlotAnswer::Locks(None)) };
+        let mut locks = KeyLocks { refuses_unlocked, keys: [].into() };
+        for name in objects.iter().filter_map(|object| self.cx.active_content(partition, *object)) {
+            let lock = match key_lock::of(&self.keyring.content(name)?) {
+                Some(KeyLock::WasUnlocked)
+                    if self.cx.state.read(|state| state.awaits_erasure(name.object)) =>
+                {
+                    Some(KeyLock::Unlocked(Unlocked::NotErased))
+                }
+                lock => lock,
+            };
+            locks.keys.extend(lock.map(|lock| (name.object, lock)));
+        }
+        Ok(SlotAnswer::Locks(Some(locks)))
+    }
+
+    /// Without a quorum, this member answers from its own state.
+    pub(super) async fn list_deleted(&self, permit: &Permit<'_>, after: Option<ObjectId>) -> SlotResult {
+        let partition = permit.partition();
+        self.quorum.catch_up(limits::FIND_WAIT).await;
+        let pinned = self.cx.consensus.pin_applied();
+        let (mut objects, mut bytes) = (Vec::new(), 0);
+        for row in pinned.state.kept_after(after).filter(|row| row.partition == partition) {
+            if bytes >= limits::KEPT_PAGE_BYTES {
+                return Ok(SlotAnswer::Deleted { objects, more: true });
+            }
+            let mut record = visible(&self.keyring.record(row.content)?);
+            remove_secret_value(&mut record);
+            // The time may have begun late. The timer steps rarely, so the date from it is used only if it is clearly later.
+            let step = 2 * limits::KEPT_AGING_INTERVAL.as_millis() as u64;
+            let slack = if row.awaits_finality.is_some() { step.min(row.keep_ms / 2) } else { step };
+            let left = pinned.state.kept_for_ms(row).saturating_sub(slack);
+            let by_timer = if left > 0 { self.cx.clock.unix().0.saturating_add(left) } else { 0 };
+            let until = UnixMillis(row.deleted.0.saturating_add(row.keep_ms).max(by_timer));
+            let listed = DeletedObject {
+                object: row.content.object,
+                record,
+                by: row.by.clone(),
+                deleted: row.deleted,
+                until,
+            };
+            bytes += codec::encoded_len(&listed).unwrap_or(limits::KEPT_PAGE_BYTES);
+            objects.push(listed);
+        }
+        Ok(SlotAnswer::Deleted { objects, more: false })
     }
 }
 

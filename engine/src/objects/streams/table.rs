@@ -9,7 +9,7 @@ use std::time::Instant;
 
 /// What all steps of a stream have in common, so that the checks of each step apply to the whole stream.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct StreamUse {
+pub(super) struct StreamUse {
     pub who: Principal,
     pub partition: PartitionId,
     /// Without the encrypted form of a session object.
@@ -30,7 +30,7 @@ struct Entry<S> {
 }
 
 #[derive(derive_new::new)]
-pub(crate) struct StreamTable<S> {
+pub(super) struct StreamTable<S> {
     #[new(default)]
     entries: BTreeMap<StreamId, Entry<S>>,
 }

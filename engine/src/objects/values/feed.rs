@@ -1,11 +1,11 @@
 //! Keeps the index and the history of values up to date. Whoever needs them processes the entries that were applied since,
 //! so no request waits for another task.
 
+use super::Values;
 use super::history::{Event, History};
 use super::index::{Holder, NameIndex, Sealed, Update};
 use crate::blocking::spawn_blocking;
 use crate::context::internal;
-use crate::objects::Objects;
 use crate::raft::DataEntry;
 use crate::timer::ticks;
 use keyraft_core::domain::{
@@ -45,7 +45,7 @@ impl View {
 #[derive(Debug)]
 struct NewGeneration;
 
-impl Objects {
+impl Values {
     /// Reads the values of a partition together with the state that they belong to, which has all entries that were
     /// applied before.
     pub(super) async fn read_view<T>(
@@ -74,7 +74,7 @@ impl Objects {
     }
 
     fn try_read_view<T>(&self, read: impl FnOnce(&mut View, &Arc<Checkpoint>) -> T) -> Option<T> {
-        let mut guard = self.values.view.lock();
+        let mut guard = self.view.lock();
         let view = guard.as_mut()?;
         self.process_waiting(view).ok()?;
         let (entries, live) = self.cx.state.data_journal().take_entries()?;
@@ -115,24 +115,24 @@ impl Objects {
     }
 
     /// Builds the index after a start or a snapshot, and records changes although no request asks for them.
-    pub(in crate::objects) async fn maintain_values(self: Arc<Self>) {
+    pub async fn maintain(self: Arc<Self>) {
         let journal = self.cx.state.data_journal();
         let (mut added, mut new_generations) = (journal.subscribe(), self.keys.changes());
         let mut tick = ticks(limits::VALUE_HISTORY_CHECK_INTERVAL);
         loop {
             // The lock keeps requests from adding the entries after the base to the old index.
             let base = {
-                let mut view = self.values.view.lock();
+                let mut view = self.view.lock();
                 journal.take_base().map(|base| (base, view.take()))
             };
             if let Some((base, old)) = base {
-                let objects = self.clone();
+                let values = self.clone();
                 let build = move || {
                     drop(old);
-                    objects.build_view(&base)
+                    values.build_view(&base)
                 };
                 match spawn_blocking(build).await {
-                    Ok(Ok(view)) => *self.values.view.lock() = Some(view),
+                    Ok(Ok(view)) => *self.view.lock() = Some(view),
                     failed => {
                         debug!(cause = ?failed.map(Result::err), "the index of values cannot be built yet");
                         sleep(limits::VALUE_INDEX_RETRY_PAUSE).await;
@@ -234,7 +234,7 @@ impl Objects {
         Ok(envelope::open(&key, self.cx.group, sealed.content, &sealed.envelope).map_err(internal)?.record)
     }
 
-    /// True if [`Objects::open_value`] has the key.
+    /// True if [`Self::open_value`] has the key.
     pub(super) fn can_open(&self, generation: Generation) -> bool {
         self.keys.get_even_if_retired(generation).is_some()
     }

@@ -8,7 +8,17 @@ mod reads; // get and list
 mod watch; // the changes after a revision
 mod writes; // put and delete
 
-use super::Objects;
+use super::creation::Creation;
+use super::names::Names;
+use super::permits::Permits;
+use crate::context::Context;
+use crate::envelope::EnvelopeKeys;
+use crate::keyring::Keyring;
+use crate::primary::Primary;
+use crate::quorum::Quorum;
+use crate::quotas::Quotas;
+use crate::router::Router;
+use crate::serving::Serving;
 use cryptoki_sys::CKR_FUNCTION_REJECTED;
 use keyraft_core::domain::{ObjectId, PartitionId};
 use keyraft_core::limits;
@@ -16,29 +26,36 @@ use keyraft_policy::Permit;
 use keyraft_policy::key_uses::may_see_private;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, SlotCall, ValueAnswer, ValueCall, ValueCondition};
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Instant;
 
-/// What a member keeps in memory about values.
-pub(super) struct Values {
+/// Executes the requests about values, and has what a member keeps in memory about them.
+#[derive(derive_new::new)]
+#[allow(clippy::too_many_arguments, reason = "one for each part that it uses")]
+pub(crate) struct Values {
+    cx: Arc<Context>,
+    keys: Arc<EnvelopeKeys>,
+    quorum: Arc<Quorum>,
+    keyring: Arc<Keyring>,
+    quotas: Arc<Quotas>,
+    primary: Arc<Primary>,
+    serving: Arc<Serving>,
+    router: Arc<Router>,
+    permits: Arc<Permits>,
+    names: Arc<Names>,
+    creation: Arc<Creation>,
     /// None while it is being built.
+    #[new(default)]
     view: Mutex<Option<feed::View>>,
     /// At the primary, each is held from the lookup of a name in its bucket until the write is applied. The state machine
     /// would reject all but one of concurrent writes, so this only spares them from trying again.
+    #[new(value = "(0..limits::VALUE_BUCKETS).map(|_| Default::default()).collect()")]
     turns: Vec<tokio::sync::Mutex<()>>,
 }
 
-impl Default for Values {
-    fn default() -> Self {
-        Self {
-            view: Mutex::default(),
-            turns: (0..limits::VALUE_BUCKETS).map(|_| Default::default()).collect(),
-        }
-    }
-}
-
-impl Objects {
+impl Values {
     /// The object that a call would read, replace or delete now. None if there is none, or the call's condition fails.
-    pub async fn affected_value(
+    pub async fn affected_object(
         &self,
         partition: PartitionId,
         call: &ValueCall,
@@ -56,7 +73,7 @@ impl Objects {
     }
 
     /// Refuses the protection of a data object that is hidden behind the value with its name, which it would replace.
-    pub(super) async fn check_values_stay(
+    pub(super) async fn check_none_is_replaced(
         &self,
         partition: PartitionId,
         protected: &[ObjectId],
@@ -77,7 +94,7 @@ impl Objects {
     }
 
     /// Executes a request about values. Writes run at the primary.
-    pub(super) async fn slot_values(
+    pub(super) async fn execute(
         &self,
         call: &SlotCall,
         request: &ValueCall,
@@ -94,22 +111,21 @@ impl Objects {
         request.check().map_err(|invalid| ApiError::new(FailureKind::BadRequest, invalid))?;
         let partition = permit.partition();
         // The entries that a read waits for may end the caller's login, and then store what it must not see.
-        let check_login = || may_see_private(true, &self.permit(permit.caller(), call, false)?);
+        let check_login = || may_see_private(true, &self.permits.of_call(permit.caller(), call, false)?);
         match request {
             ValueCall::Write { change, name, data, condition } => {
                 let parameters = (partition, name, data, condition);
                 let request = self.keyring.request_context(change.request, change.watermark, &parameters)?;
                 let write =
                     writes::Write { request, name, data: data.as_ref(), condition: *condition, permit };
-                self.write_value(&write, until).await.map(ValueAnswer::Written)
+                self.write(&write, until).await.map(ValueAnswer::Written)
             }
             ValueCall::Get { name, consistency } => {
-                let value = self.get_value(partition, name, *consistency).await?;
+                let value = self.get(partition, name, *consistency).await?;
                 check_login().map(|()| ValueAnswer::Value(value))
             }
             ValueCall::List { prefix, after, with_data, consistency } => {
-                let page =
-                    self.list_values(partition, prefix, after.as_ref(), *with_data, *consistency).await?;
+                let page = self.list(partition, prefix, after.as_ref(), *with_data, *consistency).await?;
                 check_login().map(|()| page)
             }
             ValueCall::Changes { prefix, after, is_second_opinion, .. } => {

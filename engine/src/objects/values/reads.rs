@@ -1,7 +1,7 @@
 //! Gets and lists values.
 
+use super::Values;
 use super::index::{Holder, page};
-use crate::objects::Objects;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, PartitionId};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
@@ -20,7 +20,7 @@ pub(super) fn value_of(state: &State, holder: &Holder, record: &AttributeRecord)
     Value { revision: state.revision_at(holder.object.index), object: holder.id(), data: data_of(record) }
 }
 
-impl Objects {
+impl Values {
     /// Waits until this member may answer a read. A linearizable one needs neither its token nor a lease.
     async fn wait_readable(&self, consistency: Consistency, defect: Mutant) -> ApiResult<()> {
         match consistency {
@@ -30,7 +30,7 @@ impl Objects {
         }
     }
 
-    pub(super) async fn get_value(
+    pub(super) async fn get(
         &self,
         partition: PartitionId,
         name: &str,
@@ -46,7 +46,7 @@ impl Objects {
         Ok(Some(value_of(&live.state, &holder, &self.record_of(&live.state, &holder)?)))
     }
 
-    pub(super) async fn list_values(
+    pub(super) async fn list(
         &self,
         partition: PartitionId,
         prefix: &str,

@@ -1,10 +1,10 @@
 //! The changes of values after a position. A member keeps nothing about a watch between two calls.
 
+use super::Values;
 use super::feed::View;
 use super::history::{Event, follows};
 use super::index::page;
 use super::reads::value_of;
-use crate::objects::Objects;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::{LogIndex, PartitionId, Revision};
@@ -38,7 +38,7 @@ fn events_after(
     Some((events, following.map(|event| event.index)))
 }
 
-impl Objects {
+impl Values {
     /// The changes that this member knows. If there are none, it waits for one.
     pub(super) async fn wait_for_changes(
         &self,

@@ -1,8 +1,9 @@
 //! Stores and deletes values, each with one log entry. Runs at the primary.
 
+use super::Values;
 use super::index::Holder;
 use crate::context::{internal, quoted_label, rejection_failure, unexpected};
-use crate::objects::{Objects, set_token_attributes};
+use crate::objects::creation::source::set_token_attributes;
 use crate::virtual_slot::template::{self, ImportedObject};
 use futures::FutureExt;
 use keyraft_core::domain::{
@@ -54,9 +55,9 @@ fn several_holders(name: &str, count: usize, value: &Holder, hidden: &Holder) ->
     ApiError::new(FailureKind::Refused, text)
 }
 
-impl Objects {
+impl Values {
     /// The result of a write, now or from an earlier attempt. Nothing is proposed after `until`.
-    pub(super) async fn write_value(&self, write: &Write<'_>, until: Instant) -> ApiResult<ValueOutcome> {
+    pub(super) async fn write(&self, write: &Write<'_>, until: Instant) -> ApiResult<ValueOutcome> {
         for _ in 0..limits::SUPERSEDED_TRIES {
             let decided = self.cx.run_until(until, Box::pin(self.decide_write(write))).await;
             // An earlier attempt may have ended during the wait, and what it has done may refuse this one.
@@ -100,7 +101,7 @@ impl Objects {
             None => self.keyring.wait_for_generation(State::generation).await?,
         };
         let bucket = bucket_of(&self.keyring.envelope_key(generation)?, partition, write.name);
-        let turn = self.values.turns[usize::from(bucket)].lock().await;
+        let turn = self.turns[usize::from(bucket)].lock().await;
         let (holders, live) = self
             .read_view(partition, |view, live| {
                 (view.index.holders(partition, write.name).to_vec(), live.clone())
@@ -153,14 +154,14 @@ impl Objects {
             return Err(internal("a data object has a key"));
         };
         record.attributes.insert(A::VALUE, V::Bytes(data.0.to_vec()));
-        self.check_limits()?;
-        self.check_not_named_by_kmip(permit.partition(), name)?;
+        self.creation.check_limits()?;
+        self.names.check_not_named_by_kmip(permit.partition(), name)?;
         let object = self.primary.take_ids(1).await?.pop().ok_or_else(|| internal("no id was reserved"))?;
         set_token_attributes(&mut record, object);
         let content = ContentKey { object, version: FIRST_VERSION, generation };
         let body = EnvelopeContent { record, wrapped: None };
-        self.check_known_names(&body, Origin::Elsewhere, permit)?;
-        let mut new = self.seal(content, &body, &BTreeMap::new())?;
+        self.names.check_known(&body, Origin::Elsewhere, permit)?;
+        let mut new = self.creation.seal(content, &body, &BTreeMap::new())?;
         self.quotas.assign_owner(std::slice::from_mut(&mut new), &permit.author())?;
         Ok(new)
     }
@@ -186,10 +187,11 @@ impl Objects {
             )
         })?;
         let content = ContentKey { object: holder.id(), version: Version(version), generation };
-        let mut new = self.seal(content, &EnvelopeContent { record, wrapped: None }, &BTreeMap::new())?;
+        let mut new =
+            self.creation.seal(content, &EnvelopeContent { record, wrapped: None }, &BTreeMap::new())?;
         // Otherwise a client could store its data in the objects of others.
         if data.0.len() > holder.bytes as usize {
-            self.check_limits()?;
+            self.creation.check_limits()?;
             self.quotas.assign_owner(std::slice::from_mut(&mut new), &permit.author())?;
         }
         Ok(new)

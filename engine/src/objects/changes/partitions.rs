@@ -1,0 +1,71 @@
+//! What precedes the move of objects to another partition, and their protection. Both depend on labels, which the state
+//! machine cannot read.
+
+use crate::context::rejection_failure;
+use crate::objects::Objects;
+use keyraft_core::domain::{AttributeType as A, ManagementChange, ObjectId, PartitionChange, PartitionId};
+use keyraft_core::limits;
+use keyraft_policy::names::Origin;
+use keyraft_protocol::{ApiResult, ManagementRequest};
+use keyraft_state::{PartitionRejection, Rejection};
+use tokio::sync::MutexGuard;
+
+impl Objects {
+    /// Precedes a change of a partition. Objects that it moves must be able to have their names there, and get no others until
+    /// the result is dropped.
+    pub async fn prepare_partition_change(
+        &self,
+        request: &ManagementRequest,
+    ) -> ApiResult<Option<MutexGuard<'_, ()>>> {
+        let ManagementRequest::Change { id, change: ManagementChange::Partition(from, change) } = request
+        else {
+            return Ok(None);
+        };
+        let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
+        let objects =
+            &change.objects()[..change.objects().len().min(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)];
+        let to = match (change, id_of(from)) {
+            (PartitionChange::Move(_, to), _) if to != from => to,
+            (PartitionChange::Protect(_), Some(partition))
+                if self.cx.state.read(|state| state.is_guarded(partition)) =>
+            {
+                return self.values.check_none_is_replaced(partition, objects).await.map(|()| None);
+            }
+            _ => return Ok(None),
+        };
+        let (turn, _) = self.names.lock().await?;
+        if self.cx.state.read(|state| state.request(id.request).is_some()) {
+            return Ok(None);
+        }
+        let [from, to] =
+            self.cx.state.read(|state| [from, to].map(|name| state.partition_named(name).map(|(id, _)| id)));
+        let missing = |rejection: PartitionRejection| rejection_failure(&rejection.into());
+        let (from, permit) = (from.map_err(missing)?, self.permits.of_operator(to.map_err(missing)?)?);
+        for object in objects {
+            // One that is still being created would arrive unchecked.
+            let name = self.cx.active_content(from, *object);
+            let name = name.ok_or_else(|| rejection_failure(&Rejection::NoSuchObject(*object)))?;
+            self.names.check_known(&self.keyring.content(name)?, Origin::Elsewhere, &permit)?;
+        }
+        self.prevent_fallback_by_move(from, objects, permit.partition()).await.map(|()| Some(turn))
+    }
+
+    /// The same before objects move to another partition.
+    async fn prevent_fallback_by_move(
+        &self,
+        from: PartitionId,
+        objects: &[ObjectId],
+        to: PartitionId,
+    ) -> ApiResult<()> {
+        let permit = &self.permits.of_operator(from)?;
+        for object in objects {
+            self.prevent_fallback(permit, *object, false).await?;
+            if let Some(record) = self.record_if_changeable(from, *object, false)
+                && self.names.is_superseded(to, &record, false).await?
+            {
+                self.remove_usage(permit, *object, A::ENCRYPT).await?;
+            }
+        }
+        Ok(())
+    }
+}
