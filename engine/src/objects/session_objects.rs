@@ -57,7 +57,6 @@ impl SessionObjects {
         generation: Generation,
         content: EnvelopeContent,
     ) -> ApiResult<KeyRef> {
-        self.keyring.check_decodable(&content)?;
         let key = self.keyring.envelope_key(generation)?;
         let nonce = random_bytes().map_err(internal)?;
         self.keyring.uses.count_envelope(generation);

@@ -210,7 +210,6 @@ impl Creation {
         body: &EnvelopeContent,
         excluded: &BTreeMap<MemberId, Refusal>,
     ) -> ApiResult<NewObject> {
-        self.keyring.check_decodable(body)?;
         let (class, envelope) = (body.record.class, self.keyring.seal_content(content, body)?);
         let excluded = if class.is_resident() { excluded.clone() } else { BTreeMap::new() };
         let not_approved =

@@ -1,21 +1,9 @@
 //! Decides which members get a call that a token has refused, and what the caller learns if none executes it. Pure.
 
 use super::fallback::{lacks_retired_smk, needs_second_opinion};
-use cryptoki_sys::{
-    CKF_ENCRYPT, CKM_AES_GCM, CKR_ARGUMENTS_BAD, CKR_FUNCTION_REJECTED, CKR_KEY_SIZE_RANGE,
-    CKR_MECHANISM_INVALID, CKR_MECHANISM_PARAM_INVALID,
-};
+use cryptoki_sys::{CKF_ENCRYPT, CKM_AES_GCM, CKR_MECHANISM_INVALID};
 use keyraft_core::domain::{CKM_KEYRAFT_AES_GCM, TokenCapabilities};
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice, SlotRequest};
-
-/// The codes with which older releases pass on the limits of tokens, without marking them.
-const UNMARKED_LIMITS: [u64; 5] = [
-    CKR_ARGUMENTS_BAD,
-    CKR_FUNCTION_REJECTED,
-    CKR_KEY_SIZE_RANGE,
-    CKR_MECHANISM_INVALID,
-    CKR_MECHANISM_PARAM_INVALID,
-];
 
 /// The search for a member that can execute a request.
 pub(super) struct Delegates<'a> {
@@ -64,14 +52,7 @@ impl<'a> Delegates<'a> {
         {
             self.doubtful.get_or_insert(failure);
         } else if failure.kind != FailureKind::Unsupported {
-            if token.is_none_or(TokenCapabilities::has_tested_parameters)
-                || !UNMARKED_LIMITS.contains(&failure.ckr())
-            {
-                return Some(failure);
-            }
-            if !self.refusal.is_token_limit() {
-                self.refusal = failure.token_limit();
-            }
+            return Some(failure);
         }
         None
     }
@@ -102,7 +83,10 @@ impl<'a> Delegates<'a> {
 mod tests {
     use super::*;
     use crate::virtual_slot::mechanisms::tests::token;
-    use cryptoki_sys::{CKM_AES_KEY_WRAP, CKR_DEVICE_ERROR, CKR_SIGNATURE_INVALID};
+    use cryptoki_sys::{
+        CKM_AES_KEY_WRAP, CKR_ARGUMENTS_BAD, CKR_DEVICE_ERROR, CKR_KEY_SIZE_RANGE,
+        CKR_MECHANISM_PARAM_INVALID, CKR_SIGNATURE_INVALID,
+    };
     use keyraft_core::domain::{Mechanism, ObjectId};
     use keyraft_protocol::KeyRef;
 
@@ -155,21 +139,6 @@ mod tests {
             let mut delegates = Delegates::new(&request, Some(&own), refusal);
             assert_eq!(delegates.add(Some(away), ApiError::new(FailureKind::Busy, "busy")), None);
             assert_eq!(delegates.end().retry_advice(), advice);
-        }
-    }
-
-    #[test]
-    fn refusal_of_an_older_release_does_not_end_the_search() {
-        let (older, request) = (token(&[], false), SlotRequest::Info);
-        let mut newer = older.clone();
-        newer.record_parameters(&[], false);
-        for code in [CKR_MECHANISM_INVALID, CKR_ARGUMENTS_BAD] {
-            let mut delegates =
-                Delegates::new(&request, None, ApiError::new(FailureKind::Unsupported, "it cannot"));
-            assert_eq!(delegates.add(Some(&older), ApiError::pkcs11(code, "refused")), None);
-            assert!(delegates.may_execute(&newer));
-            assert!(delegates.add(Some(&newer), ApiError::pkcs11(code, "wrong")).is_some());
-            assert_eq!(delegates.end().ckr(), code);
         }
     }
 }
