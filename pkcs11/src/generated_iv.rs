@@ -2,34 +2,12 @@
 //! it, an application that expects this would encrypt all its messages with one key stream, so zeros are refused. Only
 //! a session key may use them once, as protocols do that have a new key for each message.
 
-use crate::module;
 use crate::object::Object;
-use crate::operation::{OperationKind, ReturnIv};
+use crate::operation::OperationKind;
 use crate::rv::{Result, Rv, debug_log, print_unasked};
-use crate::session::Session;
-use cryptoki_sys::{CKM_AES_GCM, CKR_MECHANISM_PARAM_INVALID, CKR_RANDOM_NO_RNG};
-use keyraft_client::domain::{GENERATED_IV_BYTES, Mechanism, Parameters};
+use cryptoki_sys::{CKM_AES_GCM, CKR_MECHANISM_PARAM_INVALID};
+use keyraft_client::domain::{Mechanism, Parameters};
 use std::sync::atomic::{AtomicBool, Ordering};
-
-/// C_EncryptInit. A zeroed IV comes with the way to replace it.
-pub(crate) fn begin_encryption(
-    session: &Session,
-    (mut mechanism, return_iv): (Option<Mechanism>, Option<ReturnIv>),
-    key: u64,
-) -> Result<()> {
-    let kind = OperationKind::Encrypt;
-    let (Some(return_iv), Some(Mechanism { parameters: Parameters::Gcm { iv, .. }, .. })) =
-        (return_iv.filter(|_| session.slot.generate_ivs), &mut mechanism)
-    else {
-        return module::begin(session, kind, mechanism, key);
-    };
-    // A token that generates IVs replaces this one when it encrypts.
-    let mut random = [0; GENERATED_IV_BYTES];
-    getrandom::fill(&mut random).map_err(|_| Rv(CKR_RANDOM_NO_RNG))?;
-    *iv = random.to_vec();
-    module::begin(session, kind, mechanism, key)?;
-    module::run_step(session, kind, Result::is_ok, |operation| operation.return_iv.insert(return_iv)(&random))
-}
 
 /// True if an operation would encrypt under an IV of zeros, of any length.
 pub(crate) fn uses_zero_iv(kind: OperationKind, mechanism: &Mechanism) -> bool {

@@ -4,7 +4,7 @@ use crate::attribute::{self, Unreadable};
 use crate::config::Config;
 use crate::group_slots::{GroupSlots, SlotMemories};
 use crate::object::{Object, ObjectContent};
-use crate::operation::{KeyedOperation, OperationKind};
+use crate::operation::{KeyedOperation, OperationKind, ReturnIv};
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
 use crate::session::{OperationCategory, Session};
@@ -12,13 +12,15 @@ use crate::slot::Slot;
 use cryptoki_sys::{
     CKF_ASYNC_SESSION, CKF_DIGEST, CKF_DONT_BLOCK, CKF_FIND_OBJECTS, CKF_RW_SESSION, CKF_SERIAL_SESSION,
     CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_ERROR, CKR_FUNCTION_NOT_SUPPORTED, CKR_NO_EVENT,
-    CKR_OBJECT_HANDLE_INVALID, CKR_OPERATION_NOT_INITIALIZED, CKR_SESSION_ASYNC_NOT_SUPPORTED,
-    CKR_SESSION_CLOSED, CKR_SESSION_COUNT, CKR_SESSION_EXISTS, CKR_SESSION_HANDLE_INVALID,
-    CKR_SESSION_PARALLEL_NOT_SUPPORTED, CKR_SESSION_READ_ONLY, CKR_SESSION_READ_ONLY_EXISTS,
-    CKR_SESSION_READ_WRITE_SO_EXISTS, CKR_SLOT_ID_INVALID, CKR_USER_NOT_LOGGED_IN, CKR_USER_TYPE_INVALID,
-    CKU_CONTEXT_SPECIFIC, CKU_SO, CKU_USER,
+    CKR_OBJECT_HANDLE_INVALID, CKR_OPERATION_NOT_INITIALIZED, CKR_RANDOM_NO_RNG,
+    CKR_SESSION_ASYNC_NOT_SUPPORTED, CKR_SESSION_CLOSED, CKR_SESSION_COUNT, CKR_SESSION_EXISTS,
+    CKR_SESSION_HANDLE_INVALID, CKR_SESSION_PARALLEL_NOT_SUPPORTED, CKR_SESSION_READ_ONLY,
+    CKR_SESSION_READ_ONLY_EXISTS, CKR_SESSION_READ_WRITE_SO_EXISTS, CKR_SLOT_ID_INVALID,
+    CKR_USER_NOT_LOGGED_IN, CKR_USER_TYPE_INVALID, CKU_CONTEXT_SPECIFIC, CKU_SO, CKU_USER,
 };
-use keyraft_client::domain::{AttributeType as A, AttributeValue as V, Attributes, Mechanism};
+use keyraft_client::domain::{
+    AttributeType as A, AttributeValue as V, Attributes, GENERATED_IV_BYTES, Mechanism, Parameters,
+};
 use keyraft_client::health::CallClass;
 use keyraft_client::limits;
 use keyraft_client::protocol::{CreatedObject, KeyRef, Role, SecretBytes, SlotRequest};
@@ -353,6 +355,26 @@ pub(crate) fn begin(
     let key = key(session, key_handle)?;
     session.put(operation_category(kind), KeyedOperation::begin(&session.slot, kind, key, mechanism)?);
     Ok(())
+}
+
+/// C_EncryptInit. A zeroed IV comes with the way to replace it.
+pub(crate) fn begin_encryption(
+    session: &Session,
+    (mut mechanism, return_iv): (Option<Mechanism>, Option<ReturnIv>),
+    key: u64,
+) -> Result<()> {
+    let kind = OperationKind::Encrypt;
+    let (Some(return_iv), Some(Mechanism { parameters: Parameters::Gcm { iv, .. }, .. })) =
+        (return_iv.filter(|_| session.slot.generate_ivs), &mut mechanism)
+    else {
+        return begin(session, kind, mechanism, key);
+    };
+    // A token that generates IVs replaces this one when it encrypts.
+    let mut random = [0; GENERATED_IV_BYTES];
+    getrandom::fill(&mut random).map_err(|_| Rv(CKR_RANDOM_NO_RNG))?;
+    *iv = random.to_vec();
+    begin(session, kind, mechanism, key)?;
+    run_step(session, kind, Result::is_ok, |operation| operation.return_iv.insert(return_iv)(&random))
 }
 
 /// C_VerifySignatureInit. No operation is started if the signature is refused.

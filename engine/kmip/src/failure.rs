@@ -1,6 +1,5 @@
 //! Why an operation has failed, as KMIP reports it.
 
-use crate::message::Version;
 use cryptoki_sys::*;
 use keyraft_core::domain::Tombstone;
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
@@ -66,24 +65,11 @@ pub(crate) struct Failure {
     pub tombstone: Option<Tombstone>,
 }
 
-impl Failure {
-    /// The reason that a client of this version gets. Clients of KMIP 2.0 rely on Object Not Found after a Destroy.
-    pub fn reason_in(&self, version: Version) -> Reason {
-        let is_destroyed = self.tombstone.is_some() && version > Version::V2_0;
-        match self.reason {
-            reason if version < Version::V2_0 => reason.in_kmip_1(version.1),
-            Reason::ObjectNotFound if is_destroyed => Reason::ObjectDestroyed,
-            Reason::WrappingObjectNotFound if is_destroyed => Reason::WrappingObjectDestroyed,
-            reason => reason,
-        }
-    }
-}
-
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
 impl Reason {
     /// The reason that KMIP 1.`minor` has for it.
-    fn in_kmip_1(self, minor: i32) -> Self {
+    pub fn in_kmip_1(self, minor: i32) -> Self {
         use Reason::*;
         match self {
             Sensitive | NotExtractable if minor < 4 => PermissionDenied,

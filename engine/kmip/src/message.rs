@@ -1,7 +1,7 @@
 //! The header of a request, and the parts of a response.
 
 use crate::Tag;
-use crate::failure::{Reason, Result, unsupported};
+use crate::failure::{Failure, Reason, Result, unsupported};
 use crate::ttlv::{Item, Value, secret};
 use keyraft_core::limits;
 use keyraft_protocol::SecretBytes;
@@ -37,6 +37,19 @@ impl Version {
         let numbers =
             [Tag::PROTOCOL_VERSION_MAJOR.integer(self.0), Tag::PROTOCOL_VERSION_MINOR.integer(self.1)];
         Tag::PROTOCOL_VERSION.structure(numbers)
+    }
+}
+
+impl Failure {
+    /// The reason that a client of this version gets. Clients of KMIP 2.0 rely on Object Not Found after a Destroy.
+    pub fn reason_in(&self, version: Version) -> Reason {
+        let is_destroyed = self.tombstone.is_some() && version > Version::V2_0;
+        match self.reason {
+            reason if version < Version::V2_0 => reason.in_kmip_1(version.1),
+            Reason::ObjectNotFound if is_destroyed => Reason::ObjectDestroyed,
+            Reason::WrappingObjectNotFound if is_destroyed => Reason::WrappingObjectDestroyed,
+            reason => reason,
+        }
     }
 }
 

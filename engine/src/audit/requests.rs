@@ -4,8 +4,8 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::record::{Class, Outcome, Record, sha256_hex};
-use super::uses::is_signature;
 use data_encoding::HEXLOWER;
+use keyraft_core::domain::input_lengths::mac_bytes;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, UseKind,
     ValueOutcome, pkcs11_names,
@@ -374,4 +374,9 @@ fn add_key(record: &mut Record, key: &KeyRef) {
 /// Only flags are shown with their value. Other values may be secret.
 fn attribute_text(attribute: AttributeType, value: &AttributeValue) -> String {
     if let AttributeValue::Bool(flag) = value { format!("{attribute}={flag}") } else { attribute.to_string() }
+}
+
+/// False for a MAC.
+pub(super) fn is_signature(kind: &UseKind, mechanism: &Mechanism) -> bool {
+    matches!(kind, UseKind::Sign | UseKind::SignRecover) && mac_bytes(mechanism).is_none()
 }

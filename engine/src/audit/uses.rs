@@ -2,10 +2,9 @@
 //! settings, show later whether all signatures of a key were recorded, whatever was copied, moved or cut off.
 
 use super::fingerprints::UnknownKey;
-use super::requests::{called_partition, slot_request};
+use super::requests::{called_partition, is_signature, slot_request};
 use super::{AuditLog, Class, Outcome, Record, share};
 use cryptoki_sys::CKM_RSA_X_509;
-use keyraft_core::domain::input_lengths::mac_bytes;
 use keyraft_core::domain::{Mechanism, ObjectId, PartitionId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiResult, ClientRequest, CreateMethod, KeyRef, SlotRequest};
@@ -67,11 +66,6 @@ impl KeyInUse {
 
 pub(super) fn end_of_day(time_ms: u64) -> u64 {
     (time_ms - time_ms % DAY_MS).saturating_add(DAY_MS)
-}
-
-/// False for a MAC.
-pub(super) fn is_signature(kind: &UseKind, mechanism: &Mechanism) -> bool {
-    matches!(kind, UseKind::Sign | UseKind::SignRecover) && mac_bytes(mechanism).is_none()
 }
 
 /// The share of a partition as records show it.

@@ -7,7 +7,6 @@
 
 use crate::backend::Handle;
 use crate::checks::finding::Finding;
-use crate::checks::health::HealthCheckKey;
 use crate::device::session::{Device, Role, Session};
 use crate::device::slot_lock::SlotLock;
 use crate::device::tag::Tag;
@@ -21,8 +20,10 @@ use keyraft_core::domain::{
     TokenCapabilities, Version,
 };
 use keyraft_core::key_encoding::PublicKey;
+use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -156,6 +157,19 @@ pub(super) struct TokenState {
     pub concurrent_writes: bool,
     pub index: Mutex<Index>,
     pub calls: Arc<RunningCalls>,
+}
+
+/// The keys for health checks.
+pub(super) struct HealthCheckKey {
+    pub key: Handle,
+    pub expected: Vec<u8>,
+    /// A session key that signs, because some broken tokens can still encrypt.
+    pub signer: Option<(Handle, PublicKey)>,
+    /// The path, device and inode of the embedded token's database. The token continues to work when the file
+    /// is deleted.
+    pub file: Option<(PathBuf, u64, u64)>,
+    /// When that file had last changed before the stored key passed a check.
+    pub checked_change: Mutex<Option<(i64, i64)>>,
 }
 
 /// An open token. Owned by its threads only: its sessions are closed when the last of them ends.

@@ -1,13 +1,13 @@
 //! Encryption and decryption functions.
 
 use super::input::ObjectHandle;
+use crate::module;
 use crate::operation::OperationKind as Kind;
-use crate::{generated_iv, module};
 use cryptoki_sys::*;
 
 functions! {
     C_EncryptInit(session: Session, mechanism: Option<EncryptionMechanism>, key: ObjectHandle) =>
-        generated_iv::begin_encryption(session, mechanism, key);
+        module::begin_encryption(session, mechanism, key);
     C_Encrypt(session: Session[Keyed(Encrypt)], data: Bytes, out: Buffer) =>
         module::single(session, Kind::Encrypt, data, out);
     C_EncryptUpdate(session: Session[Keyed(Encrypt)], part: Bytes, out: Buffer) =>

@@ -1,6 +1,5 @@
 //! The health check, with keys of its own. It also tells a token's failure from a refusal.
 
-use crate::backend::Handle;
 use crate::device::session::Session;
 use crate::error::Fault;
 use crate::objects::key_check;
@@ -8,22 +7,6 @@ use crate::token_state::{TokenInner, broken};
 use crate::{Result, TokenError, TokenErrorCause};
 use cryptoki_sys::CKR_DEVICE_ERROR;
 use keyraft_core::domain::AttributeType as A;
-use keyraft_core::key_encoding::PublicKey;
-use parking_lot::Mutex;
-use std::path::PathBuf;
-
-/// The keys for health checks.
-pub(crate) struct HealthCheckKey {
-    pub key: Handle,
-    pub expected: Vec<u8>,
-    /// A session key that signs, because some broken tokens can still encrypt.
-    pub signer: Option<(Handle, PublicKey)>,
-    /// The path, device and inode of the embedded token's database. The token continues to work when the file
-    /// is deleted.
-    pub file: Option<(PathBuf, u64, u64)>,
-    /// When that file had last changed before the stored key passed a check.
-    pub checked_change: Mutex<Option<(i64, i64)>>,
-}
 
 impl TokenInner {
     /// Executes a health check. The caller holds the lock.

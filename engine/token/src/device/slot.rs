@@ -14,12 +14,11 @@ use super::tag::Tag;
 use super::template::{self, Template};
 use super::throwaway::Throwaway;
 use crate::backend::{Handle, Module, Session, TokenInfo, User};
-use crate::checks::health::HealthCheckKey;
 use crate::embedded::embedded_dir::remove_unfinished_tokens;
 use crate::embedded::pin_stretching::Stretching;
 use crate::error::{Fault, retry};
 use crate::objects::{key_check, key_wrap};
-use crate::token_state::{Index, TokenInner, TokenState};
+use crate::token_state::{HealthCheckKey, Index, TokenInner, TokenState};
 use crate::workers::watchdog::RunningCalls;
 use crate::{ModuleSource, Pin, Result, SlotChoice, TokenConfig, TokenError, probe};
 use cryptoki_sys::{
